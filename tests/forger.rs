@@ -18,10 +18,10 @@ use blockdb::internals::disk::Vfs;
 use blockdb::internals::disk::pool::FilePool;
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::ledger::{
-    Ledger, LedgerOptions, LedgerPosition, PendingLeaf, Slot, StoredLeaf,
+    BodySlot, Ledger, LedgerOptions, LedgerPosition, PendingLeaf, StoredLeaf,
 };
 use blockdb::internals::lsm::BlockCache;
-use blockdb::internals::shard::entry::signed::Signed;
+use blockdb::internals::shard::entry::signed::TreeHead;
 use blockdb::internals::shard::restart_point::RestartPoint;
 use blockdb::proof::keys::sign_statement;
 use blockdb::proof::{KeyKind, LeafKind, SigningKey, VerifierKey, commitment, root_at};
@@ -108,9 +108,9 @@ impl Forger {
     }
 
     /// Returns the current size and root of a collection's log.
-    pub fn head(&self, id: CollectionId) -> Result<Signed> {
+    pub fn head(&self, id: CollectionId) -> Result<TreeHead> {
         let tiles = self.ledger(id, self.restart.collections[&id]).tiles();
-        Ok(Signed { size: tiles.size(), root: root_at(&tiles, tiles.size())? })
+        Ok(TreeHead { size: tiles.size(), root: root_at(&tiles, tiles.size())? })
     }
 
     /// Installs the attacker's own keys in the key folder and in the records of the system collection. With `instead`
@@ -120,7 +120,7 @@ impl Forger {
         let disk = self.disk.clone();
         let number = if instead { 1 } else { 2 };
         let record = |genuine: &StoredLeaf| {
-            let Slot::Live { salt, body } = &genuine.slot else { panic!("nobody erased it") };
+            let BodySlot::Live { salt, body } = &genuine.slot else { panic!("nobody erased it") };
             let mut object = Document::from_canonical(body.clone())?.to_object();
             let mut own = Vec::new();
             for (field, kind) in [("log", KeyKind::Log), ("cose", KeyKind::Cose)] {
@@ -146,7 +146,7 @@ impl Forger {
             }
             let body = Document::from_value(&object)?.into_bytes();
             let key = genuine.key.as_ref().map(|_| format!("signing/{number}").into());
-            let slot = Slot::Live { salt: *salt, body };
+            let slot = BodySlot::Live { salt: *salt, body };
             Ok::<_, blockdb::Error>(StoredLeaf { key, slot, ..genuine.clone() })
         };
         let mut made = Ok(());
@@ -181,7 +181,7 @@ impl Forger {
         for leaf in self.ledger(id, self.restart.collections[&id]).iter(0, true) {
             let leaf = leaf?;
             match &leaf.slot {
-                Slot::Header(header) => {
+                BodySlot::Header(header) => {
                     let sealed_us = header.timestamp;
                     blocks.push(Block { leaves: std::mem::take(&mut leaves), sealed_us });
                 }
@@ -213,7 +213,7 @@ fn number(blocks: &mut [Block]) {
 }
 
 fn pending(leaf: &StoredLeaf) -> PendingLeaf<'_> {
-    let Slot::Live { salt, body } = &leaf.slot else { panic!("leaf {} has no body", leaf.seq) };
+    let BodySlot::Live { salt, body } = &leaf.slot else { panic!("leaf {} has no body", leaf.seq) };
     PendingLeaf {
         kind: leaf.kind,
         key: leaf.key.as_deref(),

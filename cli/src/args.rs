@@ -20,7 +20,7 @@ use crate::commands::records::{
 };
 use crate::commands::tools::{backup, bench, manual, repair, restore, stats, top};
 use crate::help;
-use crate::output::Format;
+use crate::output::OutputFormat;
 
 /// Without the client, an address is refused before this option has an effect.
 #[cfg(not(feature = "server"))]
@@ -30,10 +30,10 @@ type Reads = String;
 pub const DB_DEFAULT: &str = "./blockdb-data";
 
 /// Help heading of options for remote servers.
-const SERVERS: &str = "Options for servers";
+const SERVER_HEADING: &str = "Options for servers";
 
 /// Help heading of options that store signing keys outside the database. Most users do not need them.
-const KEYS: &str = "Options for signing keys outside of the database";
+const KEY_HEADING: &str = "Options for signing keys outside of the database";
 
 /// BlockDB, the append-only document database that can prove what it stores
 #[derive(Parser, Debug)]
@@ -86,8 +86,8 @@ pub struct Cli {
     pub program: String,
 
     /// Output format: tables, or one JSON object per line
-    #[arg(long, global = true, value_enum, default_value_t = Format::Table, value_name = "FORMAT")]
-    pub output: Format,
+    #[arg(long, global = true, value_enum, default_value_t = OutputFormat::Table, value_name = "FORMAT")]
+    pub output: OutputFormat,
 
     /// How long to wait for a folder that another process has locked, or for a server that is starting, in seconds
     /// [default: 5, and 2 for a server]
@@ -95,33 +95,33 @@ pub struct Cli {
     pub wait: Option<u32>,
 
     /// File that contains the access token for the server. The default is the token in BLOCKDB_TOKEN
-    #[arg(long, global = true, value_name = "FILE", help_heading = SERVERS)]
+    #[arg(long, global = true, value_name = "FILE", help_heading = SERVER_HEADING)]
     pub token_file: Option<PathBuf>,
 
     /// File with the CA certificate of the server. The default is the file in BLOCKDB_CA
-    #[arg(long, global = true, value_name = "FILE", help_heading = SERVERS)]
+    #[arg(long, global = true, value_name = "FILE", help_heading = SERVER_HEADING)]
     pub ca: Option<PathBuf>,
 
     /// Consistency of reads from a cluster: linearizable, session, local, or a maximum staleness such as 5s. With
     /// this option, all nodes listed in --db serve reads
-    #[arg(long, global = true, value_name = "LEVEL", help_heading = SERVERS)]
+    #[arg(long, global = true, value_name = "LEVEL", help_heading = SERVER_HEADING)]
     #[cfg_attr(feature = "server", arg(value_parser = parsed(str::parse::<Reads>)))]
     pub reads: Option<Reads>,
 
     /// File with the key that signs checkpoints, if the key is stored outside the database. If the file is missing
     /// when a database is created, the key is created there
     #[arg(long, global = true, env = "BLOCKDB_SIGNING_KEY", hide_env_values = true)]
-    #[arg(value_name = "FILE", help_heading = KEYS)]
+    #[arg(value_name = "FILE", help_heading = KEY_HEADING)]
     pub signing_key: Option<PathBuf>,
 
     /// File with the key that signs COSE receipts. Requires --signing-key
     #[arg(long, global = true, env = "BLOCKDB_COSE_KEY", hide_env_values = true)]
-    #[arg(value_name = "FILE", help_heading = KEYS)]
+    #[arg(value_name = "FILE", help_heading = KEY_HEADING)]
     pub cose_key: Option<PathBuf>,
 
     /// External program that holds the signing keys; see blockdb help key
     #[arg(long, global = true, env = "BLOCKDB_SIGNING_COMMAND", hide_env_values = true)]
-    #[arg(value_name = "CMD", help_heading = KEYS)]
+    #[arg(value_name = "CMD", help_heading = KEY_HEADING)]
     pub signing_command: Option<String>,
 
     /// The command to run
@@ -152,7 +152,7 @@ impl Cli {
         let cli = cli.map_err(|error| error.format(&mut definition))?;
         let program = match source {
             Some(ValueSource::CommandLine) => {
-                format!("blockdb --db {}", quoted(&cli.db.to_string_lossy()))
+                format!("blockdb --db {}", shell_quote(&cli.db.to_string_lossy()))
             }
             _ => "blockdb".to_owned(),
         };
@@ -176,11 +176,11 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
 
 /// Rejoins the field paths of a list that was split at every comma. A comma after a backslash is a part of a name.
 pub fn field_list(pieces: &[String]) -> Vec<String> {
-    let is_open = |path: &str| (path.len() - path.trim_end_matches('\\').len()) % 2 == 1;
+    let ends_in_escape = |path: &str| (path.len() - path.trim_end_matches('\\').len()) % 2 == 1;
     let mut paths: Vec<String> = Vec::new();
     for piece in pieces {
         match paths.last_mut() {
-            Some(path) if is_open(path) => path.extend([",", piece.as_str()]),
+            Some(path) if ends_in_escape(path) => path.extend([",", piece.as_str()]),
             _ => paths.push(piece.clone()),
         }
     }
@@ -189,7 +189,7 @@ pub fn field_list(pieces: &[String]) -> Vec<String> {
 
 /// A parser for the value of an option. The message around it says that the value is invalid, so the code of the error
 /// is left out.
-pub fn parsed<T>(
+pub fn option_parser<T>(
     parse: fn(&str) -> blockdb::Result<T>,
 ) -> impl Fn(&str) -> Result<T, String> + Clone + Send + Sync + 'static
 where
@@ -199,7 +199,7 @@ where
 }
 
 /// Quotes a path, a name or a key as one word of a shell command.
-pub fn quoted(text: &str) -> String {
+pub fn shell_quote(text: &str) -> String {
     let is_plain =
         |c: char| c.is_alphanumeric() || std::path::is_separator(c) || ".,:_-@%+=[]".contains(c);
     // cmd knows only double quotes. Other characters, or a final backslash, have a meaning in them there or in PowerShell.
@@ -214,7 +214,7 @@ pub fn quoted(text: &str) -> String {
 
 /// The moment whose state a command reads. The default is the present.
 #[derive(Args, Clone, Debug, Default)]
-pub struct Moment {
+pub struct AsOfArgs {
     /// Read the state at this time, such as 2026-03-03T12:00:00Z
     #[arg(long, value_name = "TIME", conflicts_with = "as_of_seq")]
     pub as_of: Option<String>,
@@ -223,9 +223,9 @@ pub struct Moment {
     pub as_of_seq: Option<u64>,
 }
 
-impl Moment {
+impl AsOfArgs {
     /// Parses the time.
-    pub fn read(&self) -> blockdb::Result<LogBound> {
+    pub fn to_bound(&self) -> blockdb::Result<LogBound> {
         LogBound::moment(self.as_of.as_deref(), self.as_of_seq)
     }
 }
@@ -391,17 +391,17 @@ To keep this database, name a new folder with --db.")]
 
 #[cfg(test)]
 mod tests {
-    use super::{Cli, quoted};
+    use super::{Cli, shell_quote};
 
     #[test]
     fn a_folder_in_an_advised_command_is_one_word() {
         let words = ["./data", "http://[::1]:7420,b", "$a", r"a b\"];
-        assert_eq!(words.map(quoted), ["./data", "http://[::1]:7420,b", "'$a'", r"'a b\'"]);
+        assert_eq!(words.map(shell_quote), ["./data", "http://[::1]:7420,b", "'$a'", r"'a b\'"]);
         let expected = match cfg!(windows) {
             true => [r#""C:\my data""#, r#""it's""#],
             false => [r"'C:\my data'", r"'it'\''s'"],
         };
-        assert_eq!([r"C:\my data", "it's"].map(quoted), expected);
+        assert_eq!([r"C:\my data", "it's"].map(shell_quote), expected);
     }
 
     #[test]
@@ -413,8 +413,8 @@ mod tests {
     fn every_command_that_an_operation_names_exists() {
         let commands = Cli::definition();
         for operation in blockdb::api::catalogue::OPERATIONS {
-            let named = operation.command.map(|name| commands.find_subcommand(name).is_some());
-            assert_ne!(named, Some(false), "{operation:?}");
+            let exists = operation.command.map(|name| commands.find_subcommand(name).is_some());
+            assert_ne!(exists, Some(false), "{operation:?}");
         }
     }
 }

@@ -12,58 +12,58 @@ use clap::error::ErrorKind as UsageKind;
 use serde_json::{Map, Value, json};
 
 use crate::args::{Cli, Command};
-use crate::output::{Format, printable};
+use crate::output::{OutputFormat, printable};
 
 /// The reason why a command failed.
 #[derive(Debug)]
-pub enum Failure {
+pub enum CommandFailure {
     /// An error of the engine or of the command.
     Error(Error),
     /// A receipt is invalid.
-    Refused(Error),
+    InvalidProof(Error),
     /// A monitor has open alarms, a backup is damaged, or a time stamp or an answer is invalid. The error has its own advice.
     Alarm(Error),
     /// An input can be read in several ways. The text has the command for each.
-    Doubt(Error, String),
+    AmbiguousInput(Error, String),
     /// Standard output could not be written.
     Output(std::io::Error),
     /// Input lines were rejected. Each was already reported.
-    Rejected,
+    RejectedLines,
 }
 
 /// The result of a command.
-pub type Outcome<T = ()> = Result<T, Failure>;
+pub type Outcome<T = ()> = Result<T, CommandFailure>;
 
-impl From<Error> for Failure {
+impl From<Error> for CommandFailure {
     fn from(error: Error) -> Self {
-        Failure::Error(error)
+        CommandFailure::Error(error)
     }
 }
 
-impl Failure {
+impl CommandFailure {
     /// Converts an error from reading or checking a receipt. An integrity violation means that the receipt is
     /// invalid.
-    pub fn of_receipt(error: Error) -> Self {
+    pub fn from_receipt_error(error: Error) -> Self {
         match error.code() {
-            Code::IntegrityViolation => Failure::Refused(error),
-            _ => Failure::Error(error),
+            Code::IntegrityViolation => CommandFailure::InvalidProof(error),
+            _ => CommandFailure::Error(error),
         }
     }
 }
 
-impl From<steps::Failure> for Failure {
+impl From<steps::Failure> for CommandFailure {
     fn from(failure: steps::Failure) -> Self {
         match failure {
-            steps::Failure::Error(error) => Failure::Error(error),
-            steps::Failure::Output(error) => Failure::Output(error),
-            steps::Failure::Rejected => Failure::Rejected,
+            steps::Failure::Error(error) => CommandFailure::Error(error),
+            steps::Failure::Output(error) => CommandFailure::Output(error),
+            steps::Failure::Rejected => CommandFailure::RejectedLines,
         }
     }
 }
 
-impl From<std::io::Error> for Failure {
+impl From<std::io::Error> for CommandFailure {
     fn from(error: std::io::Error) -> Self {
-        Failure::Output(error)
+        CommandFailure::Output(error)
     }
 }
 
@@ -74,43 +74,51 @@ pub fn finish(outcome: Outcome, cli: &Cli) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         // The reader has closed the pipe, because it needs no more output.
-        Err(Failure::Output(error)) if error.kind() == ErrorKind::BrokenPipe => ExitCode::SUCCESS,
-        Err(Failure::Output(error)) => {
-            let error = Error::storage("write", Path::new("standard output"), error);
-            tell(&error, advice(&error).as_deref(), format)
+        Err(CommandFailure::Output(error)) if error.kind() == ErrorKind::BrokenPipe => {
+            ExitCode::SUCCESS
         }
-        Err(Failure::Rejected) => ExitCode::from(1),
-        Err(Failure::Error(error)) => tell(&error, advice(&error).as_deref(), format),
-        Err(Failure::Doubt(error, commands)) => tell(&error, Some(&commands), format),
-        Err(Failure::Alarm(error)) => tell(&error, None, format),
-        Err(Failure::Refused(error)) => tell(&error, Some(REFUSED), format),
+        Err(CommandFailure::Output(error)) => {
+            let error = Error::storage("write", Path::new("standard output"), error);
+            report_error(&error, advice(&error).as_deref(), format)
+        }
+        Err(CommandFailure::RejectedLines) => ExitCode::from(1),
+        Err(CommandFailure::Error(error)) => {
+            report_error(&error, advice(&error).as_deref(), format)
+        }
+        Err(CommandFailure::AmbiguousInput(error, commands)) => {
+            report_error(&error, Some(&commands), format)
+        }
+        Err(CommandFailure::Alarm(error)) => report_error(&error, None, format),
+        Err(CommandFailure::InvalidProof(error)) => {
+            report_error(&error, Some(INVALID_PROOF_ADVICE), format)
+        }
     }
 }
 
 /// Reports an error in the command line, or prints the requested help.
-pub fn usage(error: &clap::Error) -> ExitCode {
+pub fn report_usage(error: &clap::Error) -> ExitCode {
     let words = || std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let is_json = asks_for_json(words());
     if error.kind() == UsageKind::InvalidUtf8 {
-        let format = if is_json { Format::Json } else { Format::Table };
-        return tell(&not_utf8(std::env::args_os(), std::env::vars_os()), None, format);
+        let format = if is_json { OutputFormat::Json } else { OutputFormat::Table };
+        return report_error(&not_utf8(std::env::args_os(), std::env::vars_os()), None, format);
     }
-    let help = matches!(error.kind(), UsageKind::DisplayHelp | UsageKind::DisplayVersion);
+    let is_help = matches!(error.kind(), UsageKind::DisplayHelp | UsageKind::DisplayVersion);
     let rendered = error.render().to_string();
     let text = without_passwords(&rendered, words());
-    if help || !is_json {
+    if is_help || !is_json {
         // Help is written to stdout and errors to stderr. A closed pipe is not reported.
-        let _ = match help || text == rendered {
+        let _ = match is_help || text == rendered {
             true => error.print(),
             false => write!(std::io::stderr(), "{text}"),
         };
         if let Some(tip) = tip(error.kind(), words()) {
             let _ = writeln!(std::io::stderr(), "\n  {tip}");
         }
-        return ExitCode::from(if help { 0 } else { Code::InvalidArgument.exit_status() });
+        return ExitCode::from(if is_help { 0 } else { Code::InvalidArgument.exit_status() });
     }
     let detail = text.trim().strip_prefix("error: ").unwrap_or(text.trim()).to_owned();
-    tell(&Error::new(Code::InvalidArgument, detail), None, Format::Json)
+    report_error(&Error::new(Code::InvalidArgument, detail), None, OutputFormat::Json)
 }
 
 /// The parser quotes the arguments that it refuses. Those that can contain a password are replaced.
@@ -136,15 +144,16 @@ fn not_utf8(
     words: impl Iterator<Item = OsString>,
     variables: impl Iterator<Item = (OsString, OsString)>,
 ) -> Error {
-    let is_broken = |text: &OsString| text.to_str().is_none();
+    let is_not_utf8 = |text: &OsString| text.to_str().is_none();
     let quoted = |text: OsString| format!("{:?}", text.to_string_lossy());
-    let words: Vec<String> = words.skip(1).filter(is_broken).map(quoted).collect();
+    let words: Vec<String> = words.skip(1).filter(is_not_utf8).map(quoted).collect();
     let what = match &words[..] {
         [] => {
-            let ours = variables.filter(|(name, value)| {
-                name.to_string_lossy().starts_with("BLOCKDB_") && is_broken(value)
+            let invalid_variables = variables.filter(|(name, value)| {
+                name.to_string_lossy().starts_with("BLOCKDB_") && is_not_utf8(value)
             });
-            let names: Vec<_> = ours.map(|(name, _)| name.to_string_lossy().into_owned()).collect();
+            let names: Vec<_> =
+                invalid_variables.map(|(name, _)| name.to_string_lossy().into_owned()).collect();
             format!("the environment variable {} is not UTF-8", names.join(" or "))
         }
         [word] => format!("the argument {word} is not UTF-8"),
@@ -188,17 +197,17 @@ fn asks_for_json(words: impl Iterator<Item = String>) -> bool {
 }
 
 /// Advice for an invalid receipt.
-const REFUSED: &str = "this file proves nothing; keep it, and ask its sender. After a key rotation, you need the old \
+const INVALID_PROOF_ADVICE: &str = "this file proves nothing; keep it, and ask its sender. After a key rotation, you need the old \
                        and the new verifier key";
 
-fn tell(error: &Error, advice: Option<&str>, format: Format) -> ExitCode {
+fn report_error(error: &Error, advice: Option<&str>, format: OutputFormat) -> ExitCode {
     // An error about a second history has its own advice, and no file is damaged.
     let advice = advice.filter(|_| error.reason() != Some(Reason::OtherHistory));
     let mut stderr = std::io::stderr().lock();
     // If stderr is closed too, only the exit status reports the failure.
     let _ = match format {
-        Format::Json => writeln!(stderr, "{}", to_json(error)),
-        Format::Table => write_text(&mut stderr, error, advice),
+        OutputFormat::Json => writeln!(stderr, "{}", to_json(error)),
+        OutputFormat::Table => write_text(&mut stderr, error, advice),
     };
     ExitCode::from(error.code().exit_status())
 }
@@ -216,11 +225,11 @@ fn write_text(stderr: &mut impl Write, error: &Error, advice: Option<&str>) -> s
         if error.shows(&what) || (rule == "unique" && error.shows(&format!("index {found:?}"))) {
             continue;
         }
-        let place = match path.is_empty() {
+        let location = match path.is_empty() {
             true => "at the top level".to_owned(),
             false => format!("field {path}"),
         };
-        writeln!(stderr, "  {}", printable(&format!("{place}: {what}")))?;
+        writeln!(stderr, "  {}", printable(&format!("{location}: {what}")))?;
     }
     if let Some(advice) = advice { writeln!(stderr, "  {advice}") } else { Ok(()) }
 }
@@ -305,8 +314,10 @@ mod tests {
 
     #[test]
     fn json_output_is_used_even_if_the_command_line_is_invalid() {
-        let hears = |words: &str| asks_for_json(words.split(' ').map(str::to_owned));
-        assert!(hears("blockdb --output json nonsense") && hears("blockdb x --output=json"));
-        assert!(!hears("blockdb --output table nonsense json"));
+        let wants_json = |words: &str| asks_for_json(words.split(' ').map(str::to_owned));
+        assert!(
+            wants_json("blockdb --output json nonsense") && wants_json("blockdb x --output=json")
+        );
+        assert!(!wants_json("blockdb --output table nonsense json"));
     }
 }

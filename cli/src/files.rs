@@ -10,7 +10,7 @@ use std::fs::OpenOptions;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{Readers, RealVfs, Replacement};
+use blockdb::hosting::system::{FileReaders, FileReplacement, RealVfs};
 use blockdb::{Error, Result};
 use blockdb_transfer::files::{check_output, open, write_with};
 
@@ -31,10 +31,10 @@ pub fn write_new(dir: &Path, files: &[(&str, Vec<u8>)]) -> Result<()> {
     if let Some((name, _)) =
         files.iter().find(|(name, _)| dir.join(name).symlink_metadata().is_ok())
     {
-        let shown = dir.join(name);
+        let existing = dir.join(name);
         return Err(Error::invalid(format!(
             "{} exists and is not overwritten; nothing was written",
-            shown.display()
+            existing.display()
         )));
     }
     create_folder(dir)?;
@@ -58,9 +58,9 @@ pub fn create_folder(dir: &Path) -> Result<()> {
 }
 
 /// Replaces a file atomically and durably, so that a running server never reads a partial file.
-pub fn replace(path: &Path, bytes: &[u8], readers: Readers) -> Result<()> {
+pub fn replace(path: &Path, bytes: &[u8], readers: FileReaders) -> Result<()> {
     check_output(path)?;
-    Replacement::of(path).readers(readers).write(&RealVfs, bytes)
+    FileReplacement::new(path).readers(readers).write(&RealVfs, bytes)
 }
 
 /// Reads a short text file.
@@ -76,14 +76,14 @@ pub fn read_text(path: &Path) -> Result<String> {
 }
 
 /// Returns the largest file in `dir` whose name begins with `prefix`, and its length.
-pub fn largest(dir: &Path, prefix: &str) -> Result<Option<(PathBuf, u64)>> {
-    let failed = |error| Error::storage("list", dir, error);
+pub fn largest_file(dir: &Path, prefix: &str) -> Result<Option<(PathBuf, u64)>> {
+    let to_error = |error| Error::storage("list", dir, error);
     let mut best: Option<(PathBuf, u64)> = None;
-    for entry in std::fs::read_dir(dir).map_err(failed)? {
-        let entry = entry.map_err(failed)?;
-        let length = entry.metadata().map_err(failed)?.len();
-        let fits = entry.file_name().to_string_lossy().starts_with(prefix);
-        if fits && best.as_ref().is_none_or(|(_, most)| length > *most) {
+    for entry in std::fs::read_dir(dir).map_err(to_error)? {
+        let entry = entry.map_err(to_error)?;
+        let length = entry.metadata().map_err(to_error)?.len();
+        let has_prefix = entry.file_name().to_string_lossy().starts_with(prefix);
+        if has_prefix && best.as_ref().is_none_or(|(_, best_length)| length > *best_length) {
             best = Some((entry.path(), length));
         }
     }

@@ -10,7 +10,7 @@ use blockdb_transfer::files;
 use blockdb_transfer::steps::{DOCUMENT_TEXT_BYTES_MAX, source_name};
 
 /// Reads the whole file `name`, or standard input for `-`. The length is limited to that of a document.
-pub fn read_whole(name: &Path) -> Result<Vec<u8>> {
+pub fn read_bytes(name: &Path) -> Result<Vec<u8>> {
     read_rest(open(name)?, name)
 }
 
@@ -24,7 +24,7 @@ fn open(name: &Path) -> Result<Box<dyn Read>> {
 /// A file with a proof.
 pub enum Proof {
     /// The bytes of a receipt, a completeness proof or an evidence file.
-    Whole(Vec<u8>),
+    Buffered(Vec<u8>),
     /// A period file, which can be larger than the memory.
     #[cfg_attr(not(feature = "server"), allow(dead_code))]
     Period(Box<dyn Read>),
@@ -46,7 +46,7 @@ pub fn open_proof(name: &Path) -> Result<Proof> {
     Ok(if is_period {
         Proof::Period(Box::new(source))
     } else {
-        Proof::Whole(read_rest(source, name)?)
+        Proof::Buffered(read_rest(source, name)?)
     })
 }
 
@@ -65,9 +65,9 @@ fn read_rest(mut source: impl Read, name: &Path) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Like [`read_whole`], but an empty file is an error. `what` describes the expected content in error messages.
-pub fn read_full(name: &Path, what: &str) -> Result<Vec<u8>> {
-    let bytes = read_whole(name)?;
+/// Like [`read_bytes`], but an empty file is an error. `what` describes the expected content in error messages.
+pub fn read_non_empty(name: &Path, what: &str) -> Result<Vec<u8>> {
+    let bytes = read_bytes(name)?;
     match bytes.is_empty() {
         true => Err(Error::invalid(format!(
             "{} is empty, expected a {what}",
@@ -80,7 +80,7 @@ pub fn read_full(name: &Path, what: &str) -> Result<Vec<u8>> {
 /// Reads a text file and decodes it, see [`blockdb::hosting::text::decode`]. `what` describes the expected content in error
 /// messages.
 pub fn read_text(name: &Path, what: &str) -> Result<String> {
-    let bytes = read_full(name, what)?;
+    let bytes = read_non_empty(name, what)?;
     let text = blockdb::hosting::text::decode(&bytes).map(Cow::into_owned);
     text.map_err(|error| {
         let name = source_name(name).display();

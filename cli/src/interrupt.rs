@@ -6,16 +6,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use blockdb::{Code, Error, Result};
 
 /// Exit status after a second interrupt: 128 + SIGINT, as in shells.
-const INTERRUPTED: i32 = 130;
+const INTERRUPTED_STATUS: i32 = 130;
 
 /// Installs a handler that sets the returned flag on the first interrupt. A second interrupt ends the process. Only one
 /// handler can be installed per process.
-pub fn watch() -> Result<Arc<AtomicBool>> {
+pub fn install_handler() -> Result<Arc<AtomicBool>> {
     let stop = Arc::new(AtomicBool::new(false));
-    let seen = stop.clone();
+    let handler_flag = stop.clone();
     let handler = move || {
-        if seen.swap(true, Ordering::Relaxed) {
-            std::process::exit(INTERRUPTED);
+        if handler_flag.swap(true, Ordering::Relaxed) {
+            std::process::exit(INTERRUPTED_STATUS);
         }
     };
     ctrlc::set_handler(handler).map_err(|error| {

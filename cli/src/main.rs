@@ -36,7 +36,7 @@ fn main() -> ExitCode {
     #[cfg_attr(not(feature = "server"), allow(unused_mut))]
     let mut cli = match args::Cli::from_arguments() {
         Ok(cli) => cli,
-        Err(error) => return exit::usage(&error),
+        Err(error) => return exit::report_usage(&error),
     };
     #[cfg(feature = "server")]
     if let Err(error) = cli.find_audited_database().and_then(|()| cli.find_server_folder()) {

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-use blockdb::hosting::guests::Participant;
+use blockdb::hosting::guests::ProcessKind;
 use blockdb::hosting::is_in_memory;
 use blockdb::hosting::system::SigningCommand;
 use blockdb::{Code, Db, Error, KeySource, Options, Result};
 
 use crate::args::Cli;
-use crate::exit::{Failure, Outcome};
-use crate::output::{Format, note};
+use crate::exit::{CommandFailure, Outcome};
+use crate::output::{OutputFormat, print_note};
 #[cfg(feature = "server")]
 use crate::server_folder;
 
@@ -23,11 +23,11 @@ use crate::server_folder;
 const WAIT_SECONDS: u32 = 5;
 /// How long commands wait by default for a server that is starting. A person who has mistyped its address waits as long.
 #[cfg(feature = "server")]
-const START_SECONDS: u32 = 2;
+const SERVER_START_SECONDS: u32 = 2;
 /// How long a command has the folder open before it serves other processes. Until then they wait, and short commands do not
 /// pay for starting a server.
-const SHARES_AFTER: Duration = Duration::from_millis(250);
-const NOT_SHARED: &str = "other processes cannot use the folder until this command ends";
+const SHARING_DELAY: Duration = Duration::from_millis(250);
+const NOT_SHARED_NOTE: &str = "other processes cannot use the folder until this command ends";
 
 /// The default options of a database. With the feature `server`, they can open its archive.
 pub fn options() -> Options {
@@ -79,15 +79,18 @@ impl Cli {
             return Ok(node);
         }
         #[cfg(feature = "server")]
-        if self.own_keys().is_some() {
-            match self.sharing(self.as_command(self.options()?)?)?.join(&self.db) {
+        if self.internal_keys_dir().is_some() {
+            match self.with_sharing(self.with_command_options(self.options()?)?)?.join(&self.db) {
                 Ok(Some(db)) => return Ok(db),
                 Ok(None) => {}
                 // A user who may only read cannot connect.
-                Err(error) if error.code() == Code::StorageFailed && is_others(&error) => {}
+                Err(error) if error.code() == Code::StorageFailed && is_write_denied(&error) => {}
                 Err(error) if [Code::Locked, Code::StorageFailed].contains(&error.code()) => {
                     let why = error.detail_with_place();
-                    note(self.output, &format!("{why}; only records in closed blocks are read"));
+                    print_note(
+                        self.output,
+                        &format!("{why}; only records in closed blocks are read"),
+                    );
                 }
                 Err(error) => return Err(error),
             }
@@ -99,37 +102,40 @@ impl Cli {
     /// and has [`Db::database`] unless `--db` is a URL.
     pub fn open_files(&self) -> Result<Db> {
         let db = self.open(self.options()?.create(false).read_only(true))?;
-        for warning in db.recovery().into_iter().flat_map(|found| &found.warnings) {
-            note(self.output, warning);
+        for warning in db.recovery().into_iter().flat_map(|report| &report.warnings) {
+            print_note(self.output, warning);
         }
         Ok(db)
     }
 
     /// Opens the existing database for writing, runs `action` and closes it. If another process shares the folder,
     /// `action` runs as a client of that process.
-    pub fn write<T>(&self, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
-        self.write_with(self.writing()?.create(false), act)
+    pub fn write<T>(&self, action: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
+        self.write_with(self.write_options()?.create(false), action)
     }
 
     /// Like [`Cli::write`], with options that are built from [`Cli::write_options`]. They can create the database.
     pub fn write_with<T>(
         &self,
         options: Options,
-        act: impl FnOnce(&Db) -> Outcome<T>,
+        action: impl FnOnce(&Db) -> Outcome<T>,
     ) -> Outcome<T> {
-        let options = self.sharing(options)?;
-        self.act_with_others(options.clone(), |db| self.while_sharing(&options, db, act))
+        let options = self.with_sharing(options)?;
+        self.run_on_node_or_open(options.clone(), |db| self.while_sharing(&options, db, action))
     }
 
     /// Like [`Cli::write`], but waits until no other process has the folder open. So `action` can use [`Db::database`]
     /// unless `--db` is a URL.
-    pub fn write_alone<T>(&self, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
-        self.act(self.writing()?.create(false), act)
+    pub fn write_exclusive<T>(&self, action: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
+        self.open_and_run(self.write_options()?.create(false), action)
     }
 
     /// Like [`Cli::write`], for a single call that writes. This needs fewer syncs, and never serves other processes.
-    pub fn write_once<T>(&self, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
-        self.act_with_others(self.sharing(self.writing()?.create(false).for_one_write())?, act)
+    pub fn write_once<T>(&self, action: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
+        self.run_on_node_or_open(
+            self.with_sharing(self.write_options()?.create(false).for_one_write())?,
+            action,
+        )
     }
 
     /// Opens the database with the options of a server, and creates it if it does not exist. The server itself logs
@@ -140,9 +146,9 @@ impl Cli {
             return self.open(options);
         }
         let options = blockdb_server::shared(options)?;
-        let options = options.participant(Participant::Server { has_tokens });
+        let options = options.participant(ProcessKind::Server { has_tokens });
         let db = self.open(options.clone())?;
-        self.serve_guests(&options, &db);
+        self.serve_local_clients(&options, &db);
         Ok(db)
     }
 
@@ -151,8 +157,8 @@ impl Cli {
     pub fn options_to_serve(&self, config: &blockdb_server::Config) -> Result<Options> {
         let server = &config.server;
         let options =
-            server_folder::with_master_key(config.archive.give_access(options()), config)?;
-        let options = self.as_command(options)?.memory_mb(server.memory_mb.into());
+            server_folder::with_master_key(config.archive.add_credentials(options()), config)?;
+        let options = self.with_command_options(options)?.memory_mb(server.memory_mb.into());
         let options = options.durability(blockdb::Durability::parse(&server.durability)?);
         Ok(match config.archive.for_engine() {
             Some(archive) => options.archive(archive),
@@ -164,21 +170,21 @@ impl Cli {
     /// `None` if a block or a signature is still missing. In this case `sign` runs with write access. If the database
     /// cannot be opened for writing, because another process has it open or it is read-only, `sign` runs with read
     /// access and returns the last signed state.
-    pub fn signed<T>(
+    pub fn read_or_sign<T>(
         &self,
-        already: impl FnOnce(&Db) -> Result<Option<T>>,
+        try_read_only: impl FnOnce(&Db) -> Result<Option<T>>,
         sign: impl FnOnce(&Db) -> Result<T>,
     ) -> Outcome<T> {
         let reader = self.open_to_read()?;
         if !reader.is_embedded() {
             return Ok(sign(&reader)?);
         }
-        if let Some(found) = already(&reader)? {
-            return Ok(found);
+        if let Some(proof) = try_read_only(&reader)? {
+            return Ok(proof);
         }
         let explain = |error: &Error| {
-            let what = "nothing can be signed now, so this is the last signed state";
-            note(self.output, &format!("{}; {what}", error.detail_with_place()));
+            let consequence = "nothing can be signed now, so this is the last signed state";
+            print_note(self.output, &format!("{}; {consequence}", error.detail_with_place()));
         };
         if let Err(error) = self.check_user() {
             explain(&error);
@@ -186,13 +192,13 @@ impl Cli {
         }
         // By default this does not wait for the lock. If a program holds it, the result is the last signed state.
         let wait_ms = u64::from(self.wait.unwrap_or(0)) * 1000;
-        let options = self.sharing(self.writing()?.create(false).wait_ms(wait_ms))?;
+        let options = self.with_sharing(self.write_options()?.create(false).wait_ms(wait_ms))?;
         match self.open(options.clone()) {
             Ok(db) => {
                 drop(reader);
-                self.act_on(&db, |db| self.while_sharing(&options, db, |db| Ok(sign(db)?)))
+                self.run_and_close(&db, |db| self.while_sharing(&options, db, |db| Ok(sign(db)?)))
             }
-            Err(error) if is_others(&error) => {
+            Err(error) if is_write_denied(&error) => {
                 explain(&error);
                 Ok(sign(&reader)?)
             }
@@ -202,31 +208,31 @@ impl Cli {
 
     /// [`Cli::read_or_sign`] for a proof that is complete up to a time. If read access gives a proof that `is_stale`,
     /// `sign` makes a newer one. If that fails, the stale proof is returned.
-    pub fn signed_now<T>(
+    pub fn read_fresh_or_sign<T>(
         &self,
-        already: impl FnOnce(&Db) -> Result<Option<T>>,
+        try_read_only: impl FnOnce(&Db) -> Result<Option<T>>,
         is_stale: impl FnOnce(&T) -> bool,
         sign: impl FnOnce(&Db) -> Result<T>,
     ) -> Outcome<T> {
         let mut stale = None;
-        let fresh = |db: &Db| {
-            stale = already(db)?;
-            Ok(stale.take_if(|found| !is_stale(found)))
+        let read_if_fresh = |db: &Db| {
+            stale = try_read_only(db)?;
+            Ok(stale.take_if(|proof| !is_stale(proof)))
         };
-        match (self.signed(fresh, sign), stale) {
-            (Err(Failure::Error(error)), Some(stale)) => {
-                let what = "so the proof is complete only up to the last leaf of the log";
-                note(self.output, &format!("{}; {what}", error.detail_with_place()));
+        match (self.read_or_sign(read_if_fresh, sign), stale) {
+            (Err(CommandFailure::Error(error)), Some(stale)) => {
+                let consequence = "so the proof is complete only up to the last leaf of the log";
+                print_note(self.output, &format!("{}; {consequence}", error.detail_with_place()));
                 Ok(stale)
             }
-            (made, _) => made,
+            (result, _) => result,
         }
     }
 
     /// The folder of the signing keys, if the database stores them itself.
-    pub fn own_keys(&self) -> Option<PathBuf> {
-        let elsewhere = self.signing_key.is_some() || self.signing_command.is_some();
-        let folder = self.folder().ok().filter(|_| !elsewhere)?;
+    pub fn internal_keys_dir(&self) -> Option<PathBuf> {
+        let has_external_keys = self.signing_key.is_some() || self.signing_command.is_some();
+        let folder = self.folder().ok().filter(|_| !has_external_keys)?;
         Some(folder.join("global_metadata").join("keys"))
     }
 
@@ -234,7 +240,10 @@ impl Cli {
     pub fn options(&self) -> Result<Options> {
         #[cfg(feature = "server")]
         if let Some(config) = self.settings_with_key()? {
-            return server_folder::with_master_key(config.archive.give_access(options()), &config);
+            return server_folder::with_master_key(
+                config.archive.add_credentials(options()),
+                &config,
+            );
         }
         Ok(options())
     }
@@ -247,26 +256,26 @@ impl Cli {
     }
 
     /// Refuses the folder of a server whose database is missing.
-    pub fn check_not_lost(&self) -> Result<()> {
+    pub fn check_server_database(&self) -> Result<()> {
         #[cfg(feature = "server")]
         self.server_folder.iter().try_for_each(|folder| folder.check_database())?;
         Ok(())
     }
 
     /// Options for opening the database for writing, with the signing keys given on the command line.
-    pub fn writing(&self) -> Result<Options> {
+    pub fn write_options(&self) -> Result<Options> {
         self.check_user()?;
-        self.as_command(self.options()?)
+        self.with_command_options(self.options()?)
     }
 
     /// Adds the signing keys and the waiting time of the command line to `options`.
-    fn as_command(&self, options: Options) -> Result<Options> {
+    fn with_command_options(&self, options: Options) -> Result<Options> {
         let keys = key_source(
             self.signing_key.as_deref(),
             self.cose_key.as_deref(),
             self.signing_command.as_deref(),
         )?;
-        let options = options.participant(Participant::Command);
+        let options = options.participant(ProcessKind::Command);
         Ok(options.keys(keys.unwrap_or_default()).wait_ms(self.wait_ms()))
     }
 
@@ -310,7 +319,7 @@ impl Cli {
     /// Connects to a server, and waits for it if it is starting.
     #[cfg(feature = "server")]
     pub fn connect_with(&self, options: blockdb::ConnectOptions, url: &str) -> Result<Db> {
-        let wait = Duration::from_secs(self.wait.unwrap_or(START_SECONDS).into());
+        let wait = Duration::from_secs(self.wait.unwrap_or(SERVER_START_SECONDS).into());
         options.starts_within(wait).connect(url)
     }
 
@@ -323,9 +332,9 @@ impl Cli {
 
     /// Enables sharing of the folder in `options`, unless the command line names signing keys. Another process would
     /// not use these keys.
-    fn sharing(&self, options: Options) -> Result<Options> {
+    fn with_sharing(&self, options: Options) -> Result<Options> {
         #[cfg(feature = "server")]
-        if self.own_keys().is_some() {
+        if self.internal_keys_dir().is_some() {
             return blockdb_server::shared(options);
         }
         Ok(options)
@@ -336,67 +345,74 @@ impl Cli {
         &self,
         options: &Options,
         db: &Db,
-        act: impl FnOnce(&Db) -> Outcome<T>,
+        action: impl FnOnce(&Db) -> Outcome<T>,
     ) -> Outcome<T> {
         if !db.is_embedded() {
-            return act(db);
+            return action(db);
         }
         std::thread::scope(|scope| {
             // Nothing is sent. The channel closes when `action` has ended.
-            let (_running, ended) = channel::<()>();
+            let (_running, done_receiver) = channel::<()>();
             let share = move || {
-                if ended.recv_timeout(SHARES_AFTER) == Err(RecvTimeoutError::Timeout) {
-                    self.serve_guests(options, db);
+                if done_receiver.recv_timeout(SHARING_DELAY) == Err(RecvTimeoutError::Timeout) {
+                    self.serve_local_clients(options, db);
                 }
             };
             if let Err(error) = std::thread::Builder::new().spawn_scoped(scope, share) {
-                note(self.output, &format!("{NOT_SHARED}: cannot start a thread: {error}"));
+                print_note(
+                    self.output,
+                    &format!("{NOT_SHARED_NOTE}: cannot start a thread: {error}"),
+                );
             }
-            act(db)
+            action(db)
         })
     }
 
     /// Lets other processes use `db`. Some file systems have no sockets, and the command must work there too.
-    fn serve_guests(&self, options: &Options, db: &Db) {
+    fn serve_local_clients(&self, options: &Options, db: &Db) {
         if let Err(error) = options.serve_guests(db, &self.db) {
-            note(self.output, &format!("{NOT_SHARED}: {}", error.detail_with_place()));
+            print_note(self.output, &format!("{NOT_SHARED_NOTE}: {}", error.detail_with_place()));
         }
     }
 
-    fn act<T>(&self, options: Options, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
-        self.act_on(&self.open(options)?, act)
+    fn open_and_run<T>(
+        &self,
+        options: Options,
+        action: impl FnOnce(&Db) -> Outcome<T>,
+    ) -> Outcome<T> {
+        self.run_and_close(&self.open(options)?, action)
     }
 
     /// Like `open_and_run`, but connects to the cluster node that runs in the folder, if there is one.
-    fn act_with_others<T>(
+    fn run_on_node_or_open<T>(
         &self,
         options: Options,
-        act: impl FnOnce(&Db) -> Outcome<T>,
+        action: impl FnOnce(&Db) -> Outcome<T>,
     ) -> Outcome<T> {
         #[cfg(feature = "server")]
         if let Some(node) = self.connect_to_node()? {
-            return self.act_on(&node, act).map_err(|failure| match failure {
-                Failure::Error(error) if error.code() == Code::PermissionDenied => {
+            return self.run_and_close(&node, action).map_err(|failure| match failure {
+                CommandFailure::Error(error) if error.code() == Code::PermissionDenied => {
                     error.note("a running node needs a token with this permission; name one with --token-file").into()
                 }
                 other => other,
             });
         }
-        self.act(options, act)
+        self.open_and_run(options, action)
     }
 
-    fn act_on<T>(&self, db: &Db, act: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
-        tell_recovery(db, self.output);
+    fn run_and_close<T>(&self, db: &Db, action: impl FnOnce(&Db) -> Outcome<T>) -> Outcome<T> {
+        report_recovery(db, self.output);
         if !db.can_sign() {
-            note(
+            print_note(
                 self.output,
                 "the signing key is missing: nothing is signed until the database is opened with \
                  --signing-key or --signing-command",
             );
         }
-        let done = act(db)?;
+        let result = action(db)?;
         db.close()?;
-        Ok(done)
+        Ok(result)
     }
 
     fn open(&self, options: Options) -> Result<Db> {
@@ -404,8 +420,8 @@ impl Cli {
             return self.connect(url);
         }
         check_folder(&self.db)?;
-        self.check_not_lost()?;
-        let shown = self.db.display();
+        self.check_server_database()?;
+        let dir_name = self.db.display();
         options.open(&self.db).map_err(|error| match error.code() {
             Code::NotFound if self.is_in_memory() => Error::invalid(
                 "a database in memory ends with its command; start one with `blockdb --db :memory: serve`, and use \
@@ -414,7 +430,7 @@ impl Cli {
             Code::NotFound => Error::new(
                 Code::NotFound,
                 format!(
-                    "there is no database in {shown}; create one with {0} create NAME or {0} import, or name another \
+                    "there is no database in {dir_name}; create one with {0} create NAME or {0} import, or name another \
                      folder with --db or BLOCKDB_DB",
                     self.program
                 ),
@@ -427,15 +443,15 @@ impl Cli {
 /// Refuses a file, and the address of a server without `http://`. Otherwise the error would be about a file inside the
 /// path, or a folder with the name of the server would be created.
 pub fn check_folder(db: &Path) -> Result<()> {
-    let shown = db.display();
+    let dir_name = db.display();
     if db.is_file() {
         return Err(Error::invalid(format!(
-            "--db must be a database folder or the URL of a server, but {shown} is a file"
+            "--db must be a database folder or the URL of a server, but {dir_name} is a file"
         )));
     }
     if !db.exists() && db.to_str().is_some_and(is_address) {
         return Err(Error::invalid(format!(
-            "{shown} looks like the address of a server; write --db http://{shown}, or --db ./{shown} for a folder"
+            "{dir_name} looks like the address of a server; write --db http://{dir_name}, or --db ./{dir_name} for a folder"
         )));
     }
     Ok(())
@@ -454,8 +470,9 @@ pub fn key_source(
     cose: Option<&Path>,
     command: Option<&str>,
 ) -> Result<Option<KeySource>> {
-    let secret = |path: &Path| path.as_os_str().as_encoded_bytes().starts_with(b"PRIVATE+KEY+");
-    if log.into_iter().chain(cose).any(secret) {
+    let is_private_key =
+        |path: &Path| path.as_os_str().as_encoded_bytes().starts_with(b"PRIVATE+KEY+");
+    if log.into_iter().chain(cose).any(is_private_key) {
         return Err(Error::invalid(
             "pass a file that contains the signing key, not the key itself",
         ));
@@ -474,19 +491,19 @@ pub fn key_source(
 }
 
 /// Whether the database cannot be opened for writing because another process has it open, or because it is read-only.
-fn is_others(error: &Error) -> bool {
+fn is_write_denied(error: &Error) -> bool {
     let source = std::error::Error::source(error);
     let kind = source.and_then(|source| source.downcast_ref::<std::io::Error>());
     let kind = kind.map(std::io::Error::kind);
-    let refused = [ErrorKind::PermissionDenied, ErrorKind::ReadOnlyFilesystem];
-    error.code() == Code::Locked || kind.is_some_and(|kind| refused.contains(&kind))
+    let denied_kinds = [ErrorKind::PermissionDenied, ErrorKind::ReadOnlyFilesystem];
+    error.code() == Code::Locked || kind.is_some_and(|kind| denied_kinds.contains(&kind))
 }
 
 /// Reports recovery after an unclean shutdown, and warnings.
-fn tell_recovery(db: &Db, format: Format) {
+fn report_recovery(db: &Db, format: OutputFormat) {
     let Some(report) = db.recovery() else { return };
     if !report.created && !report.clean {
-        note(
+        print_note(
             format,
             &format!(
                 "the database was not closed properly; {} log entries were replayed, with {} records \
@@ -496,6 +513,6 @@ fn tell_recovery(db: &Db, format: Format) {
         );
     }
     for warning in &report.warnings {
-        note(format, warning);
+        print_note(format, warning);
     }
 }

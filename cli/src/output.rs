@@ -20,12 +20,12 @@ const TABLE_ROWS_MAX: usize = 100;
 const DOCUMENT_CHARS_MAX: usize = 400;
 /// Width of a terminal that does not report one.
 const COLUMNS_DEFAULT: u16 = 100;
-const WRITE_BYTES: usize = 64 << 10;
+const BUFFER_BYTES: usize = 64 << 10;
 const RECORD_HEADINGS: [&str; 5] = ["key", "seq", "revision", "timestamp", "document"];
 
 /// Output format of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Format {
+pub enum OutputFormat {
     /// Aligned on a terminal, tab-separated in a pipe
     Table,
     /// One JSON object per line
@@ -34,9 +34,9 @@ pub enum Format {
 
 /// The columns of a table of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Columns {
+pub enum RecordColumns {
     /// Key, sequence number, revision, time and document. A terminal also shows actors.
-    Usual,
+    Standard,
     /// Like `Standard`, but a pipe also gets the actor of a record, as the last column.
     WithActor,
     /// Like `WithActor`, after a column with the collection.
@@ -45,29 +45,29 @@ pub enum Columns {
 
 /// Standard output in the chosen format.
 pub struct Output {
-    format: Format,
-    terminal: bool,
+    format: OutputFormat,
+    is_terminal: bool,
     out: BufWriter<Stdout>,
 }
 
 impl Output {
-    pub fn new(format: Format) -> Self {
+    pub fn new(format: OutputFormat) -> Self {
         let stdout = std::io::stdout();
-        let terminal = stdout.is_terminal();
-        Output { format, terminal, out: BufWriter::with_capacity(WRITE_BYTES, stdout) }
+        let is_terminal = stdout.is_terminal();
+        Output { format, is_terminal, out: BufWriter::with_capacity(BUFFER_BYTES, stdout) }
     }
 
-    pub fn format(&self) -> Format {
+    pub fn format(&self) -> OutputFormat {
         self.format
     }
 
     pub fn is_json(&self) -> bool {
-        self.format == Format::Json
+        self.format == OutputFormat::Json
     }
 
     /// Whether the output is shown on a terminal.
     pub fn is_terminal(&self) -> bool {
-        self.terminal
+        self.is_terminal
     }
 
     /// The number of characters in a line of the terminal.
@@ -101,7 +101,7 @@ impl Output {
             return writeln!(self.out, "{value}");
         }
         let mut rows = Vec::new();
-        flatten("", &value, self.terminal, &mut rows);
+        flatten("", &value, self.is_terminal, &mut rows);
         self.rows(&[], rows)
     }
 
@@ -123,12 +123,12 @@ impl Output {
 
     /// Writes complete rows. Long lines are wrapped by the terminal.
     pub fn rows(&mut self, headings: &[&str], rows: Vec<Vec<String>>) -> std::io::Result<()> {
-        self.arranged(headings, rows, ContentArrangement::Disabled)
+        self.write_table(headings, rows, ContentArrangement::Disabled)
     }
 
     /// Writes rows of a name and a sentence. On a terminal, the sentence is wrapped between words, within its column.
-    pub fn sentences(&mut self, rows: Vec<Vec<String>>) -> std::io::Result<()> {
-        if !self.terminal {
+    pub fn wrapped_rows(&mut self, rows: Vec<Vec<String>>) -> std::io::Result<()> {
+        if !self.is_terminal {
             return self.rows(&[], rows);
         }
         let indent = rows.iter().map(|row| row[0].len() + 2).max().unwrap_or(0);
@@ -150,7 +150,7 @@ impl Output {
     }
 
     /// Writes rows as they arrive, each cut to one line of the terminal. Returns their number.
-    pub fn cut_rows(
+    pub fn truncated_rows(
         &mut self,
         headings: &[&str],
         mut rows: impl Iterator<Item = blockdb::Result<Vec<String>>>,
@@ -160,7 +160,7 @@ impl Output {
             let mut table: Vec<_> = rows.by_ref().take(TABLE_ROWS_MAX).collect::<Result<_, _>>()?;
             table.iter_mut().flatten().for_each(shorten);
             let length = table.len();
-            self.arranged(headings, table, ContentArrangement::Dynamic)?;
+            self.write_table(headings, table, ContentArrangement::Dynamic)?;
             count += length as u64;
             if length < TABLE_ROWS_MAX {
                 return Ok(count);
@@ -169,7 +169,7 @@ impl Output {
     }
 
     /// Writes a table. With a dynamic arrangement, each row is cut to one line of the terminal.
-    fn arranged(
+    fn write_table(
         &mut self,
         headings: &[&str],
         rows: Vec<Vec<String>>,
@@ -178,14 +178,14 @@ impl Output {
         if rows.is_empty() {
             return Ok(());
         }
-        if !self.terminal {
+        if !self.is_terminal {
             for row in rows {
                 let cells: Vec<String> = row.iter().map(|cell| printable(cell)).collect();
                 writeln!(self.out, "{}", cells.join("\t"))?;
             }
             return Ok(());
         }
-        let cut = matches!(arrangement, ContentArrangement::Dynamic);
+        let truncates = matches!(arrangement, ContentArrangement::Dynamic);
         let mut table = Table::new();
         table.load_preset(presets::NOTHING).set_content_arrangement(arrangement);
         // Cells are cut at the end of their column, and not at their last space before it.
@@ -199,7 +199,7 @@ impl Output {
         }
         for row in rows {
             let mut cells = comfy_table::Row::from(row.iter().map(|cell| printable(cell)));
-            if cut {
+            if truncates {
                 cells.max_height(1);
             }
             table.add_row(cells);
@@ -212,7 +212,7 @@ impl Output {
 
     /// Writes one record as JSON. On a terminal, writes its metadata followed by the indented document.
     pub fn record(&mut self, record: &Record) -> Outcome {
-        if self.is_json() || !self.terminal {
+        if self.is_json() || !self.is_terminal {
             return self.records(std::iter::once(Ok(record.clone()))).map(drop);
         }
         let mut pairs = vec![
@@ -236,17 +236,17 @@ impl Output {
         &mut self,
         records: impl Iterator<Item = blockdb::Result<Record>>,
     ) -> Outcome<u64> {
-        self.records_with(Columns::Usual, records)
+        self.records_with(RecordColumns::Standard, records)
     }
 
     /// [`Output::records`] with other columns.
     pub fn records_with(
         &mut self,
-        columns: Columns,
+        columns: RecordColumns,
         records: impl Iterator<Item = blockdb::Result<Record>>,
     ) -> Outcome<u64> {
         let mut count = 0;
-        let mut waiting = Vec::new();
+        let mut buffered_rows = Vec::new();
         for record in records {
             let record = record?;
             count += 1;
@@ -254,45 +254,45 @@ impl Output {
                 writeln!(self.out, "{}", record.to_json())?;
                 continue;
             }
-            let mut row = record_row(&record, self.terminal);
-            if columns == Columns::WithCollection {
+            let mut row = record_row(&record, self.is_terminal);
+            if columns == RecordColumns::WithCollection {
                 row.insert(0, record.collection);
             }
-            waiting.push((row, record.actor));
-            if !self.terminal || waiting.len() == TABLE_ROWS_MAX {
-                self.record_rows(columns, std::mem::take(&mut waiting))?;
+            buffered_rows.push((row, record.actor));
+            if !self.is_terminal || buffered_rows.len() == TABLE_ROWS_MAX {
+                self.record_rows(columns, std::mem::take(&mut buffered_rows))?;
             }
         }
-        self.record_rows(columns, waiting)?;
+        self.record_rows(columns, buffered_rows)?;
         Ok(count)
     }
 
     /// Writes the rows of records, each with its actor.
     fn record_rows(
         &mut self,
-        columns: Columns,
+        columns: RecordColumns,
         rows: Vec<(Vec<String>, Option<String>)>,
     ) -> std::io::Result<()> {
         let has_actors = rows.iter().any(|(_, actor)| actor.is_some())
-            && (self.terminal || columns != Columns::Usual);
+            && (self.is_terminal || columns != RecordColumns::Standard);
         let mut headings = RECORD_HEADINGS.to_vec();
-        if columns == Columns::WithCollection {
+        if columns == RecordColumns::WithCollection {
             headings.insert(0, "collection");
         }
         // A terminal cuts the document, so it comes last. In a pipe, the other columns keep their numbers.
-        let actor_at = headings.len() - usize::from(self.terminal);
+        let actor_at = headings.len() - usize::from(self.is_terminal);
         if has_actors {
             headings.insert(actor_at, "actor");
         }
-        let complete = |(mut row, actor): (Vec<String>, Option<String>)| {
+        let with_actor = |(mut row, actor): (Vec<String>, Option<String>)| {
             if has_actors {
                 row.insert(actor_at, actor.unwrap_or_default());
             }
             row
         };
-        self.arranged(
+        self.write_table(
             &headings,
-            rows.into_iter().map(complete).collect(),
+            rows.into_iter().map(with_actor).collect(),
             ContentArrangement::Dynamic,
         )
     }
@@ -314,9 +314,9 @@ fn shorten(cell: &mut String) {
     }
 }
 
-fn record_row(record: &Record, terminal: bool) -> Vec<String> {
+fn record_row(record: &Record, is_terminal: bool) -> Vec<String> {
     let mut document = record.document.to_json();
-    if terminal {
+    if is_terminal {
         shorten(&mut document);
     }
     vec![
@@ -329,18 +329,18 @@ fn record_row(record: &Record, terminal: bool) -> Vec<String> {
 }
 
 /// Converts the fields of an object to rows of name and value. Nested fields get dotted names.
-fn flatten(name: &str, value: &Value, human: bool, rows: &mut Vec<Vec<String>>) {
+fn flatten(name: &str, value: &Value, is_terminal: bool, rows: &mut Vec<Vec<String>>) {
     match value {
         Value::Object(fields) => {
             for (field, value) in fields {
                 let dot = if name.is_empty() { "" } else { "." };
-                flatten(&format!("{name}{dot}{field}"), value, human, rows);
+                flatten(&format!("{name}{dot}{field}"), value, is_terminal, rows);
             }
         }
-        Value::Null if human => rows.push(pair(name, &"-")),
+        Value::Null if is_terminal => rows.push(pair(name, &"-")),
         Value::Null => rows.push(pair(name, &"")),
         Value::String(text) => rows.push(pair(name, text)),
-        Value::Number(number) if human && name.contains("bytes") => {
+        Value::Number(number) if is_terminal && name.contains("bytes") => {
             let bytes = HumanBytes(number.as_u64().unwrap_or_default());
             rows.push(pair(name, &format!("{number} ({bytes})")));
         }
@@ -357,53 +357,53 @@ pub fn printable(text: &str) -> String {
     if !text.chars().any(is_control) {
         return text.to_owned();
     }
-    let mut shown = String::with_capacity(text.len() + 8);
+    let mut escaped = String::with_capacity(text.len() + 8);
     for char in text.chars() {
         match is_control(char) {
-            true => write!(shown, "{}", char.escape_default()).expect("a String takes all"),
-            false => shown.push(char),
+            true => write!(escaped, "{}", char.escape_default()).expect("a String takes all"),
+            false => escaped.push(char),
         }
     }
-    shown
+    escaped
 }
 
 /// Prints a note to the user on stderr, as text or as a JSON object.
-pub fn note(format: Format, sentence: &str) {
+pub fn print_note(format: OutputFormat, sentence: &str) {
     // A note that cannot be printed must not stop the command.
     let _ = match format {
-        Format::Json => {
+        OutputFormat::Json => {
             writeln!(std::io::stderr(), "{}", serde_json::json!({ "note": sentence }))
         }
-        Format::Table => writeln!(std::io::stderr(), "note: {}", printable(sentence)),
+        OutputFormat::Table => writeln!(std::io::stderr(), "note: {}", printable(sentence)),
     };
 }
 
 /// Prints warnings about the values that a query has skipped, and the notes in `unknown_fields`. These notes replace
 /// the warnings that count exactly 0 records.
-pub fn note_left_out(left_out: &[Warning], unknown: &[String], format: Format) {
-    let is_shown = |it: &&Warning| unknown.is_empty() || it.count > 0 || !it.is_exact;
-    warn(format, left_out.iter().filter(is_shown));
-    unknown.iter().for_each(|sentence| note(format, sentence));
+pub fn print_skipped_values(skipped: &[Warning], unknown_fields: &[String], format: OutputFormat) {
+    let is_shown = |it: &&Warning| unknown_fields.is_empty() || it.count > 0 || !it.is_exact;
+    print_warnings(format, skipped.iter().filter(is_shown));
+    unknown_fields.iter().for_each(|sentence| print_note(format, sentence));
 }
 
 /// Prints warnings of the engine as notes. In JSON, the field `warning` has their codes and fields.
-pub fn warn<'w>(format: Format, warnings: impl IntoIterator<Item = &'w Warning>) {
+pub fn print_warnings<'w>(format: OutputFormat, warnings: impl IntoIterator<Item = &'w Warning>) {
     for warning in warnings {
         match format {
             // A note that cannot be printed must not stop the command.
-            Format::Json => drop(writeln!(
+            OutputFormat::Json => drop(writeln!(
                 std::io::stderr(),
                 "{}",
                 serde_json::json!({ "note": warning.message, "warning": warning })
             )),
-            Format::Table => note(format, &warning.message),
+            OutputFormat::Table => print_note(format, &warning.message),
         }
     }
 }
 
 /// Prints the notes about the types in a query.
-pub fn note_types(find: &Find, format: Format) {
-    similar::type_notes(find).iter().for_each(|sentence| note(format, sentence));
+pub fn print_type_notes(find: &Find, format: OutputFormat) {
+    similar::type_notes(find).iter().for_each(|sentence| print_note(format, sentence));
 }
 
 #[cfg(test)]

@@ -9,17 +9,17 @@ use blockdb_transfer::period::COMMIT_TIME;
 use blockdb_transfer::{When, period};
 use clap::Args;
 
-use crate::args::parsed;
-use crate::output::{Format, note, warn};
+use crate::args::option_parser;
+use crate::output::{OutputFormat, print_note, print_warnings};
 
 /// A period of commit times. The default is all time.
 #[derive(Args, Clone, Debug, Default)]
-pub struct Period {
+pub struct PeriodArgs {
     /// Only records at or after this time: today, yesterday, 15m, 2h, 7d, 2026-03-03 or 2026-03-03T12:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = parsed(When::parse))]
+    #[arg(long, value_name = "TIME", value_parser = option_parser(When::parse))]
     pub since: Option<When>,
     /// Only records up to this time, or to the end of this day
-    #[arg(long, value_name = "TIME", value_parser = parsed(When::parse))]
+    #[arg(long, value_name = "TIME", value_parser = option_parser(When::parse))]
     pub until: Option<When>,
     /// Time zone in which days begin, such as Europe/Zurich [default: UTC]
     #[arg(long, value_name = "ZONE")]
@@ -29,7 +29,7 @@ pub struct Period {
     resolved: OnceLock<period::Period>,
 }
 
-impl Deref for Period {
+impl Deref for PeriodArgs {
     type Target = period::Period;
 
     fn deref(&self) -> &period::Period {
@@ -42,7 +42,7 @@ impl Deref for Period {
 #[derive(Args, Clone, Debug, Default)]
 pub struct EventPeriod {
     #[command(flatten)]
-    pub period: Period,
+    pub period: PeriodArgs,
     /// Field with the time of a record, or $time for the commit time [default: time_field, or else $time]
     #[arg(long, value_name = "FIELD")]
     pub time: Option<String>,
@@ -56,7 +56,7 @@ pub struct EventPeriod {
 
 impl EventPeriod {
     /// Adds the period to a filter.
-    pub fn narrow(&self, collection: &Collection, filter: Object) -> Result<Object> {
+    pub fn add_to_filter(&self, collection: &Collection, filter: Object) -> Result<Object> {
         let period = self.period.by(collection, self.time.as_deref())?;
         self.used.get_or_init(|| period.field().map(str::to_owned));
         if period.field() == Some(followed::TIME) && !period.is_open() {
@@ -70,19 +70,19 @@ impl EventPeriod {
 
     /// Prints whether the period refers to a field or to the commit time, unless the user has chosen this. The commit
     /// time is the default, so it is only mentioned for an empty result.
-    pub fn note(&self, is_empty: bool, format: Format) {
+    pub fn print_time_source(&self, is_empty: bool, format: OutputFormat) {
         if let Some(warnings) = self.warnings.get() {
-            return warn(format, warnings);
+            return print_warnings(format, warnings);
         }
         match self.used.get().filter(|_| self.time.is_none() && !self.period.is_open()) {
-            Some(Some(field)) => note(
+            Some(Some(field)) => print_note(
                 format,
                 &format!(
                     "the period is that of the field {field:?}; --time '{COMMIT_TIME}' uses the commit time"
                 ),
             ),
             Some(None) if is_empty => {
-                note(
+                print_note(
                     format,
                     "the period is that of the commit time; --time FIELD uses the time in a field",
                 );
@@ -96,7 +96,7 @@ impl EventPeriod {
 #[derive(Args, Clone, Debug, Default)]
 pub struct LogPeriod {
     #[command(flatten)]
-    pub period: Period,
+    pub period: PeriodArgs,
     /// Field with the time for --since and --until [default: the commit time]
     #[arg(long, value_name = "FIELD")]
     pub time: Option<String>,
@@ -109,16 +109,16 @@ impl LogPeriod {
     }
 
     /// Prints that the period refers to the commit time, if queries of this collection would use the event time.
-    pub fn note(&self, collection: &Collection, format: Format) -> Result<()> {
+    pub fn print_time_source(&self, collection: &Collection, format: OutputFormat) -> Result<()> {
         if let (None, Some(field)) = (&self.time, self.period.by(collection, None)?.field()) {
-            let other = format!("--time {field:?} uses the event time");
-            note(format, &format!("the period is that of the commit time; {other}"));
+            let hint = format!("--time {field:?} uses the event time");
+            print_note(format, &format!("the period is that of the commit time; {hint}"));
         }
         Ok(())
     }
 
     /// Adds the period to a filter.
-    pub fn narrow(&self, collection: &Collection, filter: Object) -> Result<Object> {
+    pub fn add_to_filter(&self, collection: &Collection, filter: Object) -> Result<Object> {
         match self.field() {
             Some(field) => self.period.by(collection, Some(field))?.narrow_object(filter),
             None => self.period.narrow_object(filter),
@@ -127,9 +127,9 @@ impl LogPeriod {
 }
 
 impl Deref for LogPeriod {
-    type Target = Period;
+    type Target = PeriodArgs;
 
-    fn deref(&self) -> &Period {
+    fn deref(&self) -> &PeriodArgs {
         &self.period
     }
 }

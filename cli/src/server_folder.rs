@@ -5,17 +5,17 @@ use std::path::Path;
 use blockdb::hosting::node::founding;
 use blockdb::{Db, Error, MasterKey, Options, Result};
 use blockdb_server::Config;
-use blockdb_server::setup::{DATABASE, ServerFolder};
+use blockdb_server::setup::{DATA_FOLDER, ServerFolder};
 
 use crate::args::{Cli, Command};
-use crate::commands::servers::health::own_url;
+use crate::commands::servers::health::folder_server_url;
 use crate::files::read_text;
-use crate::output::note;
+use crate::output::print_note;
 
 impl Cli {
     /// Sets [`Cli::server_folder`] if the command line names such a folder, or the database in it.
     pub fn find_server_folder(&mut self) -> Result<()> {
-        let served = match &self.command {
+        let serve_root = match &self.command {
             Command::Serve(serve) => {
                 let root = serve.folder.as_deref();
                 if let Some((invitation, root)) =
@@ -30,46 +30,47 @@ impl Cli {
             Command::Init(_) | Command::Dev(_) => return Ok(()),
             _ => None,
         };
-        let named = match served {
+        let named_folder = match serve_root {
             Some(_) if self.has_db_argument => {
                 return Err(Error::invalid("`serve FOLDER` takes no --db: it serves FOLDER/data"));
             }
-            Some(root) => Some(ServerFolder::at(root)?),
+            Some(root) => Some(ServerFolder::open(root)?),
             None if self.folder().is_err() => return Ok(()),
-            None => ServerFolder::named_by(&self.db),
+            None => ServerFolder::detect(&self.db),
         };
-        if let Some(folder) = &named {
+        if let Some(folder) = &named_folder {
             self.db = folder.database();
             self.has_default_db = false;
             self.names_server_folder = true;
-        } else if ServerFolder::around(&self.db.join(DATABASE), DATABASE).is_some() {
+        } else if ServerFolder::containing(&self.db.join(DATA_FOLDER), DATA_FOLDER).is_some() {
             // Earlier versions have created such a database when a command named the folder of a server.
-            let shown = self.db.display();
+            let dir_name = self.db.display();
             let warning = format!(
-                "warning: this uses a second database in {shown}; that of the server is {shown}/{DATABASE}"
+                "warning: this uses a second database in {dir_name}; that of the server is {dir_name}/{DATA_FOLDER}"
             );
-            note(self.output, &warning);
+            print_note(self.output, &warning);
         }
-        self.server_folder = named.or_else(|| ServerFolder::around(&self.db, DATABASE));
+        self.server_folder =
+            named_folder.or_else(|| ServerFolder::containing(&self.db, DATA_FOLDER));
 
         match self.server_folder.clone().filter(|_| self.names_server_folder) {
-            Some(folder) => self.reach_server(&folder),
+            Some(folder) => self.set_connection_defaults(&folder),
             None => Ok(()),
         }
     }
 
     /// Sets the URL, the CA and the operator's token for the commands that connect to the server of `folder`.
-    fn reach_server(&mut self, folder: &ServerFolder) -> Result<()> {
+    fn set_connection_defaults(&mut self, folder: &ServerFolder) -> Result<()> {
         let needs_url = match &self.command {
             // It finds the address itself, because some of its actions need the files.
             Command::Cluster(_) => false,
             Command::Backup(backup) if backup.now => true,
-            Command::Key(key) if key.suits_server() && folder.is_in_use() => true,
+            Command::Key(key) if key.can_run_on_server() && folder.is_in_use() => true,
             Command::Encrypt(encrypt) if !encrypt.status && folder.is_in_use() => true,
             Command::Stats(_) if self.is_running_node(folder)? => true,
             _ => return Ok(()),
         };
-        if !self.has_authority() {
+        if !self.has_ca() {
             let authority = folder.settings()?.tls.authority;
             self.ca = (!authority.is_empty()).then(|| authority.into());
         }
@@ -77,7 +78,7 @@ impl Cli {
             self.token_file = folder.operator_token();
         }
         if needs_url {
-            self.db = own_url(self)?.into();
+            self.db = folder_server_url(self)?.into();
             self.server_folder = None;
             self.names_server_folder = false;
         }
@@ -93,15 +94,15 @@ impl Cli {
         };
         let mut options = self.connect_options()?;
         let authority = folder.settings()?.tls.authority;
-        if !self.has_authority() && !authority.is_empty() {
+        if !self.has_ca() && !authority.is_empty() {
             options = options.ca(&authority);
         }
-        let writer = folder.writer_token().filter(|_| self.suits_writer());
+        let writer = folder.writer_token().filter(|_| self.needs_only_writer_role());
         if let Some(path) = writer.or_else(|| folder.operator_token()).filter(|_| !self.has_token())
         {
             options = options.token(read_text(&path)?.trim());
         }
-        self.connect_with(options, &own_url(self)?).map(Some)
+        self.connect_with(options, &folder_server_url(self)?).map(Some)
     }
 
     /// [`Cli::connect_to_node`] for a read. Without a token for it, this returns `None`, and the caller reads the files.
@@ -109,11 +110,11 @@ impl Cli {
         let Some(folder) = self.server_folder.as_ref().filter(|_| self.names_server_folder) else {
             return Ok(None);
         };
-        if self.suits_writer() && (self.has_token() || folder.writer_token().is_some()) {
+        if self.needs_only_writer_role() && (self.has_token() || folder.writer_token().is_some()) {
             return self.connect_to_node();
         }
         if self.is_running_node(folder)? {
-            note(
+            print_note(
                 self.output,
                 "this reads the files of a running node, which lack its newest records; for these, name its URL and a token",
             );
@@ -122,7 +123,7 @@ impl Cli {
     }
 
     /// Whether the command is one for the role `writer`, which cannot read reserved collections.
-    fn suits_writer(&self) -> bool {
+    fn needs_only_writer_role(&self) -> bool {
         use Command::{
             Aggregate, Checkpoint, Collections, Count, Create, Describe, Diff, Evidence, Export,
             Find, Follow, Get, History, Import, Index, Insert, Prove, Put, Scan, Seal, Search, Txn,
@@ -149,15 +150,15 @@ impl Cli {
     }
 
     /// Whether the command line or the environment names the CA of a server.
-    pub fn has_authority(&self) -> bool {
+    pub fn has_ca(&self) -> bool {
         self.ca.is_some() || has_variable("BLOCKDB_CA")
     }
 
     /// If the user has named the folder of a node, sets the address on which this node listens for clients.
-    pub fn listen_as_node(&self, config: &mut Config, options: &Options) -> Result<()> {
+    pub fn set_node_listen_address(&self, config: &mut Config, options: &Options) -> Result<()> {
         if self.names_server_folder && founding::is_member(options, &self.db)? {
             let announced = founding::client_address(options, &self.db)?;
-            config.server.listen = ServerFolder::listen_of_node(config, &announced)?;
+            config.server.listen = ServerFolder::node_listen_address(config, &announced)?;
         }
         Ok(())
     }

@@ -6,18 +6,18 @@
 //! optimised build.
 
 /// Whether this run tries a part of the cases only.
-fn is_short() -> bool {
+fn is_sampling() -> bool {
     cfg!(debug_assertions) && std::env::var_os("BLOCKDB_FULL").is_none()
 }
 
 /// The number of cases for a test that tries `full` of them in a soak.
 pub fn cases(full: u32) -> u32 {
-    one_in(10, full)
+    reduced_cases(10, full)
 }
 
 /// The number of cases for a slow test: `full` in a soak, one in `stride` of them otherwise.
-pub fn one_in(every: u32, full: u32) -> u32 {
-    if is_short() { full.div_ceil(every) } else { full }
+pub fn reduced_cases(stride: u32, full: u32) -> u32 {
+    if is_sampling() { full.div_ceil(stride) } else { full }
 }
 
 /// `BLOCKDB_SEED`, or 0 if it is not set.
@@ -27,12 +27,12 @@ fn seed() -> u64 {
 }
 
 /// Whether this run tries case `number`: every one in a soak, one in `stride` otherwise.
-pub fn is_sampled(every: u64, number: u64) -> bool {
-    !is_short() || number % every == seed() % every
+pub fn is_sampled(stride: u64, number: u64) -> bool {
+    !is_sampling() || number % stride == seed() % stride
 }
 
 /// The elements of `all` that this run tries: every one in a soak, one in `stride` otherwise.
-pub fn sample<T>(every: usize, all: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
-    let every = if is_short() { every } else { 1 };
-    all.into_iter().skip(seed() as usize % every).step_by(every)
+pub fn sample<T>(stride: usize, all: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    let stride = if is_sampling() { stride } else { 1 };
+    all.into_iter().skip(seed() as usize % stride).step_by(stride)
 }

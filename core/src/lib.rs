@@ -67,13 +67,13 @@ pub mod hosting;
 #[cfg_attr(doc, doc(hidden))]
 pub mod internals;
 mod ledger;
+mod legacy_messages;
 mod limits;
 mod lsm;
 mod maps;
 mod query;
 #[cfg(feature = "cluster")]
 mod raft;
-mod released;
 mod schema;
 mod shard;
 #[cfg(all(feature = "cluster", feature = "client"))]
@@ -107,9 +107,9 @@ pub use api::operation::erasure::{DueRecords, Erased, HoldInfo};
 pub use api::{
     AgainstReport, BlockInfo, BulkCause, BulkError, BulkResult, Checked, Collection,
     CollectionInfo, CommitInfo, Cosigned, Db, Event, Events, Explain, Find, FindQuery, IndexInfo,
-    InsertMany, IntoFilter, IntoItem, KeyBounds, Keyed, LogBound, Model, Observed, OperationList,
-    OperationResult, OperationResults, Page, Place, Record, RecordRef, Records, RequestId, Scan,
-    SchemaInfo, Stopper, SubjectOptions, Transaction, TransactionCollection, TransactionFind,
+    InsertMany, IntoFilter, IntoItem, KeyBounds, Keyed, LogBound, LogPosition, Model, Observed,
+    OperationList, OperationResult, OperationResults, Page, Record, RecordRef, Records, RequestId,
+    Scan, SchemaInfo, Stopper, SubjectOptions, Transaction, TransactionCollection, TransactionFind,
     Trust, VerifiedLeaf, VerifiedLeaves, Watch, Witness, WitnessReply, WrittenInfo, check,
     check_with, unpack,
 };
@@ -118,36 +118,40 @@ pub use api::{
 pub use api::{ConnectOptions, Reads};
 pub use archive::ArchiveSettings;
 pub use backup::BackupReport;
-pub use backup::keep::Keep;
 pub use backup::restore::{RestoreReport, RestoredCollection, restore, restore_at};
+pub use backup::retention::BackupRetention;
 pub use backup::schedule::ScheduledBackups;
 pub use backup::scrub::{BackupState, VerifiedBackup};
 pub use collection::CollectionOptions;
 pub use collection::descriptor::Tombstone;
 pub use database::archive::ArchiveInfo;
-pub use database::archive::unused::{ArchiveOptions, ArchiveReport, UnusedObjects};
+pub use database::archive::garbage_collection::{ArchiveOptions, ArchiveReport, UnusedObjects};
 pub use database::encrypt::EncryptionStatus;
-pub use database::model::IndexOptions;
 pub use database::proofs::ProveOptions;
 pub use database::proofs::export_tlog::TlogExport;
 pub use database::proofs::keyring::{KeyPair, KeySource};
 pub use database::repair::RepairReport;
+pub use database::schema_and_indexes::IndexOptions;
 pub use database::stats::{CollectionStats, DatabaseStats, GrowthStats, IndexStats};
 pub use database::{Options, RecoveryReport};
 pub use disk::encryption::MasterKey;
 pub use document::{Document, DocumentRef, Object, Timestamp, Value};
+pub use erasure::erasure_file::AppliedErasures;
 pub use erasure::expire::ExpiryReport;
-pub use erasure::file::AppliedErasures;
 pub use erasure::records::EraseOptions;
 pub use erasure::subjects::{
     ErasedFrom, ErasureEntry, SubjectExport, SubjectOutcome, SubjectRecord, SubjectReport,
 };
 pub use error::{BulkStop, Code, Error, Reason, Result, Violation};
 pub use proof::answer::{AnswerOptions, Auditor};
-pub use query::{Aggregate, Aggregation, LeftOut, Period, Tally, Warning};
+pub use query::{Aggregate, Aggregation, LeftOut, Period, QueryWarnings, Warning};
 pub use shard::environment::{Durability, Tuning};
 pub use shard::read::KeyRange;
 pub use transaction::{ErasedRevisions, OnError, TransactionOptions, TransactionState};
 pub use verify::{
     ErasedBy, Fault, Interrupted, NotCompared, VerifiedCollection, VerifyOptions, VerifyReport,
 };
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{BackupRetention as Keep, LogPosition as Place, QueryWarnings as Tally};

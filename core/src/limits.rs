@@ -29,14 +29,14 @@ pub const MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + (1 << 20);
 pub const REQUESTS_MAX: usize = 200_000;
 /// The items of a message from server to client, unless a single one is larger. gRPC clients accept
 /// messages of 4 MiB by default; the rest is for other fields.
-pub const ANSWER_BYTES_MAX: usize = (4 << 20) - (64 << 10);
+pub const RESPONSE_BYTES_MAX: usize = (4 << 20) - (64 << 10);
 /// A page of results.
 pub const PAGE_RECORDS_MAX: usize = 1000;
 /// A page ends after the document with which it reaches this size. A thousand documents of the
 /// maximum size would need 16 GiB of memory.
 pub const PAGE_BYTES_MAX: usize = 8 << 20;
 /// Revisions that a diff reads with one query. Their sort fits into `SORT_BYTES_MAX`, even with the longest keys.
-pub const DIFF_RECORDS_AT_ONCE: u64 = 25_000;
+pub const DIFF_BATCH_RECORDS: u64 = 25_000;
 /// Memory for sorting without an index. A larger sort needs a limit or an index.
 pub const SORT_BYTES_MAX: u64 = 64 << 20;
 /// Records that one query remembers to avoid duplicates. This needs at most 64 MiB, and much less for neighbouring
@@ -51,7 +51,7 @@ pub const PERIOD_BYTES_MAX: usize = 2 << 20;
 pub const SIGNING_COMMAND_MS_MAX: u64 = 10_000;
 /// Bytes read from the output of such a program: a key line, a signature, or the start of an error
 /// message.
-pub const SIGNING_COMMAND_ANSWER_BYTES_MAX: u64 = 4 << 10;
+pub const SIGNING_COMMAND_OUTPUT_BYTES_MAX: u64 = 4 << 10;
 /// Logs whose checkpoints a client remembers. Each is verified when the file is opened, in 40 us.
 pub const TRUST_ORIGINS_MAX: usize = 10_000;
 /// The file of checkpoints that a client remembers. It is always replaced as a whole. Checkpoints
@@ -71,18 +71,18 @@ pub const LOCK_WAIT_MS_MAX: u64 = 30_000;
 pub const WORKER_RETRIES_MS_MAX: u64 = 10_000;
 /// Time limit for waiting while no worker finishes anything. A table of 32 MiB, a block, or a
 /// ledger segment of 256 MiB takes less on any working disk.
-pub const WORKER_SILENCE_MS_MAX: u64 = 300_000;
+pub const WORKER_STALL_MS_MAX: u64 = 300_000;
 /// Write rate, in bytes per second, when compaction is late by one table. It is half of that for
 /// two tables, and so on. Two workers merge about this fast on one SATA disk.
-pub const SLOWED_BYTES_PER_S: u64 = 50_000_000;
+pub const THROTTLED_BYTES_PER_S: u64 = 50_000_000;
 /// The longest delay of one slowed write, so that even the largest batch does not seem to hang.
-pub const SLOWED_MS_MAX: u64 = 1_000;
+pub const THROTTLE_DELAY_MS_MAX: u64 = 1_000;
 /// The longest timeout of a transaction. An abandoned transaction holds its locks for this time.
 pub const TRANSACTION_MS_MAX: u64 = 3_600_000;
 /// Locks of one transaction. Each needs about forty bytes until the transaction ends.
 pub const TRANSACTION_LOCKS_MAX: usize = 1_000_000;
 /// Ranges and filters read by one transaction. Every write to the collection is compared with each.
-pub const TRANSACTION_READINGS_MAX: usize = 1_000;
+pub const TRANSACTION_PREDICATES_MAX: usize = 1_000;
 /// Prepared, unresolved transactions in one shard. Each holds its locks and is part of every
 /// restart point. More than this means that a coordinator is faulty.
 pub const PREPARED_MAX: usize = 10_000;
@@ -106,7 +106,7 @@ pub const TOMBSTONE_MS: u64 = 48 * 3_600_000;
 pub const TOMBSTONES_MAX: usize = 1 << 18;
 /// How far the start time in a transaction's id may be ahead of this clock. When the outcome of an
 /// id from a faster clock is forgotten, other transactions would be refused as too old.
-pub const BEGUN_AHEAD_MS_MAX: u64 = 60_000;
+pub const START_TIME_SKEW_MS_MAX: u64 = 60_000;
 /// Nesting of filters. Bounds the recursion of parsing and matching; part of the public API.
 pub const FILTER_DEPTH_MAX: usize = 32;
 /// Conditions and nested filters of one filter. Each may be evaluated for every record.
@@ -157,7 +157,7 @@ pub const NAMED_COLUMNS_MAX: usize = 32;
 pub const PROJECTION_FIELDS_MAX: usize = 1000;
 /// Records that may be read to count the values that a query has skipped, even if the query reads fewer. This takes a
 /// few milliseconds.
-pub const LEFT_OUT_RECORDS_MIN: u64 = 20_000;
+pub const SKIPPED_SCAN_RECORDS_MIN: u64 = 20_000;
 /// Records of a sort that are examined for amounts and times as text: so many that it reads, and so many that it
 /// returns.
 pub const SORT_EXAMINED_MAX: u64 = 1000;
@@ -168,7 +168,7 @@ pub const IMPORT_PROFILE_BYTES_MAX: usize = 256 << 10;
 /// The setting `time_format`. It is interpreted for each value.
 pub const TIME_FORMAT_BYTES_MAX: usize = 100;
 /// Fields of a filter whose type mismatches are counted. Each needs a query of its own.
-pub const NOTED_FIELDS_MAX: usize = 16;
+pub const MISMATCH_FIELDS_MAX: usize = 16;
 /// Ranges that a plan reads in one index. A whole `$in` list can become single points.
 pub const PLAN_RANGES_MAX: usize = FILTER_VALUES_MAX;
 /// The total size of the bounds of these ranges. Beyond it, the plan reads one wider range.
@@ -192,7 +192,7 @@ pub const SCHEMA_COMPARE_STEPS_MAX: usize = 1 << 20;
 /// maximum size needs a quarter of this for one union.
 pub const SCHEMA_CHECK_STEPS_MAX: usize = 1 << 26;
 /// Depth of nested unions, in a schema and in a document together. Bounds recursion.
-pub const SCHEMA_UNIONS_DEEP_MAX: usize = 300;
+pub const SCHEMA_UNION_DEPTH_MAX: usize = 300;
 /// The text of a pattern. Two bytes such as `\w` expand to kilobytes before any other limit
 /// applies.
 pub const SCHEMA_PATTERN_BYTES_MAX: usize = 1024;
@@ -235,7 +235,7 @@ pub const CLOCK_STEP_MS_MAX: i64 = 1_000;
 pub const CLOCK_CORRECTION_DIVISOR: i64 = 20;
 /// Differences between commit times and the machine's clock are reported from this size on. Smaller
 /// ones disappear without action.
-pub const CLOCK_APART_MS_MAX: i64 = 60_000;
+pub const CLOCK_SKEW_MS_MAX: i64 = 60_000;
 /// Opening a database reports a clock that is further ahead of the last commit than this. Few
 /// databases are idle for longer, and a wrong date is often off by years.
 pub const CLOCK_IDLE_MS_MAX: i64 = 30 * 24 * 3_600_000;

@@ -23,15 +23,15 @@ pub(crate) trait ColdSort<T> {
 impl<T> ColdSort<T> for [T] {
     fn cold_sort_by(&mut self, mut compare: impl FnMut(&T, &T) -> Ordering) {
         if self.len() > 1 {
-            let order = order(self.len(), &mut |a, b| compare(&self[a], &self[b]));
-            arrange(order, &mut |a, b| self.swap(a, b));
+            let order = sorted_indexes(self.len(), &mut |a, b| compare(&self[a], &self[b]));
+            apply_permutation(order, &mut |a, b| self.swap(a, b));
         }
     }
 }
 
 /// For each position of the sorted list, the position at which its item is now.
 #[inline(never)]
-fn order(length: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<usize> {
+fn sorted_indexes(length: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<usize> {
     let mut order: Vec<usize> = (0..length).collect();
     order.sort_by(|a, b| compare(*a, *b));
     order
@@ -39,15 +39,15 @@ fn order(length: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Ve
 
 /// Moves the items to their positions, along the cycles of the permutation.
 #[inline(never)]
-fn arrange(mut order: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
+fn apply_permutation(mut order: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
     for start in 0..order.len() {
-        let mut at = start;
-        while order[at] != start {
-            let from = std::mem::replace(&mut order[at], at);
-            swap(at, from);
-            at = from;
+        let mut index = start;
+        while order[index] != start {
+            let from = std::mem::replace(&mut order[index], index);
+            swap(index, from);
+            index = from;
         }
-        order[at] = at;
+        order[index] = index;
     }
 }
 

@@ -105,7 +105,7 @@ const ENGINE_EXCEPTIONS: &[Exception] = &[
     // A database stores which backups run, reports their schedule, and lets a cluster back up its other groups.
     Exception { user: "database/mod.rs", used: "backup::BackupActivity" },
     Exception { user: "database/stats.rs", used: "backup::schedule::ScheduledBackups" },
-    Exception { user: "database/others.rs", used: "backup" },
+    Exception { user: "database/other_groups.rs", used: "backup" },
     // The one description of an operation includes how the embedded engine runs it.
     Exception { user: "api/operation", used: "embedded" },
     // Programs use parts of both engines through aliases in `api`.
@@ -120,8 +120,8 @@ const SERVER_EXCEPTIONS: &[Exception] = &[
     // Each job checks its own settings.
     Exception { user: "config", used: "jobs" },
     // The queue of inserts is tested through both protocols.
-    Exception { user: "requests/inserts/tests.rs", used: "http" },
-    Exception { user: "requests/inserts/tests.rs", used: "grpc" },
+    Exception { user: "requests/insert_queue/tests.rs", used: "http" },
+    Exception { user: "requests/insert_queue/tests.rs", used: "grpc" },
 ];
 
 const FILES_PER_FOLDER_MAX: usize = 25;

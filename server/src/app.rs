@@ -6,29 +6,29 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use axum::http::Extensions;
-use blockdb::api::catalogue::{On, needs};
-use blockdb::api::operation::{Control, Offer};
-use blockdb::api::parts::{self, Revisions};
+use blockdb::api::catalogue::{OperationTarget, needs};
+use blockdb::api::operation::{Control, Registration};
+use blockdb::api::pagination::{self, Revisions};
 use blockdb::hosting::Database;
-use blockdb::hosting::access::{self, AccessRequest, Needs, Permission, Room};
-use blockdb::hosting::node::groups::{Hub, PrefixFeed};
+use blockdb::hosting::access::{self, AccessRequest, Needs, Permission, TenantQuota};
+use blockdb::hosting::node::groups::{GroupRouter, PrefixFeed};
 use blockdb::proof::{Receipt, decode_leaf};
 use blockdb::{
     Code, Db, Document, Error, OperationResult, ProveOptions, Record, Result, Timestamp,
 };
 
 use crate::config::{AuthSettings, Limits};
-use crate::jobs::attesting::Attesting;
-use crate::jobs::backups::Backups;
-use crate::node::cluster::Contact;
-use crate::requests::access::{Access, Caller, FeedPlace};
-use crate::requests::commits::Commits;
-use crate::requests::front::Presence;
-use crate::requests::given_up::Refused;
-use crate::requests::inserts::Inserts;
-use crate::requests::sharing::Shares;
-use crate::requests::traffic::Traffic;
-use crate::requests::transactions::Transactions;
+use crate::jobs::attestation::AttestationJobs;
+use crate::jobs::backups::BackupScheduler;
+use crate::node::cluster::LeaderContact;
+use crate::requests::access::{Authenticator, Caller, FeedPermit};
+use crate::requests::admission::PermitPools;
+use crate::requests::cancelled_writes::CancelledWrites;
+use crate::requests::commit_notifier::CommitNotifier;
+use crate::requests::insert_queue::InsertQueue;
+use crate::requests::middleware::RequestClient;
+use crate::requests::traffic::TrafficCounters;
+use crate::requests::transactions::OpenTransactions;
 
 /// The state of a server for one caller; cheap to clone.
 #[derive(Clone, Debug, blockdb_derive::ThreadSafe)]
@@ -38,11 +38,11 @@ pub struct App {
     /// The caller; `None` if the server does not authenticate, or for the server itself.
     pub caller: Option<Caller>,
     /// Open transactions of the caller.
-    pub transactions: Transactions,
+    pub transactions: OpenTransactions,
     /// The ids of the transactions inside whose functions the client makes the current call, separated by commas.
-    pub inside: Option<Arc<str>>,
+    pub enclosing_transactions: Option<Arc<str>>,
     /// The client of the current request.
-    pub(crate) presence: Option<Arc<Presence>>,
+    pub(crate) client: Option<Arc<RequestClient>>,
     state: Arc<ServerState>,
 }
 
@@ -50,38 +50,38 @@ pub struct App {
 /// count.
 #[derive(Debug)]
 pub struct ServerState {
-    /// The engine without any checks. Operations of a caller get it from [`App::reach`].
+    /// The engine without any checks. Operations of a caller get it from [`App::checked_engine`].
     pub engine: Arc<Database>,
     /// Authentication.
-    pub access: Arc<Access>,
+    pub access: Arc<Authenticator>,
     /// Wakes feeds.
-    pub commits: Commits,
+    pub commits: CommitNotifier,
     /// Single inserts that wait to be committed together.
-    pub inserts: Inserts,
+    pub inserts: InsertQueue,
     /// The contact of this node with its cluster, if it belongs to one.
-    pub contact: Option<Contact>,
+    pub cluster_contact: Option<LeaderContact>,
     /// Scheduled backups.
-    pub backups: Arc<Backups>,
+    pub backups: Arc<BackupScheduler>,
     /// The jobs that get the logs of `engine` cosigned, published and time-stamped. The server sets this once.
-    attesting: OnceLock<Weak<Attesting>>,
+    attestation_jobs: OnceLock<Weak<AttestationJobs>>,
     /// The last complete verification of each collection on this node.
     #[cfg(feature = "console")]
     pub(crate) verifications: Arc<blockdb_console::trust::Verifications>,
     /// Number of requests that ended in a panic.
     pub panics: Arc<AtomicU64>,
     /// The requests of each token and collection.
-    pub(crate) traffic: Arc<Traffic>,
+    pub(crate) traffic: Arc<TrafficCounters>,
     /// The writes that clients have cancelled.
-    pub(crate) refused: Arc<Refused>,
+    pub(crate) cancelled_writes: Arc<CancelledWrites>,
     /// The permits to run calls. A reload of the configuration can replace the pools atomically.
-    pub(crate) shares: Arc<ArcSwap<Shares>>,
+    pub(crate) permit_pools: Arc<ArcSwap<PermitPools>>,
     /// The groups of the cluster, if [`App::db`] is the whole database and `engine` only its group 0.
-    hub: Option<Arc<Hub>>,
+    group_router: Option<Arc<GroupRouter>>,
 }
 
 /// A request extension with the [`App`] that serves the request: that of a group other than 0, or of all groups.
 #[derive(Clone, Debug)]
-pub(crate) struct Chosen(pub App);
+pub(crate) struct RoutedApp(pub App);
 
 impl Deref for App {
     type Target = ServerState;
@@ -94,7 +94,7 @@ impl Deref for App {
 impl App {
     /// Serves `db` without authentication, with up to `calls_max` concurrent calls and `queue_max` waiting ones.
     pub fn new(db: Db, calls_max: usize, queue_max: usize) -> Self {
-        let access = Access::new(&db, &AuthSettings::default());
+        let access = Authenticator::new(&db, &AuthSettings::default());
         let access = access.expect("the default settings name no files");
         let [calls_max, queue_max] =
             [calls_max, queue_max].map(|max| u32::try_from(max).unwrap_or(u32::MAX));
@@ -105,41 +105,45 @@ impl App {
     /// Serves `db` as `access` allows it. A node of a cluster has a `contact` with the others.
     pub fn with_access(
         db: Db,
-        access: Arc<Access>,
-        contact: Option<Contact>,
+        access: Arc<Authenticator>,
+        cluster_contact: Option<LeaderContact>,
         limits: &Limits,
     ) -> Self {
         let state = ServerState {
             engine: db.database().clone(),
             access,
-            commits: Commits::new(db.database().commits()),
-            inserts: Inserts::default(),
-            contact,
+            commits: CommitNotifier::new(db.database().commit_signal()),
+            inserts: InsertQueue::default(),
+            cluster_contact,
             backups: Arc::default(),
-            attesting: OnceLock::new(),
+            attestation_jobs: OnceLock::new(),
             #[cfg(feature = "console")]
             verifications: Arc::default(),
             panics: Arc::default(),
             traffic: Arc::default(),
-            refused: Arc::default(),
-            shares: Arc::new(ArcSwap::from_pointee(Shares::new(limits))),
-            hub: None,
+            cancelled_writes: Arc::default(),
+            permit_pools: Arc::new(ArcSwap::from_pointee(PermitPools::new(limits))),
+            group_router: None,
         };
         App::with_state(db, state)
     }
 
     /// Serves another group of the same node, with the same users and limits.
-    pub(crate) fn of_group(&self, db: Db, contact: Contact) -> Self {
+    pub(crate) fn for_group(&self, db: Db, contact: LeaderContact) -> Self {
         let state = self.state_for(&db, Some(contact));
         App::with_state(db, state)
     }
 
     /// Serves the whole database of a cluster with several groups, with the same users and limits.
-    pub(crate) fn of_whole(&self, hub: &Arc<Hub>, contact: Contact) -> Result<Self> {
-        let db = hub.whole()?;
+    pub(crate) fn for_all_groups(
+        &self,
+        group_router: &Arc<GroupRouter>,
+        contact: LeaderContact,
+    ) -> Result<Self> {
+        let db = group_router.cluster_db()?;
         let state = ServerState {
-            hub: Some(hub.clone()),
-            commits: Commits::of_other_nodes(),
+            group_router: Some(group_router.clone()),
+            commits: CommitNotifier::polling(),
             ..self.state_for(&db, Some(contact))
         };
         Ok(App::with_state(db, state))
@@ -147,46 +151,47 @@ impl App {
 
     /// Serves a folder that was opened read-only, with the same limits.
     #[cfg(feature = "console")]
-    pub(crate) fn of_snapshot(&self, db: Db) -> Self {
+    pub(crate) fn for_snapshot(&self, db: Db) -> Self {
         let state = self.state_for(&db, None);
         App::with_state(db, state)
     }
 
     /// Registers the jobs that attest the logs of this group. Only the first call has an effect.
-    pub(crate) fn set_attesting(&self, attesting: &Arc<Attesting>) {
-        self.attesting.get_or_init(|| Arc::downgrade(attesting));
+    pub(crate) fn set_attestation_jobs(&self, jobs: &Arc<AttestationJobs>) {
+        self.attestation_jobs.get_or_init(|| Arc::downgrade(jobs));
     }
 
     /// The jobs that attest the logs of this group, if a server runs them.
-    pub fn attesting(&self) -> Option<Arc<Attesting>> {
-        self.attesting.get()?.upgrade()
+    pub fn attestation_jobs(&self) -> Option<Arc<AttestationJobs>> {
+        self.attestation_jobs.get()?.upgrade()
     }
 
-    fn state_for(&self, db: &Db, contact: Option<Contact>) -> ServerState {
+    fn state_for(&self, db: &Db, cluster_contact: Option<LeaderContact>) -> ServerState {
         ServerState {
             engine: db.database().clone(),
             access: self.access.clone(),
-            commits: Commits::new(db.database().commits()),
-            inserts: Inserts::default(),
-            contact,
+            commits: CommitNotifier::new(db.database().commit_signal()),
+            inserts: InsertQueue::default(),
+            cluster_contact,
             backups: self.backups.clone(),
-            attesting: OnceLock::new(),
+            attestation_jobs: OnceLock::new(),
             #[cfg(feature = "console")]
             verifications: self.verifications.clone(),
             panics: self.panics.clone(),
             traffic: self.traffic.clone(),
-            refused: self.refused.clone(),
-            shares: self.shares.clone(),
-            hub: None,
+            cancelled_writes: self.cancelled_writes.clone(),
+            permit_pools: self.permit_pools.clone(),
+            group_router: None,
         }
     }
 
     fn with_state(db: Db, state: ServerState) -> Self {
         App {
-            transactions: Transactions::new(db.clone()).over_groups(state.hub.is_some()),
+            transactions: OpenTransactions::new(db.clone())
+                .spanning_groups(state.group_router.is_some()),
             caller: None,
-            inside: None,
-            presence: None,
+            enclosing_transactions: None,
+            client: None,
             db,
             state: Arc::new(state),
         }
@@ -194,14 +199,14 @@ impl App {
 
     /// Returns the same state for the caller of a request with these extensions. Its calls are checked against the
     /// caller's rights, and its records store the caller's name.
-    pub fn of(&self, extensions: &Extensions) -> Result<App> {
-        extensions.get::<Chosen>().map_or(self, |chosen| &chosen.0).of_caller(extensions)
+    pub fn for_request(&self, extensions: &Extensions) -> Result<App> {
+        extensions.get::<RoutedApp>().map_or(self, |routed| &routed.0).for_caller(extensions)
     }
 
-    fn of_caller(&self, extensions: &Extensions) -> Result<App> {
-        let presence = extensions.get::<Arc<Presence>>().cloned();
+    fn for_caller(&self, extensions: &Extensions) -> Result<App> {
+        let client = extensions.get::<Arc<RequestClient>>().cloned();
         if !self.access.is_required() {
-            return Ok(App { presence, ..self.clone() });
+            return Ok(App { client, ..self.clone() });
         }
         let caller = extensions.get::<Caller>().cloned();
         let caller = caller.ok_or_else(|| {
@@ -209,16 +214,16 @@ impl App {
         })?;
         Ok(App {
             db: self.db.guarded(&caller.guard),
-            transactions: self.transactions.of(&caller.guard),
+            transactions: self.transactions.for_caller(&caller.guard),
             caller: Some(caller),
-            presence,
+            client,
             ..self.clone()
         })
     }
 
     /// Counts the current request for `collection`.
-    pub(crate) fn count_for(&self, collection: &str) {
-        self.presence.iter().for_each(|it| it.account.set_collection(&self.traffic, collection));
+    pub(crate) fn count_for_collection(&self, collection: &str) {
+        self.client.iter().for_each(|it| it.account.set_collection(&self.traffic, collection));
     }
 
     /// The name of the caller; empty if the server does not authenticate.
@@ -228,13 +233,18 @@ impl App {
 
     /// Returns the engine, for an operation on one collection that [`Db`] does not offer. Fails if the caller lacks
     /// the permission.
-    pub fn reach(&self, operation: &str, collection: &str) -> Result<&Arc<Database>> {
-        self.check(operation, needs(On::Collection, operation), collection, None)?;
+    pub fn checked_engine(&self, operation: &str, collection: &str) -> Result<&Arc<Database>> {
+        self.check_permission(
+            operation,
+            needs(OperationTarget::Collection, operation),
+            collection,
+            None,
+        )?;
         Ok(&self.engine)
     }
 
     /// Fails if the caller may not execute an operation on a collection, or on the record with the key `key`.
-    pub fn check(
+    pub fn check_permission(
         &self,
         operation: &str,
         needs: Needs,
@@ -247,22 +257,23 @@ impl App {
         }
     }
 
-    /// [`App::reach`] for a write. Fails also if the caller's tenant has reached its limits.
-    pub fn reach_to_write(
+    /// [`App::checked_engine`] for a write. Fails also if the caller's tenant has reached its limits.
+    pub fn engine_for_write(
         &self,
         operation: &str,
         needs: Needs,
         collection: &str,
     ) -> Result<&Arc<Database>> {
-        self.check(operation, needs, collection, None)?;
-        self.tenant().map_or(Ok(Room::ALL), |tenant| tenant.room(&self.engine))?;
+        self.check_permission(operation, needs, collection, None)?;
+        self.tenant()
+            .map_or(Ok(TenantQuota::UNLIMITED), |tenant| tenant.remaining_quota(&self.engine))?;
         Ok(&self.engine)
     }
 
     /// Removes keys and values of stored records from the error of a write, unless the caller may read them.
-    pub fn without_data(&self, collection: &str, error: Error) -> Error {
+    pub fn redact_error(&self, collection: &str, error: Error) -> Error {
         match &self.caller {
-            Some(caller) => caller.guard.without_data(collection, error),
+            Some(caller) => caller.guard.redact_error(collection, error),
             None => error,
         }
     }
@@ -270,15 +281,20 @@ impl App {
     /// Returns the revisions of a key, the oldest first, or those after `cursor`. Fails if the caller may not read
     /// them.
     pub fn revisions(&self, name: &str, key: &str, cursor: Option<&str>) -> Result<Revisions> {
-        self.check("history", needs(On::Collection, "history"), name, Some(key))?;
+        self.check_permission(
+            "history",
+            needs(OperationTarget::Collection, "history"),
+            name,
+            Some(key),
+        )?;
         Revisions::of_key(&self.engine, name, key, cursor)
     }
 
     /// Fails if this node has lost contact with its cluster, because its feeds would get no new records. With
     /// `accepts_stale`, the reader is not refused.
-    pub fn check_feed(&self, accepts_old: bool) -> Result<()> {
-        match &self.contact {
-            Some(contact) if !accepts_old => contact.check(),
+    pub fn check_feed(&self, accepts_stale: bool) -> Result<()> {
+        match &self.cluster_contact {
+            Some(contact) if !accepts_stale => contact.check(),
             _ => Ok(()),
         }
     }
@@ -291,39 +307,41 @@ impl App {
 
     /// Counts a feed of the caller's tenant until the returned value is dropped. Fails with `rate_limited` if the
     /// tenant has too many.
-    pub fn place_for_feed(&self) -> Result<Option<FeedPlace>> {
-        self.tenant().map(|tenant| self.access.limits.take_feed(tenant)).transpose()
+    pub fn acquire_feed_permit(&self) -> Result<Option<FeedPermit>> {
+        self.tenant().map(|tenant| self.access.limits.acquire_feed(tenant)).transpose()
     }
 
     /// Changes the limits for new calls. Running and waiting calls keep their permits.
     pub fn set_limits(&self, limits: &Limits) {
-        if !self.shares.load().follow(limits) {
-            self.shares.store(Arc::new(Shares::new(limits)));
+        if !self.permit_pools.load().matches_limits(limits) {
+            self.permit_pools.store(Arc::new(PermitPools::new(limits)));
         }
     }
 
     /// The commit time of the latest visible commit. Later commits get later times.
-    pub fn now(&self) -> Timestamp {
+    pub fn last_commit_time(&self) -> Timestamp {
         Timestamp::from_micros(self.engine.status().last_time_us)
     }
 
-    /// Like [`App::now`], for the collections whose names begin with `prefix`. They can be in several groups.
-    pub async fn present(&self, prefix: &str) -> Result<Timestamp> {
-        let Some(hub) = self.hub.clone() else { return Ok(self.now()) };
+    /// Like [`App::last_commit_time`], for the collections whose names begin with `prefix`. They can be in several groups.
+    pub async fn prefix_commit_time(&self, prefix: &str) -> Result<Timestamp> {
+        let Some(group_router) = self.group_router.clone() else {
+            return Ok(self.last_commit_time());
+        };
         let prefix = prefix.to_owned();
-        self.call(move |_| PrefixFeed::new(&hub, &prefix).present()).await
+        self.call(move |_| PrefixFeed::new(&group_router, &prefix).present_time()).await
     }
 
     /// Whether [`App::db`] has the collections of several groups.
-    pub fn is_whole(&self) -> bool {
-        self.hub.is_some()
+    pub fn spans_groups(&self) -> bool {
+        self.group_router.is_some()
     }
 
     /// Reads the document of a result again if it was released to save memory.
-    pub fn complete(&self, result: OperationResult) -> Result<OperationResult> {
-        match &self.hub {
-            Some(hub) => parts::complete_in(&hub.whole()?, result),
-            None => parts::complete(&self.engine, result),
+    pub fn reload_document(&self, result: OperationResult) -> Result<OperationResult> {
+        match &self.group_router {
+            Some(group_router) => pagination::complete_in(&group_router.cluster_db()?, result),
+            None => pagination::complete(&self.engine, result),
         }
     }
 
@@ -337,7 +355,7 @@ impl App {
             receipt => receipt?,
         };
         let view = || self.engine.collection(&record.collection);
-        if self.is_whole() || view().is_ok_and(|view| view.has_personal_keys) {
+        if self.spans_groups() || view().is_ok_and(|view| view.has_personal_keys) {
             // Another record can have the key and the revision by now.
             let seq = decode_leaf(&Receipt::decode(&receipt)?.leaf)?.seq;
             return Ok((seq == record.seq).then_some(receipt));
@@ -346,38 +364,38 @@ impl App {
     }
 
     /// Counts a call that ended in a panic, and returns the error for its client.
-    pub fn ended_early(&self) -> Error {
+    pub fn record_panic(&self) -> Error {
         self.panics.fetch_add(1, Ordering::Relaxed);
         Error::new(Code::Internal, "the call ended early; see the log")
     }
 
     /// Whether reading from `collection` records nothing in the audit log.
-    pub fn reads_quietly(&self, collection: &str) -> bool {
-        self.caller.as_ref().is_none_or(|caller| caller.uses_quietly(Permission::Read, collection))
+    pub fn is_read_unaudited(&self, collection: &str) -> bool {
+        self.caller.as_ref().is_none_or(|caller| caller.is_unaudited(Permission::Read, collection))
     }
 
-    /// Like [`App::reads_quietly`], for receipts.
-    pub fn proves_quietly(&self, collection: &str) -> bool {
-        self.caller.as_ref().is_none_or(|caller| caller.uses_quietly(Permission::Prove, collection))
+    /// Like [`App::is_read_unaudited`], for receipts.
+    pub fn is_proof_unaudited(&self, collection: &str) -> bool {
+        self.caller.as_ref().is_none_or(|caller| caller.is_unaudited(Permission::Prove, collection))
     }
 
     /// Executes an operation that a client has requested. Returns the result as JSON.
     pub fn perform(
         &self,
-        offer: &Offer,
+        operation: &Registration,
         arguments: &Document,
         control: &Control<'_>,
     ) -> Result<String> {
-        if offer.facts.needs == Needs::One(Permission::Grant) {
+        if operation.facts.needs == Needs::One(Permission::Grant) {
             self.check_authentication()?;
         }
-        offer.perform(&self.db, arguments, control)
+        operation.perform(&self.db, arguments, control)
     }
 
     /// Fails if the server does not authenticate, because otherwise every client could create an administrator. Local
     /// clients of a shared folder pass, because they can do that with its files anyway.
     fn check_authentication(&self) -> Result<()> {
-        match self.access.is_required() || self.access.has_files {
+        match self.access.is_required() || self.access.clients_have_file_access {
             true => Ok(()),
             false => Err(Error::new(
                 Code::PermissionDenied,
@@ -387,8 +405,8 @@ impl App {
     }
 
     /// Manages tokens, roles and tenants. A server without authentication refuses this.
-    pub fn manage_access(&self, act: &AccessRequest) -> Result<access::Answer> {
+    pub fn manage_access(&self, request: &AccessRequest) -> Result<access::AccessResponse> {
         self.check_authentication()?;
-        self.db.manage_access(act)
+        self.db.manage_access(request)
     }
 }

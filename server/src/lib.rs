@@ -13,15 +13,15 @@
 //!
 //! `process` puts these parts together. A folder uses only those before it in this order: `logs`, `transport`,
 //! `requests`, `http`, `jobs`, `node`, `grpc`, `health`, `process`, `setup`. All of them use the shared state in `config`, `app`
-//! and `running`, which has a piece of each part.
+//! and `context`, which has a piece of each part.
 //!
 //! The server translates protocols, checks access and enforces limits. The engine makes all decisions about records.
 //! Each request uses bounded memory and time, and a panic ends only the request that caused it. A storage error after
 //! which the engine stops writing ends the process, so that no client gets a wrong answer.
 
 pub mod app;
-mod beat;
 pub mod config;
+mod context;
 pub mod grpc;
 mod health;
 pub mod http;
@@ -30,10 +30,10 @@ mod logs;
 pub mod node;
 pub mod process;
 pub mod requests;
-mod running;
 #[cfg(feature = "authority")]
 pub mod setup;
 mod tasks;
+mod tick;
 mod transport;
 
 use blockdb::{Options, Result};
@@ -66,5 +66,5 @@ pub use transport::tls::names_of;
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 pub fn shared(options: Options) -> Result<Options> {
-    Ok(options.shared_by(std::sync::Arc::new(process::guests::Guests)))
+    Ok(options.shared_by(std::sync::Arc::new(process::local_clients::LocalServerFactory)))
 }

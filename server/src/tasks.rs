@@ -16,11 +16,11 @@ use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinHandle};
 
 /// A result without its type.
-pub type Erased = Box<dyn Any + Send>;
+pub type AnyResult = Box<dyn Any + Send>;
 
 /// A running task with the result `T`, like a [`JoinHandle`]. Dropping it does not end the task.
 #[derive(Debug)]
-pub struct Task<T>(JoinHandle<Erased>, PhantomData<fn() -> T>);
+pub struct Task<T>(JoinHandle<AnyResult>, PhantomData<fn() -> T>);
 
 impl<T> Task<T> {
     /// Ends the task at its next `await`. A blocking one runs to its end if it has begun.
@@ -43,12 +43,12 @@ impl<T: 'static> Future for Task<T> {
 }
 
 /// Hides the type of a result.
-pub fn erase<T: Send + 'static>(result: T) -> Erased {
+pub fn erase_type<T: Send + 'static>(result: T) -> AnyResult {
     Box::new(result)
 }
 
-/// The opposite of [`erase`].
-pub fn restore<T: 'static>(result: Erased) -> T {
+/// The opposite of [`erase_type`].
+pub fn restore<T: 'static>(result: AnyResult) -> T {
     *result.downcast().expect("a result is restored to the type that it had")
 }
 
@@ -62,22 +62,24 @@ pub fn spawn_on<T: Send + 'static>(
     runtime: &Handle,
     future: impl Future<Output = T> + Send + 'static,
 ) -> Task<T> {
-    let future: BoxFuture<'static, Erased> = Box::pin(future.map(erase));
+    let future: BoxFuture<'static, AnyResult> = Box::pin(future.map(erase_type));
     Task(runtime.spawn(future), PhantomData)
 }
 
 /// Runs `work` on a thread for blocking work of the current runtime.
-pub fn spawn_blocking<T: Send + 'static>(act: impl FnOnce() -> T + Send + 'static) -> Task<T> {
-    let act: Box<dyn FnOnce() -> Erased + Send> = Box::new(|| erase(act()));
-    Task(tokio::task::spawn_blocking(act), PhantomData)
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
+    let work: Box<dyn FnOnce() -> AnyResult + Send> = Box::new(|| erase_type(work()));
+    Task(tokio::task::spawn_blocking(work), PhantomData)
 }
 
 /// Runs `work` on a thread that may wait for the disk. `description` names it in the error after a panic.
 pub async fn blocking<T: Send + 'static>(
-    act: &'static str,
+    description: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    spawn_blocking(work).await.map_err(|_| Error::new(Code::Internal, format!("{act} panicked")))?
+    spawn_blocking(work)
+        .await
+        .map_err(|_| Error::new(Code::Internal, format!("{description} panicked")))?
 }
 
 /// A flag that stops blocking work. It is set when its owner is dropped, because a blocking task cannot be aborted.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::hosting::access::AUDIT_NAME;
-use blockdb::hosting::guests::Participant;
+use blockdb::hosting::guests::ProcessKind;
 use blockdb::{Code, ConnectOptions, Db, Error, Options};
 
 use crate::args::{Args, Format};
@@ -104,7 +104,7 @@ impl Folder {
     /// Connects to the process that shares the folder, because only it has all acknowledged writes. Without one, this reads
     /// the files, and shows their state at this moment.
     fn open(&self, earlier: Option<&Db>) -> Outcome<Db> {
-        let guest = Options::new().participant(Participant::Command).wait_ms(WAIT_MS);
+        let guest = Options::new().participant(ProcessKind::Command).wait_ms(WAIT_MS);
         let refusal = match guest.join(&self.path) {
             Ok(Some(db)) => return Ok(db),
             Ok(None) => None,

@@ -2,21 +2,21 @@
 //! not recursive, because a component can be as long as the history.
 
 /// The target nodes of each node's edges.
-pub(super) type Targets = Vec<Vec<usize>>;
+pub(super) type AdjacencyList = Vec<Vec<usize>>;
 
 /// Returns the component number of each node. An edge never leads to a greater number.
-pub(super) fn components(targets: &Targets) -> Vec<usize> {
-    let mut search = Search {
+pub(super) fn components(targets: &AdjacencyList) -> Vec<usize> {
+    let mut search = TarjanSearch {
         targets,
-        order: vec![UNSEEN; targets.len()],
-        low: vec![UNSEEN; targets.len()],
+        visit_order: vec![UNSEEN; targets.len()],
+        low_link: vec![UNSEEN; targets.len()],
         component: vec![UNSEEN; targets.len()],
         stack: Vec::new(),
-        entered: 0,
-        closed: 0,
+        visited_count: 0,
+        component_count: 0,
     };
     for root in 0..targets.len() {
-        if search.order[root] == UNSEEN {
+        if search.visit_order[root] == UNSEEN {
             search.descend(root);
         }
     }
@@ -24,7 +24,7 @@ pub(super) fn components(targets: &Targets) -> Vec<usize> {
 }
 
 /// Returns the components with at least two nodes. The nodes of each are in ascending order.
-pub(super) fn tangles(targets: &Targets) -> Vec<Vec<usize>> {
+pub(super) fn cyclic_components(targets: &AdjacencyList) -> Vec<Vec<usize>> {
     let component = components(targets);
     let mut nodes: Vec<usize> = (0..targets.len()).collect();
     nodes.sort_by_key(|node| (component[*node], *node));
@@ -34,23 +34,23 @@ pub(super) fn tangles(targets: &Targets) -> Vec<Vec<usize>> {
 
 const UNSEEN: usize = usize::MAX;
 
-struct Search<'a> {
-    targets: &'a Targets,
+struct TarjanSearch<'a> {
+    targets: &'a AdjacencyList,
     /// The order in which nodes were entered.
-    order: Vec<usize>,
+    visit_order: Vec<usize>,
     /// For each node, the earliest entered node known to be reachable from it that has no component yet.
-    low: Vec<usize>,
+    low_link: Vec<usize>,
     component: Vec<usize>,
     /// Nodes without a component.
     stack: Vec<usize>,
-    entered: usize,
-    closed: usize,
+    visited_count: usize,
+    component_count: usize,
 }
 
-impl Search<'_> {
+impl TarjanSearch<'_> {
     fn enter(&mut self, node: usize) {
-        (self.order[node], self.low[node]) = (self.entered, self.entered);
-        self.entered += 1;
+        (self.visit_order[node], self.low_link[node]) = (self.visited_count, self.visited_count);
+        self.visited_count += 1;
         self.stack.push(node);
     }
 
@@ -61,31 +61,31 @@ impl Search<'_> {
             let node = *node;
             if let Some(to) = self.targets[node].get(*next).copied() {
                 *next += 1;
-                if self.order[to] == UNSEEN {
+                if self.visit_order[to] == UNSEEN {
                     self.enter(to);
                     path.push((to, 0));
                 } else if self.component[to] == UNSEEN {
-                    self.low[node] = self.low[node].min(self.order[to]);
+                    self.low_link[node] = self.low_link[node].min(self.visit_order[to]);
                 }
                 continue;
             }
             path.pop();
             if let Some((parent, _)) = path.last() {
-                self.low[*parent] = self.low[*parent].min(self.low[node]);
+                self.low_link[*parent] = self.low_link[*parent].min(self.low_link[node]);
             }
-            if self.low[node] == self.order[node] {
-                self.close(node);
+            if self.low_link[node] == self.visit_order[node] {
+                self.pop_component(node);
             }
         }
     }
 
-    fn close(&mut self, node: usize) {
+    fn pop_component(&mut self, node: usize) {
         while let Some(member) = self.stack.pop() {
-            self.component[member] = self.closed;
+            self.component[member] = self.component_count;
             if member == node {
                 break;
             }
         }
-        self.closed += 1;
+        self.component_count += 1;
     }
 }

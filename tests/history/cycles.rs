@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::components::{components, tangles};
-use super::graph::{Class, Edge, Graph};
-use super::{Anomaly, History, Kind, Report, lost, names};
+use super::components::{components, cyclic_components};
+use super::graph::{DependencyEdge, EdgeClass, SerializationGraph};
+use super::{Anomaly, AnomalyKind, AnomalyReport, TxnHistory, classify, lost_updates};
 
 /// Maximum number of steps of one search in one component, in addition to a few for each edge. A component that needs
 /// more has so many wrong edges that the cycles found by then are sufficient.
@@ -13,23 +13,23 @@ const STEPS_MAX: usize = 5_000_000;
 
 /// A transaction of a cycle, and the edge to the next one.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Step<'h> {
+pub(super) struct CycleStep<'h> {
     /// The transaction.
     pub from: usize,
     /// The edge to the transaction of the next step.
-    pub edge: Edge<'h>,
+    pub edge: DependencyEdge<'h>,
 }
 
 /// A cycle. The edge of the last step returns to the first.
-pub(super) type Cycle<'h> = Vec<Step<'h>>;
+pub(super) type Cycle<'h> = Vec<CycleStep<'h>>;
 
 /// The shortest cycle found of each kind.
 #[derive(Default)]
-pub(super) struct Found<'h>(BTreeMap<Kind, Cycle<'h>>);
+pub(super) struct ShortestCycles<'h>(BTreeMap<AnomalyKind, Cycle<'h>>);
 
-impl<'h> Found<'h> {
+impl<'h> ShortestCycles<'h> {
     /// Keeps a cycle if it is the shortest of its kind so far.
-    pub fn note(&mut self, kind: Kind, cycle: Cycle<'h>) {
+    pub fn keep_if_shorter(&mut self, kind: AnomalyKind, cycle: Cycle<'h>) {
         if self.0.get(&kind).is_none_or(|known| known.len() > cycle.len()) {
             self.0.insert(kind, cycle);
         }
@@ -37,153 +37,182 @@ impl<'h> Found<'h> {
 }
 
 /// Searches for cycles of each kind and reports them.
-pub(super) fn search<'h>(history: &'h History, graph: &Graph<'h>, report: &mut Report) {
-    let mut is_told = vec![false; graph.len()];
-    for timed in [false, true] {
+pub(super) fn search<'h>(
+    history: &'h TxnHistory,
+    graph: &SerializationGraph<'h>,
+    report: &mut AnomalyReport,
+) {
+    let mut is_reported = vec![false; graph.len()];
+    for needs_real_time in [false, true] {
         let targets = (0..graph.len()).map(|node| {
-            let edges = graph.from(node).iter().filter(|edge| timed || !edge.timed);
+            let edges = graph
+                .edges_from(node)
+                .iter()
+                .filter(|edge| needs_real_time || !edge.needs_real_time);
             edges.map(|edge| edge.to).collect()
         });
-        for nodes in tangles(&targets.collect()) {
-            if nodes.iter().any(|node| is_told[*node]) {
+        for nodes in cyclic_components(&targets.collect()) {
+            if nodes.iter().any(|node| is_reported[*node]) {
                 continue;
             }
-            nodes.iter().for_each(|node| is_told[*node] = true);
-            let tangle = Tangle::of(graph, nodes, timed);
-            let mut found = Found::default();
-            lost::updates(graph, &tangle.nodes, &mut found);
-            let searches = if timed { &TIMED[..] } else { &UNTIMED[..] };
+            nodes.iter().for_each(|node| is_reported[*node] = true);
+            let component = Component::new(graph, nodes, needs_real_time);
+            let mut cycles = ShortestCycles::default();
+            lost_updates::find_in_component(graph, &component.nodes, &mut cycles);
+            let searches =
+                if needs_real_time { &REAL_TIME_SEARCHES[..] } else { &DEPENDENCY_SEARCHES[..] };
             for search in searches {
                 // With real-time edges a component may span the whole history, so one kind is reported for it.
-                if timed && !found.0.is_empty() {
+                if needs_real_time && !cycles.0.is_empty() {
                     break;
                 }
-                search.run(history, graph, &tangle, &mut found);
+                search.run(history, graph, &component, &mut cycles);
             }
-            for (kind, cycle) in found.0 {
-                report.anomalies.push(told(history, kind, &cycle));
+            for (kind, cycle) in cycles.0 {
+                report.anomalies.push(to_anomaly(history, kind, &cycle));
             }
         }
     }
 }
 
-fn told(history: &History, kind: Kind, cycle: &Cycle<'_>) -> Anomaly {
+fn to_anomaly(history: &TxnHistory, kind: AnomalyKind, cycle: &Cycle<'_>) -> Anomaly {
     Anomaly {
         kind,
-        realtime: cycle.iter().any(|step| step.edge.timed),
+        realtime: cycle.iter().any(|step| step.edge.needs_real_time),
         transactions: cycle.iter().map(|step| history.transactions[step.from].id).collect(),
-        reasons: cycle.iter().map(|step| names::explain(history, step)).collect(),
+        reasons: cycle.iter().map(|step| classify::explain(history, step)).collect(),
     }
 }
 
 /// A strongly connected component with its own node numbers.
-struct Tangle<'g, 'h> {
+struct Component<'g, 'h> {
     nodes: Vec<usize>,
     /// The number of transactions among the nodes; they come first.
     transactions: usize,
-    edges: Vec<Vec<(usize, &'g Edge<'h>)>>,
+    edges: Vec<Vec<(usize, &'g DependencyEdge<'h>)>>,
 }
 
-impl<'g, 'h> Tangle<'g, 'h> {
-    fn of(graph: &'g Graph<'h>, nodes: Vec<usize>, timed: bool) -> Self {
-        let place = |node: usize| nodes.binary_search(&node).ok();
+impl<'g, 'h> Component<'g, 'h> {
+    fn new(graph: &'g SerializationGraph<'h>, nodes: Vec<usize>, needs_real_time: bool) -> Self {
+        let local_index = |node: usize| nodes.binary_search(&node).ok();
         let edges = nodes.iter().map(|node| {
-            let edges = graph.from(*node).iter().filter(|edge| timed || !edge.timed);
-            edges.filter_map(|edge| Some((place(edge.to)?, edge))).collect()
+            let edges = graph
+                .edges_from(*node)
+                .iter()
+                .filter(|edge| needs_real_time || !edge.needs_real_time);
+            edges.filter_map(|edge| Some((local_index(edge.to)?, edge))).collect()
         });
         let edges = edges.collect();
         let transactions = nodes.partition_point(|node| *node < graph.transactions);
-        Tangle { nodes, transactions, edges }
+        Component { nodes, transactions, edges }
     }
 }
 
-use Class::{Onward, PredicateReadWrite, ReadWrite, RealTime, WriteRead, WriteWrite};
+use EdgeClass::{Auxiliary, PredicateReadWrite, ReadWrite, RealTime, WriteRead, WriteWrite};
 
 /// A search for cycles: a first edge, then a shortest path back to its start.
-struct Search {
+struct CycleSearch {
     /// Classes allowed for the first edge.
-    first: &'static [Class],
+    first_classes: &'static [EdgeClass],
     /// Classes allowed on the path back.
-    back: &'static [Class],
+    return_classes: &'static [EdgeClass],
     /// True if the path back must contain an anti-dependency.
-    another_rw: bool,
+    needs_second_rw: bool,
     /// True if longer cycles are examined too, because they can have a different name.
-    names: bool,
+    examines_longer: bool,
 }
 
-const ONE_RW: Search = Search {
-    first: &[ReadWrite, PredicateReadWrite],
-    back: &[WriteWrite, WriteRead],
-    another_rw: false,
-    names: true,
+const ONE_RW: CycleSearch = CycleSearch {
+    first_classes: &[ReadWrite, PredicateReadWrite],
+    return_classes: &[WriteWrite, WriteRead],
+    needs_second_rw: false,
+    examines_longer: true,
 };
 
-const UNTIMED: [Search; 5] = [
-    Search { first: &[WriteWrite], back: &[WriteWrite], another_rw: false, names: false },
-    Search { first: &[WriteRead], back: &[WriteWrite, WriteRead], another_rw: false, names: false },
+const DEPENDENCY_SEARCHES: [CycleSearch; 5] = [
+    CycleSearch {
+        first_classes: &[WriteWrite],
+        return_classes: &[WriteWrite],
+        needs_second_rw: false,
+        examines_longer: false,
+    },
+    CycleSearch {
+        first_classes: &[WriteRead],
+        return_classes: &[WriteWrite, WriteRead],
+        needs_second_rw: false,
+        examines_longer: false,
+    },
     ONE_RW,
-    Search {
-        first: &[ReadWrite],
-        back: &[WriteWrite, WriteRead, ReadWrite],
-        another_rw: true,
-        names: false,
+    CycleSearch {
+        first_classes: &[ReadWrite],
+        return_classes: &[WriteWrite, WriteRead, ReadWrite],
+        needs_second_rw: true,
+        examines_longer: false,
     },
-    Search {
-        first: &[PredicateReadWrite],
-        back: &[WriteWrite, WriteRead, ReadWrite, PredicateReadWrite],
-        another_rw: true,
-        names: false,
-    },
-];
-
-const TIMED: [Search; 3] = [
-    Search {
-        first: &[WriteWrite, WriteRead, RealTime],
-        back: &[WriteWrite, WriteRead, RealTime],
-        another_rw: false,
-        names: false,
-    },
-    Search { back: &[WriteWrite, WriteRead, RealTime], names: false, ..ONE_RW },
-    Search {
-        first: &[ReadWrite, PredicateReadWrite],
-        back: &[WriteWrite, WriteRead, ReadWrite, PredicateReadWrite, RealTime],
-        another_rw: true,
-        names: false,
+    CycleSearch {
+        first_classes: &[PredicateReadWrite],
+        return_classes: &[WriteWrite, WriteRead, ReadWrite, PredicateReadWrite],
+        needs_second_rw: true,
+        examines_longer: false,
     },
 ];
 
-impl Search {
-    fn leads_back(&self, class: Class) -> bool {
-        class == Onward || self.back.contains(&class)
+const REAL_TIME_SEARCHES: [CycleSearch; 3] = [
+    CycleSearch {
+        first_classes: &[WriteWrite, WriteRead, RealTime],
+        return_classes: &[WriteWrite, WriteRead, RealTime],
+        needs_second_rw: false,
+        examines_longer: false,
+    },
+    CycleSearch {
+        return_classes: &[WriteWrite, WriteRead, RealTime],
+        examines_longer: false,
+        ..ONE_RW
+    },
+    CycleSearch {
+        first_classes: &[ReadWrite, PredicateReadWrite],
+        return_classes: &[WriteWrite, WriteRead, ReadWrite, PredicateReadWrite, RealTime],
+        needs_second_rw: true,
+        examines_longer: false,
+    },
+];
+
+impl CycleSearch {
+    fn allows_on_return(&self, class: EdgeClass) -> bool {
+        class == Auxiliary || self.return_classes.contains(&class)
     }
 
     /// Records a shortest cycle of each kind found.
     fn run<'h>(
         &self,
-        history: &'h History,
-        graph: &Graph<'h>,
-        tangle: &Tangle<'_, 'h>,
-        found: &mut Found<'h>,
+        history: &'h TxnHistory,
+        graph: &SerializationGraph<'h>,
+        component: &Component<'_, 'h>,
+        cycles: &mut ShortestCycles<'h>,
     ) {
-        let targets = tangle.edges.iter().map(|edges| {
-            let back = edges.iter().filter(|(_, edge)| self.leads_back(edge.class));
+        let targets = component.edges.iter().map(|edges| {
+            let back = edges.iter().filter(|(_, edge)| self.allows_on_return(edge.class));
             back.map(|(to, _)| *to).collect()
         });
-        let places = components(&targets.collect());
-        let mut walker = Walker::of(self, tangle, &places);
+        let component_ids = components(&targets.collect());
+        let mut walker = Walker::new(self, component, &component_ids);
         let mut shortest = usize::MAX;
-        for from in 0..tangle.transactions {
-            for (to, edge) in &tangle.edges[from] {
+        for from in 0..component.transactions {
+            for (to, edge) in &component.edges[from] {
                 // Without a path back there is no cycle.
-                if places[*to] < places[from] || !self.first.contains(&edge.class) {
+                if component_ids[*to] < component_ids[from]
+                    || !self.first_classes.contains(&edge.class)
+                {
                     continue;
                 }
-                let longest = if self.names { usize::MAX } else { shortest };
-                let Some(walk) = walker.way_back(from, (*to, edge), longest) else { continue };
+                let length_max = if self.examines_longer { usize::MAX } else { shortest };
+                let Some(walk) = walker.shortest_closed_walk(from, (*to, edge), length_max) else {
+                    continue;
+                };
                 for mut cycle in simple_cycles(walk) {
                     shortest = shortest.min(cycle.len());
-                    let kind = names::name(history, graph, &mut cycle);
-                    found.note(kind, cycle);
+                    let kind = classify::classify_cycle(history, graph, &mut cycle);
+                    cycles.keep_if_shorter(kind, cycle);
                 }
             }
         }
@@ -192,74 +221,78 @@ impl Search {
 
 /// A node and a flag, encoded as `2 * node + flag`. The flag is set once the path contains the required
 /// anti-dependency, or if none is required.
-type State = usize;
+type WalkState = usize;
 
 /// Finds paths back, one after the other. The number of the current walk marks the states seen, so that they need no
 /// reset between walks.
 struct Walker<'a, 'g, 'h> {
-    search: &'a Search,
-    tangle: &'a Tangle<'g, 'h>,
+    search: &'a CycleSearch,
+    component: &'a Component<'g, 'h>,
     /// The strongly connected component of each node, using only the edges that are allowed on the path back.
-    places: &'a [usize],
+    component_ids: &'a [usize],
     steps_left: usize,
     walks: u32,
     /// For each state, the number of the last walk that has reached it.
     seen: Vec<u32>,
     lengths: Vec<usize>,
-    origins: Vec<(State, Option<&'g Edge<'h>>)>,
+    predecessors: Vec<(WalkState, Option<&'g DependencyEdge<'h>>)>,
 }
 
 impl<'a, 'g, 'h> Walker<'a, 'g, 'h> {
-    fn of(search: &'a Search, tangle: &'a Tangle<'g, 'h>, places: &'a [usize]) -> Self {
-        let states = 2 * tangle.nodes.len();
-        let edges: usize = tangle.edges.iter().map(Vec::len).sum();
+    fn new(
+        search: &'a CycleSearch,
+        component: &'a Component<'g, 'h>,
+        component_ids: &'a [usize],
+    ) -> Self {
+        let states = 2 * component.nodes.len();
+        let edges: usize = component.edges.iter().map(Vec::len).sum();
         Walker {
             search,
-            tangle,
-            places,
+            component,
+            component_ids,
             steps_left: STEPS_MAX + 4 * (edges + states),
             walks: 0,
             seen: vec![0; states],
             lengths: vec![0; states],
-            origins: vec![(0, None); states],
+            predecessors: vec![(0, None); states],
         }
     }
 
-    /// Returns a shortest closed walk from `goal` over the given edge, with at most `longest` transactions. Auxiliary
+    /// Returns a shortest closed walk from `goal` over the given edge, with at most `length_max` transactions. Auxiliary
     /// nodes do not count.
-    fn way_back(
+    fn shortest_closed_walk(
         &mut self,
         goal: usize,
-        (to, edge): (usize, &'g Edge<'h>),
-        longest: usize,
+        (to, edge): (usize, &'g DependencyEdge<'h>),
+        length_max: usize,
     ) -> Option<Cycle<'h>> {
-        let first: State = 2 * to + usize::from(!self.search.another_rw);
+        let first: WalkState = 2 * to + usize::from(!self.search.needs_second_rw);
         self.walks += 1;
-        let weight = |node: usize| usize::from(node < self.tangle.transactions);
+        let weight = |node: usize| usize::from(node < self.component.transactions);
         (self.seen[first], self.lengths[first]) = (self.walks, weight(to));
-        self.origins[first] = (first, None);
+        self.predecessors[first] = (first, None);
         let mut frontier = VecDeque::from([first]);
         while let Some(state) = frontier.pop_front() {
             let node = state / 2;
             let length = self.lengths[state];
             if state == 2 * goal + 1 {
-                return Some(self.walk(goal, edge, state));
+                return Some(self.trace_back(goal, edge, state));
             }
-            for (to, edge) in &self.tangle.edges[node] {
+            for (to, edge) in &self.component.edges[node] {
                 self.steps_left = self.steps_left.checked_sub(1)?;
-                let leads_on = self.places[*to] >= self.places[goal];
-                if !leads_on || !self.search.leads_back(edge.class) {
+                let can_reach_goal = self.component_ids[*to] >= self.component_ids[goal];
+                if !can_reach_goal || !self.search.allows_on_return(edge.class) {
                     continue;
                 }
                 let next = 2 * to + ((state % 2) | usize::from(edge.class.is_rw()));
-                let longer = length + weight(*to);
-                let known = self.seen[next] == self.walks && self.lengths[next] <= longer;
-                if known || longer > longest {
+                let next_length = length + weight(*to);
+                let known = self.seen[next] == self.walks && self.lengths[next] <= next_length;
+                if known || next_length > length_max {
                     continue;
                 }
                 self.seen[next] = self.walks;
-                self.lengths[next] = longer;
-                self.origins[next] = (state, Some(edge));
+                self.lengths[next] = next_length;
+                self.predecessors[next] = (state, Some(edge));
                 match weight(*to) {
                     0 => frontier.push_front(next),
                     _ => frontier.push_back(next),
@@ -271,26 +304,26 @@ impl<'a, 'g, 'h> Walker<'a, 'g, 'h> {
 
     /// Returns the walk to a state without auxiliary nodes. An edge into an auxiliary node takes the target and reason
     /// of the edge that leaves it.
-    fn walk(&self, goal: usize, edge: &Edge<'h>, last: State) -> Cycle<'h> {
-        let mut edges: Vec<(usize, &Edge<'h>)> = Vec::new();
+    fn trace_back(&self, goal: usize, edge: &DependencyEdge<'h>, last: WalkState) -> Cycle<'h> {
+        let mut edges: Vec<(usize, &DependencyEdge<'h>)> = Vec::new();
         let mut at = last;
-        while let (before, Some(edge)) = self.origins[at] {
+        while let (before, Some(edge)) = self.predecessors[at] {
             edges.push((before / 2, edge));
             at = before;
         }
         edges.push((goal, edge));
         let mut walk: Cycle<'h> = Vec::new();
         for (node, edge) in edges.into_iter().rev() {
-            match walk.last_mut().filter(|_| node >= self.tangle.transactions) {
+            match walk.last_mut().filter(|_| node >= self.component.transactions) {
                 Some(step) => {
                     let op = step.edge.reason.op;
-                    let timed = step.edge.timed;
+                    let needs_real_time = step.edge.needs_real_time;
                     step.edge.to = edge.to;
                     step.edge.reason = edge.reason;
                     step.edge.reason.op = op;
-                    step.edge.timed = timed;
+                    step.edge.needs_real_time = needs_real_time;
                 }
-                None => walk.push(Step { from: self.tangle.nodes[node], edge: *edge }),
+                None => walk.push(CycleStep { from: self.component.nodes[node], edge: *edge }),
             }
         }
         walk
@@ -300,13 +333,13 @@ impl<'a, 'g, 'h> Walker<'a, 'g, 'h> {
 /// Splits a closed walk into simple cycles, at the nodes it visits twice.
 fn simple_cycles(walk: Cycle<'_>) -> Vec<Cycle<'_>> {
     let mut cycles: Vec<Cycle<'_>> = Vec::new();
-    let mut open: Cycle<'_> = Vec::new();
+    let mut path: Cycle<'_> = Vec::new();
     for step in walk {
-        if let Some(place) = open.iter().position(|met| met.from == step.from) {
-            cycles.push(open.split_off(place));
+        if let Some(index) = path.iter().position(|visited| visited.from == step.from) {
+            cycles.push(path.split_off(index));
         }
-        open.push(step);
+        path.push(step);
     }
-    cycles.push(open);
+    cycles.push(path);
     cycles
 }

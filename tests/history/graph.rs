@@ -3,17 +3,17 @@
 //!
 //! The first nodes are the transactions. They are followed by auxiliary nodes, which reduce the number of edges of a
 //! transaction that precedes many others. There is a chain of end times for real time, and a tree over the records that
-//! start to match a predicate (`selection.rs`).
+//! start to match a predicate (`predicate_reads.rs`).
 
 use std::collections::{HashMap, HashSet};
 
-use super::selection::Selections;
-use super::versions::{Chain, Version, Versions, foreign};
-use super::{End, History, Op, Report};
+use super::predicate_reads::PredicateIndex;
+use super::versions::{KeyVersion, VersionChain, VersionOrder, without_own_appends};
+use super::{AnomalyReport, HistoryOp, TxnEnd, TxnHistory};
 
 /// The reason why one transaction precedes another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Class {
+pub(super) enum EdgeClass {
     /// The second overwrote a version of the first.
     WriteWrite,
     /// The second read a version of the first, or its predicate missed a record because of that version.
@@ -25,19 +25,19 @@ pub(super) enum Class {
     /// The first had ended before the second began.
     RealTime,
     /// Continues from an auxiliary node.
-    Onward,
+    Auxiliary,
 }
 
-impl Class {
+impl EdgeClass {
     /// Returns true for an anti-dependency.
     pub fn is_rw(self) -> bool {
-        matches!(self, Class::ReadWrite | Class::PredicateReadWrite)
+        matches!(self, EdgeClass::ReadWrite | EdgeClass::PredicateReadWrite)
     }
 }
 
 /// How a key was read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum How<'h> {
+pub(super) enum ReadMethod<'h> {
     /// By key.
     #[default]
     Key,
@@ -49,69 +49,73 @@ pub(super) enum How<'h> {
 
 /// Details of an edge.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Reason<'h> {
+pub(super) struct EdgeReason<'h> {
     /// The key.
     pub key: &'h str,
     /// The earlier version, which was read or overwritten.
-    pub before: Option<Version>,
+    pub before: Option<KeyVersion>,
     /// The later version, which was written.
-    pub after: Option<Version>,
+    pub after: Option<KeyVersion>,
     /// Index of the reader's operation.
     pub op: usize,
     /// How it read.
-    pub how: How<'h>,
+    pub read_method: ReadMethod<'h>,
 }
 
 /// A directed edge.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Edge<'h> {
+pub(super) struct DependencyEdge<'h> {
     /// The target node.
     pub to: usize,
     /// The kind of dependency.
-    pub class: Class,
+    pub class: EdgeClass,
     /// True if the edge holds only under real-time order.
-    pub timed: bool,
+    pub needs_real_time: bool,
     /// Details of the dependency.
-    pub reason: Reason<'h>,
+    pub reason: EdgeReason<'h>,
 }
 
 /// The graph. Nodes below `transactions` are indexes of transactions; the others are auxiliary nodes.
 #[derive(Debug)]
-pub(super) struct Graph<'h> {
+pub(super) struct SerializationGraph<'h> {
     /// The number of transactions.
     pub transactions: usize,
-    edges: Vec<Vec<Edge<'h>>>,
+    edges: Vec<Vec<DependencyEdge<'h>>>,
     /// The last version that each transaction wrote of each key. The flag separates lists from registers.
-    wrote: HashMap<(usize, &'h str, bool), Version>,
+    last_write: HashMap<(usize, &'h str, bool), KeyVersion>,
     /// The runs of each predicate.
-    pub selections: Selections<'h>,
+    pub selections: PredicateIndex<'h>,
 }
 
-impl<'h> Graph<'h> {
-    pub fn of(history: &'h History, versions: &Versions<'h>, report: &mut Report) -> Self {
+impl<'h> SerializationGraph<'h> {
+    pub fn build(
+        history: &'h TxnHistory,
+        versions: &VersionOrder<'h>,
+        report: &mut AnomalyReport,
+    ) -> Self {
         let transactions = history.transactions.len();
-        let mut graph = Graph {
+        let mut graph = SerializationGraph {
             transactions,
             edges: vec![Vec::new(); transactions],
-            wrote: HashMap::new(),
-            selections: Selections::default(),
+            last_write: HashMap::new(),
+            selections: PredicateIndex::default(),
         };
         for (&key, chain) in versions.registers.iter().chain(&versions.lists) {
-            graph.overwrites(key, chain);
+            graph.add_write_edges(key, chain);
         }
-        let mut selections = Selections::default();
+        let mut selections = PredicateIndex::default();
         for (index, transaction) in history.transactions.iter().enumerate() {
             if versions.committed[index] {
-                graph.reads(index, &transaction.ops, versions);
-                let doubts = selections.reads(&mut graph, history, versions, index);
-                report.undecided += doubts.undecided;
-                report.timed += doubts.timed;
+                graph.add_key_reads(index, &transaction.ops, versions);
+                let counts = selections.add_predicate_reads(&mut graph, history, versions, index);
+                report.undecided += counts.undecided;
+                report.decided_by_time += counts.decided_by_time;
             }
         }
         graph.selections = selections;
         let all = graph.edges.iter().flatten();
-        report.edges = all.filter(|edge| edge.class != Class::Onward).count();
-        graph.real_time(history, versions);
+        report.edges = all.filter(|edge| edge.class != EdgeClass::Auxiliary).count();
+        graph.add_real_time_edges(history, versions);
         graph
     }
 
@@ -121,130 +125,142 @@ impl<'h> Graph<'h> {
     }
 
     /// The edges of a node.
-    pub fn from(&self, node: usize) -> &[Edge<'h>] {
+    pub fn edges_from(&self, node: usize) -> &[DependencyEdge<'h>] {
         &self.edges[node]
     }
 
     /// Returns the last version of a register or list that a transaction wrote.
-    pub fn wrote(&self, by: usize, key: &'h str, list: bool) -> Option<Version> {
-        self.wrote.get(&(by, key, list)).copied()
+    pub fn last_write(&self, writer: usize, key: &'h str, is_list: bool) -> Option<KeyVersion> {
+        self.last_write.get(&(writer, key, is_list)).copied()
     }
 
     /// Adds an edge, unless it connects a node to itself.
-    pub fn add(&mut self, from: usize, edge: Edge<'h>) {
+    pub fn add(&mut self, from: usize, edge: DependencyEdge<'h>) {
         if from != edge.to {
             self.edges[from].push(edge);
         }
     }
 
     /// Adds `count` auxiliary nodes and returns the first.
-    pub fn lead_on(&mut self, count: usize) -> usize {
+    pub fn add_auxiliary_nodes(&mut self, count: usize) -> usize {
         let first = self.edges.len();
         self.edges.resize(first + count, Vec::new());
         first
     }
 
-    fn overwrites(&mut self, key: &'h str, chain: &Chain) {
-        for version in chain.versions.iter().chain(&chain.loose) {
-            self.wrote.insert((version.by, key, version.number.is_none()), *version);
+    fn add_write_edges(&mut self, key: &'h str, chain: &VersionChain) {
+        for version in chain.versions.iter().chain(&chain.unordered) {
+            self.last_write.insert((version.writer, key, version.number.is_none()), *version);
         }
         let pairs = chain.versions.windows(2).map(|pair| (pair[0], pair[1]));
         let last = chain.versions.last();
-        let loose = chain.loose.iter().filter_map(|loose| Some((*last?, *loose)));
-        for (before, after) in pairs.chain(loose) {
-            let before_ = Some(before);
-            let after_ = Some(after);
-            let reason = Reason { key, before: before_, after: after_, ..Reason::default() };
-            let class = Class::WriteWrite;
-            self.add(before.by, Edge { to: after.by, class, timed: false, reason });
+        let unordered = chain.unordered.iter().filter_map(|unordered| Some((*last?, *unordered)));
+        for (before, after) in pairs.chain(unordered) {
+            let earlier = Some(before);
+            let later = Some(after);
+            let reason = EdgeReason { key, before: earlier, after: later, ..EdgeReason::default() };
+            let class = EdgeClass::WriteWrite;
+            self.add(
+                before.writer,
+                DependencyEdge { to: after.writer, class, needs_real_time: false, reason },
+            );
         }
     }
 
     /// Adds the edges of reads by key.
-    fn reads(&mut self, reader: usize, ops: &'h [Op], versions: &Versions<'h>) {
-        let mut own: HashSet<&str> = HashSet::new();
+    fn add_key_reads(&mut self, reader: usize, ops: &'h [HistoryOp], versions: &VersionOrder<'h>) {
+        let mut own_writes: HashSet<&str> = HashSet::new();
         let mut own_elements: HashMap<&str, Vec<i64>> = HashMap::new();
-        for (op, done) in ops.iter().enumerate() {
-            match done {
-                Op::Write { key, .. } => {
-                    own.insert(key);
+        for (op, operation) in ops.iter().enumerate() {
+            match operation {
+                HistoryOp::Write { key, .. } => {
+                    own_writes.insert(key);
                 }
-                Op::Append { key, element } => {
+                HistoryOp::Append { key, element } => {
                     own_elements.entry(key).or_default().push(*element);
                 }
-                Op::Read { key, seen } if !own.contains(key.as_str()) => {
+                HistoryOp::Read { key, seen } if !own_writes.contains(key.as_str()) => {
                     let chain = versions.registers.get(key.as_str());
-                    let reason = Reason { key, op, ..Reason::default() };
-                    self.read(reader, chain, seen.map(|seen| seen.value), reason);
+                    let reason = EdgeReason { key, op, ..EdgeReason::default() };
+                    self.add_read_edges(reader, chain, seen.map(|seen| seen.value), reason);
                 }
-                Op::ReadList { key, elements } => {
-                    let own = own_elements.get(key.as_str()).map_or(&[][..], Vec::as_slice);
-                    let newest = foreign(elements, own).last().copied();
-                    let reason = Reason { key, op, ..Reason::default() };
-                    self.read(reader, versions.lists.get(key.as_str()), newest, reason);
+                HistoryOp::ReadList { key, elements } => {
+                    let own_writes = own_elements.get(key.as_str()).map_or(&[][..], Vec::as_slice);
+                    let newest = without_own_appends(elements, own_writes).last().copied();
+                    let reason = EdgeReason { key, op, ..EdgeReason::default() };
+                    self.add_read_edges(reader, versions.lists.get(key.as_str()), newest, reason);
                 }
-                Op::Read { .. } | Op::ReadWhere { .. } => {}
+                HistoryOp::Read { .. } | HistoryOp::ReadWhere { .. } => {}
             }
         }
     }
 
     /// Adds the edges of a read that returned `value`, or found the key absent.
-    pub fn read(
+    pub fn add_read_edges(
         &mut self,
         reader: usize,
-        chain: Option<&Chain>,
+        chain: Option<&VersionChain>,
         value: Option<i64>,
-        reason: Reason<'h>,
+        reason: EdgeReason<'h>,
     ) {
         let Some(chain) = chain else { return };
         // A value without a position was rolled back or never written. `reads.rs` reports it.
-        let Some(place) = value.map_or(Some(0), |value| chain.place(value)) else { return };
-        let before = chain.at(place);
-        let reason = Reason { before, ..reason };
+        let Some(position) = value.map_or(Some(0), |value| chain.position(value)) else { return };
+        let before = chain.at(position);
+        let reason = EdgeReason { before, ..reason };
         if let Some(seen) = before {
-            let class = Class::WriteRead;
-            self.add(seen.by, Edge { to: reader, class, timed: false, reason });
+            let class = EdgeClass::WriteRead;
+            self.add(
+                seen.writer,
+                DependencyEdge { to: reader, class, needs_real_time: false, reason },
+            );
         }
-        let next = match chain.versions.get(place) {
+        let next = match chain.versions.get(position) {
             Some(next) => std::slice::from_ref(next),
-            None => &chain.loose[..],
+            None => &chain.unordered[..],
         };
         for next in next {
-            let reason = Reason { after: Some(*next), ..reason };
-            let class = Class::ReadWrite;
-            self.add(reader, Edge { to: next.by, class, timed: false, reason });
+            let reason = EdgeReason { after: Some(*next), ..reason };
+            let class = EdgeClass::ReadWrite;
+            self.add(
+                reader,
+                DependencyEdge { to: next.writer, class, needs_real_time: false, reason },
+            );
         }
     }
 
     /// Connects each transaction to all transactions that began after its end. Each end time is an auxiliary node with
     /// edges to the next end time and to the transactions that began before that one. A transaction that began exactly
     /// at an end time does not count as later.
-    fn real_time(&mut self, history: &History, versions: &Versions<'_>) {
-        let counted = |index: &usize| versions.committed[*index];
+    fn add_real_time_edges(&mut self, history: &TxnHistory, versions: &VersionOrder<'_>) {
+        let is_committed = |index: &usize| versions.committed[*index];
         let spans: Vec<(usize, (u64, u64))> = (0..self.transactions)
-            .filter(counted)
-            .filter_map(|index| Some((index, history.transactions[index].time()?)))
+            .filter(is_committed)
+            .filter_map(|index| Some((index, history.transactions[index].valid_span()?)))
             .collect();
-        let acknowledged = |index: usize| history.transactions[index].end == End::Committed;
+        let acknowledged = |index: usize| history.transactions[index].end == TxnEnd::Committed;
         let ended = spans.iter().filter(|(index, _)| acknowledged(*index));
         let mut ends: Vec<(u64, usize)> = ended.map(|(index, span)| (span.1, *index)).collect();
         ends.sort_unstable();
-        let first = self.lead_on(ends.len());
-        let onward = |to| {
-            let reason = Reason::default();
-            Edge { to, class: Class::Onward, timed: true, reason }
+        let first = self.add_auxiliary_nodes(ends.len());
+        let auxiliary_edge = |to| {
+            let reason = EdgeReason::default();
+            DependencyEdge { to, class: EdgeClass::Auxiliary, needs_real_time: true, reason }
         };
-        for (place, (_, index)) in ends.iter().enumerate() {
-            let moment = first + place;
-            self.add(*index, Edge { class: Class::RealTime, ..onward(moment) });
-            if place + 1 < ends.len() {
-                self.add(moment, onward(moment + 1));
+        for (position, (_, index)) in ends.iter().enumerate() {
+            let end_node = first + position;
+            self.add(
+                *index,
+                DependencyEdge { class: EdgeClass::RealTime, ..auxiliary_edge(end_node) },
+            );
+            if position + 1 < ends.len() {
+                self.add(end_node, auxiliary_edge(end_node + 1));
             }
         }
         for (index, (began, _)) in spans {
             let before = ends.partition_point(|(ended, _)| *ended < began);
-            if let Some(place) = before.checked_sub(1) {
-                self.add(first + place, onward(index));
+            if let Some(position) = before.checked_sub(1) {
+                self.add(first + position, auxiliary_edge(index));
             }
         }
     }

@@ -18,7 +18,7 @@
 //!
 //! Versions are derived from observations as in Kingsbury and Alvaro ("Elle: Inferring Isolation Anomalies from
 //! Experimental Observations", VLDB 2020). The derivation is simpler here, because this database numbers the revisions
-//! of a key and each read returns the number. `names.rs` describes how the kinds are distinguished, and `selection.rs`
+//! of a key and each read returns the number. `classify.rs` describes how the kinds are distinguished, and `predicate_reads.rs`
 //! how predicates are handled.
 //!
 //! - **Registers** are written as a whole. Each value is written to a key at most once. Versions are revisions: the
@@ -43,7 +43,7 @@
 //!
 //! # A workload
 //!
-//! All threads share one [`Recorder`]. Each attempt of a transaction has its own [`Recording`], which begins before the
+//! All threads share one [`HistoryRecorder`]. Each attempt of a transaction has its own [`TxnRecording`], which begins before the
 //! first call and ends after the last response. Each document carries a token from the recorder. The token identifies
 //! the writer even if it was rolled back or never got a response.
 //!
@@ -80,27 +80,27 @@
 //! a few keys, and if records seldom enter and leave the result of a filter. When a record has left and returned, the
 //! checker often cannot decide which of its versions a read missed.
 
+mod classify;
 mod components;
 mod cycles;
 mod graph;
-mod lost;
-mod names;
+mod lost_updates;
 pub mod notation;
-mod numbers;
 mod predicate;
+mod predicate_reads;
 mod reads;
 pub mod recorder;
 mod report;
-mod selection;
+mod version_numbers;
 mod versions;
 
-pub use predicate::Predicate;
-pub use recorder::{Found, Recorder, Recording};
-pub use report::{Anomaly, Kind, Report};
+pub use predicate::ReadPredicate;
+pub use recorder::{HistoryRecorder, RecordedRead, TxnRecording};
+pub use report::{Anomaly, AnomalyKind, AnomalyReport};
 
 /// A version of a register, as read by a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Seen {
+pub struct ObservedVersion {
     /// The value, written to its key once.
     pub value: i64,
     /// Its number in the order of the key's versions, starting at 1.
@@ -109,7 +109,7 @@ pub struct Seen {
 
 /// An operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Op {
+pub enum HistoryOp {
     /// Wrote a register.
     Write {
         /// The key.
@@ -124,7 +124,7 @@ pub enum Op {
         /// The key.
         key: String,
         /// The version read.
-        seen: Option<Seen>,
+        seen: Option<ObservedVersion>,
     },
     /// Appended to a list.
     Append {
@@ -143,17 +143,17 @@ pub enum Op {
     /// Read all registers that a predicate selects.
     ReadWhere {
         /// The predicate.
-        predicate: Predicate,
+        predicate: ReadPredicate,
         /// The selected versions.
-        matched: Vec<(String, Seen)>,
+        matched: Vec<(String, ObservedVersion)>,
         /// Versions known to have been examined and not selected; usually empty.
-        unmatched: Vec<(String, Seen)>,
+        unmatched: Vec<(String, ObservedVersion)>,
     },
 }
 
 /// How a transaction ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum TxnEnd {
     /// It was acknowledged.
     Committed,
     /// It was refused or rolled back, and had no effect.
@@ -164,44 +164,44 @@ pub enum End {
 
 /// One transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Transaction {
+pub struct RecordedTxn {
     /// Its number in reports.
     pub id: u64,
     /// The client that ran it. A client runs one transaction at a time.
     pub process: u64,
     /// Its operations, in order.
-    pub ops: Vec<Op>,
+    pub ops: Vec<HistoryOp>,
     /// How it ended.
-    pub end: End,
+    pub end: TxnEnd,
     /// Start and end on a clock shared by all transactions; `None` excludes it from real-time order.
     pub span: Option<(u64, u64)>,
 }
 
-impl Transaction {
+impl RecordedTxn {
     /// Start and end, if they are known and in order.
-    fn time(&self) -> Option<(u64, u64)> {
+    fn valid_span(&self) -> Option<(u64, u64)> {
         self.span.filter(|(began, ended)| began <= ended)
     }
 }
 
 /// A recorded history: transactions in any order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct History {
+pub struct TxnHistory {
     /// The transactions.
-    pub transactions: Vec<Transaction>,
+    pub transactions: Vec<RecordedTxn>,
     /// Operations left out because the versions they read could not be determined.
     pub unresolved: usize,
 }
 
-impl History {
+impl TxnHistory {
     /// Checks the history for anomalies.
-    pub fn check(&self) -> Report {
-        let mut report = Report { undecided: self.unresolved, ..Report::default() };
-        let versions = versions::Versions::of(self, &mut report);
-        lost::unseen(self, &versions, &mut report);
-        let graph = graph::Graph::of(self, &versions, &mut report);
+    pub fn check(&self) -> AnomalyReport {
+        let mut report = AnomalyReport { undecided: self.unresolved, ..AnomalyReport::default() };
+        let versions = versions::VersionOrder::build(self, &mut report);
+        lost_updates::report_unobserved(self, &versions, &mut report);
+        let graph = graph::SerializationGraph::build(self, &versions, &mut report);
         cycles::search(self, &graph, &mut report);
-        report.anomalies.sort_by_key(|found| (found.realtime, found.kind));
+        report.anomalies.sort_by_key(|anomaly| (anomaly.realtime, anomaly.kind));
         report
     }
 }

@@ -15,30 +15,32 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 
-use super::{End, History, Op, Predicate, Report, Seen, Transaction};
+use super::{
+    AnomalyReport, HistoryOp, ObservedVersion, ReadPredicate, RecordedTxn, TxnEnd, TxnHistory,
+};
 
 /// A description of a syntax error.
-pub type Fault = String;
+pub type NotationError = String;
 
-impl History {
+impl TxnHistory {
     /// Parses a history.
-    pub fn parse(text: &str) -> Result<Self, Fault> {
-        let words = words(text)?;
-        let versions = Numbers::of(&words)?;
-        let mut open: BTreeMap<u64, Transaction> = BTreeMap::new();
+    pub fn parse(text: &str) -> Result<Self, NotationError> {
+        let words = split_words(text)?;
+        let versions = WrittenVersions::from_words(&words)?;
+        let mut open: BTreeMap<u64, RecordedTxn> = BTreeMap::new();
         let mut transactions = Vec::new();
-        for (moment, word) in (1..).zip(&words) {
-            let transaction = open.entry(word.id).or_insert_with(|| Transaction {
+        for (tick, word) in (1..).zip(&words) {
+            let transaction = open.entry(word.id).or_insert_with(|| RecordedTxn {
                 id: word.id,
                 process: word.id,
                 ops: Vec::new(),
-                end: End::Unknown,
-                span: Some((moment, moment)),
+                end: TxnEnd::Unknown,
+                span: Some((tick, tick)),
             });
             match word.end()? {
                 Some(end) => {
                     transaction.end = end;
-                    transaction.span = transaction.span.map(|(began, _)| (began, moment));
+                    transaction.span = transaction.span.map(|(began, _)| (began, tick));
                     transactions.extend(open.remove(&word.id));
                 }
                 None => transaction.ops.push(word.op(&versions)?),
@@ -46,16 +48,16 @@ impl History {
         }
         match open.keys().next() {
             Some(id) => Err(format!("T{id} has no end: write c{id}, a{id} or u{id}")),
-            None => Ok(History { transactions, unresolved: 0 }),
+            None => Ok(TxnHistory { transactions, unresolved: 0 }),
         }
     }
 
     /// Formats a report together with the transactions of each anomaly.
-    pub fn explain(&self, report: &Report) -> String {
+    pub fn explain(&self, report: &AnomalyReport) -> String {
         let mut text = report.to_string().lines().next().unwrap_or_default().to_owned();
-        for found in &report.anomalies {
-            text += &format!("\n{found}");
-            for id in &found.transactions {
+        for anomaly in &report.anomalies {
+            text += &format!("\n{anomaly}");
+            for id in &anomaly.transactions {
                 let named = self.transactions.iter().filter(|transaction| transaction.id == *id);
                 for transaction in named {
                     text += &format!("\n    {transaction}    process {}", transaction.process);
@@ -77,7 +79,7 @@ struct Word<'t> {
     body: &'t str,
 }
 
-fn words(text: &str) -> Result<Vec<Word<'_>>, Fault> {
+fn split_words(text: &str) -> Result<Vec<Word<'_>>, NotationError> {
     let mut words = Vec::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
@@ -89,77 +91,83 @@ fn words(text: &str) -> Result<Vec<Word<'_>>, Fault> {
         };
         let split = head.find(|c: char| c.is_ascii_digit()).unwrap_or(head.len());
         let (verb, id) = head.split_at(split);
-        words.push(Word { verb, id: number(id, head)?, body });
+        words.push(Word { verb, id: parse_number(id, head)?, body });
         rest = after.trim_start();
     }
     Ok(words)
 }
 
-fn number<T: std::str::FromStr>(text: &str, place: &str) -> Result<T, Fault> {
-    text.trim().parse().map_err(|_| format!("{text:?} of {place:?} is not a number"))
+fn parse_number<T: std::str::FromStr>(text: &str, context: &str) -> Result<T, NotationError> {
+    text.trim().parse().map_err(|_| format!("{text:?} of {context:?} is not a number"))
 }
 
 /// A parsed value with its version: `x=5`, `x=5@3`, `x=5@?`, `x`.
-struct Told<'t> {
+struct ParsedValue<'t> {
     key: &'t str,
     value: Option<i64>,
-    version: Version,
+    version: VersionSpec,
 }
 
-enum Version {
-    Given(u64),
+enum VersionSpec {
+    Explicit(u64),
     Unknown,
     Implied,
 }
 
-fn told(text: &str) -> Result<Told<'_>, Fault> {
-    let Some((key, what)) = text.split_once('=') else {
-        return Ok(Told { key: text.trim(), value: None, version: Version::Implied });
+fn parse_value(text: &str) -> Result<ParsedValue<'_>, NotationError> {
+    let Some((key, value_text)) = text.split_once('=') else {
+        return Ok(ParsedValue { key: text.trim(), value: None, version: VersionSpec::Implied });
     };
-    let (value, version) = match what.split_once('@') {
-        None => (what, Version::Implied),
-        Some((value, "?")) => (value, Version::Unknown),
-        Some((value, version)) => (value, Version::Given(number(version, text)?)),
+    let (value, version) = match value_text.split_once('@') {
+        None => (value_text, VersionSpec::Implied),
+        Some((value, "?")) => (value, VersionSpec::Unknown),
+        Some((value, version)) => (value, VersionSpec::Explicit(parse_number(version, text)?)),
     };
-    Ok(Told { key: key.trim(), value: Some(number(value, text)?), version })
+    Ok(ParsedValue { key: key.trim(), value: Some(parse_number(value, text)?), version })
 }
 
 /// The version of each value that was written.
-struct Numbers<'t>(HashMap<(&'t str, i64), u64>);
+struct WrittenVersions<'t>(HashMap<(&'t str, i64), u64>);
 
-impl<'t> Numbers<'t> {
-    fn of(words: &[Word<'t>]) -> Result<Self, Fault> {
+impl<'t> WrittenVersions<'t> {
+    fn from_words(words: &[Word<'t>]) -> Result<Self, NotationError> {
         let mut last: HashMap<&str, u64> = HashMap::new();
         let mut numbers = HashMap::new();
         for word in words.iter().filter(|word| word.verb == "w") {
-            let told = told(word.body)?;
-            let Some(value) = told.value else { continue };
-            let last = last.entry(told.key).or_default();
-            let version = match told.version {
-                Version::Given(version) => version,
-                Version::Implied => *last + 1,
-                Version::Unknown => continue,
+            let parsed = parse_value(word.body)?;
+            let Some(value) = parsed.value else { continue };
+            let last = last.entry(parsed.key).or_default();
+            let version = match parsed.version {
+                VersionSpec::Explicit(version) => version,
+                VersionSpec::Implied => *last + 1,
+                VersionSpec::Unknown => continue,
             };
             *last = version.max(*last);
-            numbers.insert((told.key, value), version);
+            numbers.insert((parsed.key, value), version);
         }
-        Ok(Numbers(numbers))
+        Ok(WrittenVersions(numbers))
     }
 
-    fn seen(&self, text: &str) -> Result<(String, Option<Seen>), Fault> {
-        let Told { key, value, version } = told(text)?;
+    fn parse_observed(
+        &self,
+        text: &str,
+    ) -> Result<(String, Option<ObservedVersion>), NotationError> {
+        let ParsedValue { key, value, version } = parse_value(text)?;
         let Some(value) = value else { return Ok((key.to_owned(), None)) };
         let version = match version {
-            Version::Given(version) => version,
+            VersionSpec::Explicit(version) => version,
             _ => *self.0.get(&(key, value)).ok_or(format!("{text:?} needs a version"))?,
         };
-        Ok((key.to_owned(), Some(Seen { value, version })))
+        Ok((key.to_owned(), Some(ObservedVersion { value, version })))
     }
 
-    fn seen_list(&self, text: &str) -> Result<Vec<(String, Seen)>, Fault> {
+    fn parse_observed_list(
+        &self,
+        text: &str,
+    ) -> Result<Vec<(String, ObservedVersion)>, NotationError> {
         let named = text.split(',').filter(|part| !part.trim().is_empty());
         let seen = named.map(|part| {
-            let (key, seen) = self.seen(part)?;
+            let (key, seen) = self.parse_observed(part)?;
             Ok((key, seen.ok_or(format!("{part:?} needs a value"))?))
         });
         seen.collect()
@@ -167,102 +175,108 @@ impl<'t> Numbers<'t> {
 }
 
 impl Word<'_> {
-    fn end(&self) -> Result<Option<End>, Fault> {
+    fn end(&self) -> Result<Option<TxnEnd>, NotationError> {
         match self.verb {
-            "c" => Ok(Some(End::Committed)),
-            "a" => Ok(Some(End::Aborted)),
-            "u" => Ok(Some(End::Unknown)),
+            "c" => Ok(Some(TxnEnd::Committed)),
+            "a" => Ok(Some(TxnEnd::Aborted)),
+            "u" => Ok(Some(TxnEnd::Unknown)),
             "w" | "r" | "p" | "l" | "q" => Ok(None),
             other => Err(format!("{other:?} is not an operation")),
         }
     }
 
-    fn op(&self, numbers: &Numbers<'_>) -> Result<Op, Fault> {
+    fn op(&self, numbers: &WrittenVersions<'_>) -> Result<HistoryOp, NotationError> {
         let body = self.body;
-        let wrong = || format!("{}{}({body}) is not understood", self.verb, self.id);
+        let syntax_error = || format!("{}{}({body}) is not understood", self.verb, self.id);
         match self.verb {
             "w" => {
-                let Told { key, value, version } = told(body)?;
-                let value = value.ok_or_else(wrong)?;
+                let ParsedValue { key, value, version } = parse_value(body)?;
+                let value = value.ok_or_else(syntax_error)?;
                 let known = numbers.0.get(&(key, value)).copied();
-                let version = known.filter(|_| !matches!(version, Version::Unknown));
-                Ok(Op::Write { key: key.to_owned(), value, version })
+                let version = known.filter(|_| !matches!(version, VersionSpec::Unknown));
+                Ok(HistoryOp::Write { key: key.to_owned(), value, version })
             }
             "r" => {
-                let (key, seen) = numbers.seen(body)?;
-                Ok(Op::Read { key, seen })
+                let (key, seen) = numbers.parse_observed(body)?;
+                Ok(HistoryOp::Read { key, seen })
             }
             "p" => {
-                let (key, element) = body.split_once('+').ok_or_else(wrong)?;
-                Ok(Op::Append { key: key.to_owned(), element: number(element, body)? })
+                let (key, element) = body.split_once('+').ok_or_else(syntax_error)?;
+                Ok(HistoryOp::Append { key: key.to_owned(), element: parse_number(element, body)? })
             }
             "l" => {
-                let (key, list) = body.split_once('=').ok_or_else(wrong)?;
+                let (key, list) = body.split_once('=').ok_or_else(syntax_error)?;
                 let parts = list.split(',').filter(|part| !part.trim().is_empty());
-                let elements = parts.map(|part| number(part, body)).collect::<Result<_, _>>()?;
-                Ok(Op::ReadList { key: key.to_owned(), elements })
+                let elements =
+                    parts.map(|part| parse_number(part, body)).collect::<Result<_, _>>()?;
+                Ok(HistoryOp::ReadList { key: key.to_owned(), elements })
             }
             _ => {
-                let (predicate, found) = body.split_once(':').ok_or_else(wrong)?;
-                let (keys, values) = predicate.trim().split_once(' ').ok_or_else(wrong)?;
-                let (from, to) = keys.split_once("..").ok_or_else(wrong)?;
-                let (least, greatest) = values.split_once("..").ok_or_else(wrong)?;
+                let (predicate, found) = body.split_once(':').ok_or_else(syntax_error)?;
+                let (keys, values) = predicate.trim().split_once(' ').ok_or_else(syntax_error)?;
+                let (from, to) = keys.split_once("..").ok_or_else(syntax_error)?;
+                let (min, max) = values.split_once("..").ok_or_else(syntax_error)?;
                 let (matched, unmatched) = found.split_once(';').unwrap_or((found, ""));
-                Ok(Op::ReadWhere {
-                    predicate: Predicate::values(
+                Ok(HistoryOp::ReadWhere {
+                    predicate: ReadPredicate::values(
                         from,
                         to,
-                        number(least, body)?,
-                        number(greatest, body)?,
+                        parse_number(min, body)?,
+                        parse_number(max, body)?,
                     ),
-                    matched: numbers.seen_list(matched)?,
-                    unmatched: numbers.seen_list(unmatched)?,
+                    matched: numbers.parse_observed_list(matched)?,
+                    unmatched: numbers.parse_observed_list(unmatched)?,
                 })
             }
         }
     }
 }
 
-impl fmt::Display for Transaction {
+impl fmt::Display for RecordedTxn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let id = self.id;
         for op in &self.ops {
             match op {
-                Op::Write { key, value, version: Some(version) } => {
+                HistoryOp::Write { key, value, version: Some(version) } => {
                     write!(f, "w{id}({key}={value}@{version}) ")?;
                 }
-                Op::Write { key, value, version: None } => write!(f, "w{id}({key}={value}@?) ")?,
-                Op::Read { key, seen: None } => write!(f, "r{id}({key}) ")?,
-                Op::Read { key, seen: Some(seen) } => write!(f, "r{id}({}) ", shown(key, seen))?,
-                Op::Append { key, element } => write!(f, "p{id}({key}+{element}) ")?,
-                Op::ReadList { key, elements } => {
+                HistoryOp::Write { key, value, version: None } => {
+                    write!(f, "w{id}({key}={value}@?) ")?
+                }
+                HistoryOp::Read { key, seen: None } => write!(f, "r{id}({key}) ")?,
+                HistoryOp::Read { key, seen: Some(seen) } => {
+                    write!(f, "r{id}({}) ", format_observed(key, seen))?
+                }
+                HistoryOp::Append { key, element } => write!(f, "p{id}({key}+{element}) ")?,
+                HistoryOp::ReadList { key, elements } => {
                     let elements: Vec<String> = elements.iter().map(i64::to_string).collect();
                     write!(f, "l{id}({key}={}) ", elements.join(","))?;
                 }
-                Op::ReadWhere { predicate, matched, unmatched } => {
-                    let what = predicate.description();
-                    write!(f, "q{id}({what}: {}", shown_all(matched))?;
+                HistoryOp::ReadWhere { predicate, matched, unmatched } => {
+                    let description = predicate.description();
+                    write!(f, "q{id}({description}: {}", format_observed_list(matched))?;
                     match unmatched.is_empty() {
                         true => write!(f, ") ")?,
-                        false => write!(f, "; {}) ", shown_all(unmatched))?,
+                        false => write!(f, "; {}) ", format_observed_list(unmatched))?,
                     }
                 }
             }
         }
         let end = match self.end {
-            End::Committed => 'c',
-            End::Aborted => 'a',
-            End::Unknown => 'u',
+            TxnEnd::Committed => 'c',
+            TxnEnd::Aborted => 'a',
+            TxnEnd::Unknown => 'u',
         };
         write!(f, "{end}{id}")
     }
 }
 
-fn shown(key: &str, seen: &Seen) -> String {
+fn format_observed(key: &str, seen: &ObservedVersion) -> String {
     format!("{key}={}@{}", seen.value, seen.version)
 }
 
-fn shown_all(seen: &[(String, Seen)]) -> String {
-    let shown: Vec<String> = seen.iter().map(|(key, seen)| shown(key, seen)).collect();
-    shown.join(", ")
+fn format_observed_list(seen: &[(String, ObservedVersion)]) -> String {
+    let formatted: Vec<String> =
+        seen.iter().map(|(key, seen)| format_observed(key, seen)).collect();
+    formatted.join(", ")
 }

@@ -3,20 +3,20 @@
 use std::fmt;
 use std::sync::Arc;
 
-type Test = dyn Fn(&str, i64) -> bool + Send + Sync;
+type MatchFn = dyn Fn(&str, i64) -> bool + Send + Sync;
 
 /// A selection of registers by a range of keys and a test of key and value. It never selects an absent key. The
 /// description is its identity: predicates with equal descriptions are treated as equal, and their selections are
 /// computed once.
 #[derive(Clone)]
-pub struct Predicate {
+pub struct ReadPredicate {
     description: String,
     from: String,
     to: Option<String>,
-    test: Arc<Test>,
+    test: Arc<MatchFn>,
 }
 
-impl Predicate {
+impl ReadPredicate {
     /// Selects keys from `from` to before `to` (`None`: no upper limit) that pass `test`.
     pub fn new(
         description: impl Into<String>,
@@ -26,14 +26,14 @@ impl Predicate {
     ) -> Self {
         let description = description.into();
         let from = from.into();
-        Predicate { description, from, to, test: Arc::new(test) }
+        ReadPredicate { description, from, to, test: Arc::new(test) }
     }
 
-    /// Selects keys from `from` to before `to` with values from `least` to `greatest`.
-    pub fn values(from: &str, to: &str, least: i64, greatest: i64) -> Self {
-        let description = format!("{from}..{to} {least}..{greatest}");
-        let test = move |_: &str, value: i64| (least..=greatest).contains(&value);
-        Predicate::new(description, from, Some(to.to_owned()), test)
+    /// Selects keys from `from` to before `to` with values from `min` to `max`.
+    pub fn values(from: &str, to: &str, min: i64, max: i64) -> Self {
+        let description = format!("{from}..{to} {min}..{max}");
+        let test = move |_: &str, value: i64| (min..=max).contains(&value);
+        ReadPredicate::new(description, from, Some(to.to_owned()), test)
     }
 
     /// Its name in reports.
@@ -47,7 +47,7 @@ impl Predicate {
     }
 
     /// Returns true if `key` is in range.
-    pub fn looks_at(&self, key: &str) -> bool {
+    pub fn is_in_range(&self, key: &str) -> bool {
         *self.from <= *key && self.to.as_deref().is_none_or(|to| key < to)
     }
 
@@ -58,19 +58,19 @@ impl Predicate {
 
     /// Returns true if `key` is selected when it has `value`.
     pub fn selects(&self, key: &str, value: i64) -> bool {
-        self.looks_at(key) && self.passes(key, value)
+        self.is_in_range(key) && self.passes(key, value)
     }
 }
 
-impl PartialEq for Predicate {
+impl PartialEq for ReadPredicate {
     fn eq(&self, other: &Self) -> bool {
         self.description == other.description
     }
 }
 
-impl Eq for Predicate {}
+impl Eq for ReadPredicate {}
 
-impl fmt::Debug for Predicate {
+impl fmt::Debug for ReadPredicate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Predicate({:?})", self.description)
     }

@@ -3,83 +3,94 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::versions::{Writers, foreign};
-use super::{End, History, Kind, Op, Report, Seen};
+use super::versions::{WriteIndex, without_own_appends};
+use super::{AnomalyKind, AnomalyReport, HistoryOp, ObservedVersion, TxnEnd, TxnHistory};
 
 /// Checks the reads of all committed transactions. The writers are those of registers, then those of lists.
-pub(super) fn judge<'h>(
-    history: &'h History,
+pub(super) fn check_reads<'h>(
+    history: &'h TxnHistory,
     committed: &[bool],
-    [written, appended]: [&Writers<'h>; 2],
-    report: &mut Report,
+    [written, appended]: [&WriteIndex<'h>; 2],
+    report: &mut AnomalyReport,
 ) {
     for (index, transaction) in history.transactions.iter().enumerate() {
         if committed[index] {
-            let reader = Reader { history, index, report: &mut *report };
-            reader.judge(&transaction.ops, written, appended);
+            let checker = ReadChecker { history, index, report: &mut *report };
+            checker.check_ops(&transaction.ops, written, appended);
         }
     }
 }
 
 /// Checks the reads of one committed transaction.
-struct Reader<'a, 'h> {
-    history: &'h History,
+struct ReadChecker<'a, 'h> {
+    history: &'h TxnHistory,
     index: usize,
-    report: &'a mut Report,
+    report: &'a mut AnomalyReport,
 }
 
-impl<'h> Reader<'_, 'h> {
-    fn judge(mut self, ops: &'h [Op], written: &Writers<'h>, appended: &Writers<'h>) {
-        let mut own: HashMap<&str, i64> = HashMap::new();
+impl<'h> ReadChecker<'_, 'h> {
+    fn check_ops(
+        mut self,
+        ops: &'h [HistoryOp],
+        written: &WriteIndex<'h>,
+        appended: &WriteIndex<'h>,
+    ) {
+        let mut own_writes: HashMap<&str, i64> = HashMap::new();
         let mut own_elements: HashMap<&str, Vec<i64>> = HashMap::new();
         for op in ops {
             match op {
-                Op::Write { key, value, .. } => {
-                    own.insert(key, *value);
+                HistoryOp::Write { key, value, .. } => {
+                    own_writes.insert(key, *value);
                 }
-                Op::Append { key, element } => {
+                HistoryOp::Append { key, element } => {
                     own_elements.entry(key).or_default().push(*element);
                 }
-                Op::Read { key, seen } => match own.get(key.as_str()) {
-                    Some(own) => self.own(key, *own, seen.map(|seen| seen.value)),
+                HistoryOp::Read { key, seen } => match own_writes.get(key.as_str()) {
+                    Some(own_writes) => {
+                        self.check_own_write(key, *own_writes, seen.map(|seen| seen.value))
+                    }
                     None => {
                         if let Some(seen) = seen {
-                            self.foreign(key, seen.value, true, written);
+                            self.check_other_write(key, seen.value, true, written);
                         }
                     }
                 },
-                Op::ReadList { key, elements } => {
-                    let own = own_elements.get(key.as_str()).map_or(&[][..], Vec::as_slice);
-                    self.list(key, elements, own, appended);
+                HistoryOp::ReadList { key, elements } => {
+                    let own_writes = own_elements.get(key.as_str()).map_or(&[][..], Vec::as_slice);
+                    self.check_list(key, elements, own_writes, appended);
                 }
-                Op::ReadWhere { predicate, matched, unmatched } => {
+                HistoryOp::ReadWhere { predicate, matched, unmatched } => {
                     for (key, seen) in matched.iter().chain(unmatched) {
-                        match own.get(key.as_str()) {
-                            Some(own) => self.own(key, *own, Some(seen.value)),
-                            None => self.foreign(key, seen.value, true, written),
+                        match own_writes.get(key.as_str()) {
+                            Some(own_writes) => {
+                                self.check_own_write(key, *own_writes, Some(seen.value))
+                            }
+                            None => self.check_other_write(key, seen.value, true, written),
                         }
                     }
-                    let is_right =
-                        |(key, seen): &&(String, Seen)| predicate.selects(key, seen.value);
-                    let is_wrong = |found: &&(String, Seen)| {
-                        written.contains_key(&(&*found.0, found.1.value)) && !is_right(found)
+                    let is_selected = |(key, seen): &&(String, ObservedVersion)| {
+                        predicate.selects(key, seen.value)
+                    };
+                    let is_wrong = |found: &&(String, ObservedVersion)| {
+                        written.contains_key(&(&*found.0, found.1.value)) && !is_selected(found)
                     };
                     let wrong = matched.iter().find(is_wrong);
-                    let wrong = wrong.or_else(|| unmatched.iter().find(is_right));
+                    let wrong = wrong.or_else(|| unmatched.iter().find(is_selected));
                     if let Some((key, seen)) = wrong {
-                        let what = format!("{key}={} on the wrong side of a predicate", seen.value);
-                        self.tell(Kind::Contradiction, &[], &what);
+                        let detail =
+                            format!("{key}={} on the wrong side of a predicate", seen.value);
+                        self.report_anomaly(AnomalyKind::Contradiction, &[], &detail);
                     }
                     let mut selected = HashSet::new();
                     if let Some((key, _)) = matched.iter().find(|(key, _)| !selected.insert(&**key))
                     {
-                        let what = format!("{key} twice by one predicate");
-                        self.tell(Kind::Contradiction, &[], &what);
+                        let detail = format!("{key} twice by one predicate");
+                        self.report_anomaly(AnomalyKind::Contradiction, &[], &detail);
                     }
-                    for (key, value) in &own {
+                    for (key, value) in &own_writes {
                         if predicate.selects(key, *value) && !selected.contains(key) {
-                            let what = format!("no {key} by a predicate after it wrote {value}");
-                            self.tell(Kind::Internal, &[], &what);
+                            let detail = format!("no {key} by a predicate after it wrote {value}");
+                            self.report_anomaly(AnomalyKind::Internal, &[], &detail);
                         }
                     }
                 }
@@ -87,52 +98,72 @@ impl<'h> Reader<'_, 'h> {
         }
     }
 
-    fn tell(&mut self, kind: Kind, others: &[usize], what: &str) {
+    fn report_anomaly(&mut self, kind: AnomalyKind, others: &[usize], detail: &str) {
         let id = |index: &usize| self.history.transactions[*index].id;
         let ids = std::iter::once(&self.index).chain(others).map(id).collect();
-        let reason = format!("T{} read {what}", id(&self.index));
-        self.report.tell(kind, ids, reason);
+        let reason = format!("T{} read {detail}", id(&self.index));
+        self.report.add_anomaly(kind, ids, reason);
     }
 
-    fn own(&mut self, key: &str, own: i64, found: Option<i64>) {
-        if found != Some(own) {
+    fn check_own_write(&mut self, key: &str, own_value: i64, found: Option<i64>) {
+        if found != Some(own_value) {
             let found = found.map_or("nothing".to_owned(), |found| found.to_string());
-            self.tell(Kind::Internal, &[], &format!("{found} of {key} after it wrote {own}"));
+            self.report_anomaly(
+                AnomalyKind::Internal,
+                &[],
+                &format!("{found} of {key} after it wrote {own_value}"),
+            );
         }
     }
 
-    /// Checks a value that another transaction wrote. `newest` is false for list elements that others follow.
-    fn foreign(&mut self, key: &'h str, value: i64, newest: bool, writers: &Writers<'h>) {
+    /// Checks a value that another transaction wrote. `is_newest` is false for list elements that others follow.
+    fn check_other_write(
+        &mut self,
+        key: &'h str,
+        value: i64,
+        is_newest: bool,
+        writers: &WriteIndex<'h>,
+    ) {
         let Some(written) = writers.get(&(key, value)) else {
-            self.tell(Kind::Unwritten, &[], &format!("{key}={value}, which nobody wrote"));
+            self.report_anomaly(
+                AnomalyKind::Unwritten,
+                &[],
+                &format!("{key}={value}, which nobody wrote"),
+            );
             return;
         };
-        if written.by == self.index {
-            if newest {
-                let what = format!("{key}={value} before it wrote that itself");
-                self.tell(Kind::Internal, &[], &what);
+        if written.writer == self.index {
+            if is_newest {
+                let detail = format!("{key}={value} before it wrote that itself");
+                self.report_anomaly(AnomalyKind::Internal, &[], &detail);
             }
             return;
         }
-        let writer = &self.history.transactions[written.by];
-        if writer.end == End::Aborted {
-            let what = format!("{key}={value}, which T{} wrote and rolled back", writer.id);
-            self.tell(Kind::G1a, &[written.by], &what);
-        } else if newest && written.overwritten {
-            let what = format!("{key}={value}, which T{} itself wrote over", writer.id);
-            self.tell(Kind::G1b, &[written.by], &what);
+        let writer = &self.history.transactions[written.writer];
+        if writer.end == TxnEnd::Aborted {
+            let detail = format!("{key}={value}, which T{} wrote and rolled back", writer.id);
+            self.report_anomaly(AnomalyKind::G1a, &[written.writer], &detail);
+        } else if is_newest && written.overwritten {
+            let detail = format!("{key}={value}, which T{} itself wrote over", writer.id);
+            self.report_anomaly(AnomalyKind::G1b, &[written.writer], &detail);
         }
     }
 
-    fn list(&mut self, key: &'h str, elements: &[i64], own: &[i64], appended: &Writers<'h>) {
-        if !elements.ends_with(own) {
-            let what = format!("{key}={elements:?} after it appended {own:?}");
-            self.tell(Kind::Internal, &[], &what);
+    fn check_list(
+        &mut self,
+        key: &'h str,
+        elements: &[i64],
+        own_elements: &[i64],
+        appended: &WriteIndex<'h>,
+    ) {
+        if !elements.ends_with(own_elements) {
+            let detail = format!("{key}={elements:?} after it appended {own_elements:?}");
+            self.report_anomaly(AnomalyKind::Internal, &[], &detail);
         }
-        let foreign = foreign(elements, own);
-        for (place, element) in foreign.iter().enumerate() {
-            let newest = place + 1 == foreign.len();
-            self.foreign(key, *element, newest, appended);
+        let foreign = without_own_appends(elements, own_elements);
+        for (index, element) in foreign.iter().enumerate() {
+            let is_newest = index + 1 == foreign.len();
+            self.check_other_write(key, *element, is_newest, appended);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Records the operations of concurrent clients while they run, for the history checker.
 //!
-//! All threads share one recorder. Each attempt of a transaction has its own [`Recording`]. Timestamps come from one
+//! All threads share one recorder. Each attempt of a transaction has its own [`TxnRecording`]. Timestamps come from one
 //! shared counter, so a transaction that begins after another has ended has a later timestamp. A recording must
 //! therefore begin before the transaction's first call and end after its last response.
 //!
@@ -14,43 +14,43 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{End, History, Op, Predicate, Seen, Transaction};
+use super::{HistoryOp, ObservedVersion, ReadPredicate, RecordedTxn, TxnEnd, TxnHistory};
 
 /// The result of a read: the revision of a key, and the token in the document if the workload extracted it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct RecordedRead {
     /// The revision; 0 if the key was absent.
     pub revision: u64,
     /// The token in the document.
     pub token: Option<i64>,
 }
 
-impl Found {
+impl RecordedRead {
     /// The key was absent.
-    pub const NOTHING: Found = Found { revision: 0, token: None };
+    pub const ABSENT: RecordedRead = RecordedRead { revision: 0, token: None };
 }
 
-impl From<u64> for Found {
+impl From<u64> for RecordedRead {
     fn from(revision: u64) -> Self {
-        Found { revision, token: None }
+        RecordedRead { revision, token: None }
     }
 }
 
-impl From<(u64, i64)> for Found {
+impl From<(u64, i64)> for RecordedRead {
     fn from((revision, token): (u64, i64)) -> Self {
-        Found { revision, token: Some(token) }
+        RecordedRead { revision, token: Some(token) }
     }
 }
 
 type Matches<D> = dyn Fn(&str, &D) -> bool + Send + Sync;
 
 /// An operation whose tokens may still be unknown. Keys include their collection.
-enum Step<D> {
+enum RawOp<D> {
     Write { key: String, token: i64 },
-    Read { key: String, found: Found },
+    Read { key: String, found: RecordedRead },
     Append { key: String, element: i64 },
     ReadList { key: String, elements: Vec<i64> },
-    Select { selection: Selection<D>, found: Vec<(String, Found)> },
+    Select { selection: Selection<D>, found: Vec<(String, RecordedRead)> },
 }
 
 struct Selection<D> {
@@ -62,35 +62,35 @@ struct Selection<D> {
     matches: Arc<Matches<D>>,
 }
 
-struct Ended<D> {
+struct FinishedAttempt<D> {
     id: u64,
     process: u64,
-    steps: Vec<Step<D>>,
+    steps: Vec<RawOp<D>>,
     /// Revisions of the writes, in order; 0 if unknown.
     revisions: Vec<u64>,
-    end: End,
+    end: TxnEnd,
     span: (u64, u64),
 }
 
 /// The state that all clones of a recorder share.
-struct Shared<D> {
+struct RecorderState<D> {
     /// A logical clock for the start and the end of attempts.
-    moments: AtomicU64,
+    clock: AtomicU64,
     /// The id of the next attempt.
-    ids: AtomicU64,
+    next_id: AtomicU64,
     /// The next token for a document or a list element.
-    tokens: AtomicI64,
+    next_token: AtomicI64,
     /// The number of attempts that have begun and not ended.
-    open: AtomicUsize,
+    open_recordings: AtomicUsize,
     /// Each written document by its token. Predicates test these documents.
     documents: Mutex<HashMap<i64, D>>,
     /// The attempts that have ended. This lock and that of `documents` are never held together.
-    ended: Mutex<Vec<Ended<D>>>,
+    finished: Mutex<Vec<FinishedAttempt<D>>>,
 }
 
-impl<D> Shared<D> {
-    fn moment(&self) -> u64 {
-        self.moments.fetch_add(1, Ordering::SeqCst)
+impl<D> RecorderState<D> {
+    fn tick(&self) -> u64 {
+        self.clock.fetch_add(1, Ordering::SeqCst)
     }
 }
 
@@ -101,49 +101,49 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Records the transactions of any number of threads. `D` is the part of a document that predicates test. Clones record
 /// into the same history.
-pub struct Recorder<D = ()> {
-    shared: Arc<Shared<D>>,
+pub struct HistoryRecorder<D = ()> {
+    shared: Arc<RecorderState<D>>,
 }
 
-impl<D> Clone for Recorder<D> {
+impl<D> Clone for HistoryRecorder<D> {
     fn clone(&self) -> Self {
-        Recorder { shared: self.shared.clone() }
+        HistoryRecorder { shared: self.shared.clone() }
     }
 }
 
-impl<D: Clone + Send + Sync + 'static> Default for Recorder<D> {
+impl<D: Clone + Send + Sync + 'static> Default for HistoryRecorder<D> {
     fn default() -> Self {
-        Recorder::new()
+        HistoryRecorder::new()
     }
 }
 
-impl<D: Clone + Send + Sync + 'static> Recorder<D> {
+impl<D: Clone + Send + Sync + 'static> HistoryRecorder<D> {
     /// Creates an empty recorder.
     pub fn new() -> Self {
-        let shared = Shared {
-            moments: AtomicU64::new(1),
-            ids: AtomicU64::new(1),
-            tokens: AtomicI64::new(1),
-            open: AtomicUsize::new(0),
+        let shared = RecorderState {
+            clock: AtomicU64::new(1),
+            next_id: AtomicU64::new(1),
+            next_token: AtomicI64::new(1),
+            open_recordings: AtomicUsize::new(0),
             documents: Mutex::new(HashMap::new()),
-            ended: Mutex::new(Vec::new()),
+            finished: Mutex::new(Vec::new()),
         };
-        Recorder { shared: Arc::new(shared) }
+        HistoryRecorder { shared: Arc::new(shared) }
     }
 
     /// Returns a unique number that identifies a document or a list element.
     pub fn token(&self) -> i64 {
-        self.shared.tokens.fetch_add(1, Ordering::Relaxed)
+        self.shared.next_token.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Begins to record one attempt of a transaction. Call it before the first call of the transaction. A process is a
     /// client that runs one transaction at a time.
-    pub fn begin(&self, process: u64) -> Recording<D> {
-        self.shared.open.fetch_add(1, Ordering::SeqCst);
-        Recording {
-            id: self.shared.ids.fetch_add(1, Ordering::Relaxed),
+    pub fn begin(&self, process: u64) -> TxnRecording<D> {
+        self.shared.open_recordings.fetch_add(1, Ordering::SeqCst);
+        TxnRecording {
+            id: self.shared.next_id.fetch_add(1, Ordering::Relaxed),
             process,
-            began: self.shared.moment(),
+            began: self.shared.tick(),
             steps: Vec::new(),
             shared: Some(self.shared.clone()),
         }
@@ -151,31 +151,31 @@ impl<D: Clone + Send + Sync + 'static> Recorder<D> {
 
     /// Returns the recorded history. Panics if a recording is still open, because the writes of an open recording would
     /// be missing and reads of them would look like reads of unwritten values.
-    pub fn history(&self) -> History {
-        let open = self.shared.open.load(Ordering::SeqCst);
+    pub fn history(&self) -> TxnHistory {
+        let open = self.shared.open_recordings.load(Ordering::SeqCst);
         assert_eq!(open, 0, "recordings are still open");
         let documents = Arc::new(lock(&self.shared.documents).clone());
-        let mut ended = lock(&self.shared.ended);
-        ended.sort_by_key(|one| one.id);
-        let tokens = Tokens::of(&ended);
-        let mut history = History::default();
-        for one in ended.iter() {
-            let mut resolving =
-                Resolving { tokens: &tokens, documents: &documents, own: HashMap::new() };
-            let mut revisions = one.revisions.iter();
-            let mut ops = Vec::with_capacity(one.steps.len());
-            for step in &one.steps {
-                match resolving.op(step, &mut revisions) {
+        let mut finished = lock(&self.shared.finished);
+        finished.sort_by_key(|attempt| attempt.id);
+        let tokens = TokenIndex::build(&finished);
+        let mut history = TxnHistory::default();
+        for attempt in finished.iter() {
+            let mut resolver =
+                OpResolver { tokens: &tokens, documents: &documents, own_writes: HashMap::new() };
+            let mut revisions = attempt.revisions.iter();
+            let mut ops = Vec::with_capacity(attempt.steps.len());
+            for step in &attempt.steps {
+                match resolver.resolve(step, &mut revisions) {
                     Some(op) => ops.push(op),
                     None => history.unresolved += 1,
                 }
             }
-            history.transactions.push(Transaction {
-                id: one.id,
-                process: one.process,
+            history.transactions.push(RecordedTxn {
+                id: attempt.id,
+                process: attempt.process,
                 ops,
-                end: one.end,
-                span: Some(one.span),
+                end: attempt.end,
+                span: Some(attempt.span),
             });
         }
         history
@@ -183,21 +183,21 @@ impl<D: Clone + Send + Sync + 'static> Recorder<D> {
 }
 
 /// One running attempt of a transaction. If it is dropped without an end, it counts as unanswered.
-pub struct Recording<D: Clone + Send + Sync + 'static = ()> {
+pub struct TxnRecording<D: Clone + Send + Sync + 'static = ()> {
     id: u64,
     process: u64,
     began: u64,
-    steps: Vec<Step<D>>,
+    steps: Vec<RawOp<D>>,
     /// `None` after the end.
-    shared: Option<Arc<Shared<D>>>,
+    shared: Option<Arc<RecorderState<D>>>,
 }
 
 /// The slash is an unambiguous separator, because collection names contain none.
-fn full(collection: &str, key: &str) -> String {
+fn qualified_key(collection: &str, key: &str) -> String {
     format!("{collection}/{key}")
 }
 
-impl<D: Clone + Send + Sync + 'static> Recording<D> {
+impl<D: Clone + Send + Sync + 'static> TxnRecording<D> {
     /// Its number in reports.
     pub fn id(&self) -> u64 {
         self.id
@@ -209,24 +209,24 @@ impl<D: Clone + Send + Sync + 'static> Recording<D> {
         if let Some(shared) = &self.shared {
             lock(&shared.documents).insert(token, document);
         }
-        self.steps.push(Step::Write { key: full(collection, key), token });
+        self.steps.push(RawOp::Write { key: qualified_key(collection, key), token });
     }
 
     /// Records a read and its result: a revision, or a revision and the token in the document. An insert that was
     /// refused because the key exists is also a read.
-    pub fn read(&mut self, collection: &str, key: &str, found: impl Into<Found>) {
-        self.steps.push(Step::Read { key: full(collection, key), found: found.into() });
+    pub fn read(&mut self, collection: &str, key: &str, found: impl Into<RecordedRead>) {
+        self.steps.push(RawOp::Read { key: qualified_key(collection, key), found: found.into() });
     }
 
     /// Records an append to a list. Each element must be unique within its list.
     pub fn append(&mut self, collection: &str, key: &str, element: i64) {
-        self.steps.push(Step::Append { key: full(collection, key), element });
+        self.steps.push(RawOp::Append { key: qualified_key(collection, key), element });
     }
 
     /// Records a read of a list; an absent list is empty.
     pub fn read_list(&mut self, collection: &str, key: &str, elements: &[i64]) {
         let elements = elements.to_vec();
-        self.steps.push(Step::ReadList { key: full(collection, key), elements });
+        self.steps.push(RawOp::ReadList { key: qualified_key(collection, key), elements });
     }
 
     /// Records a read of all records of a collection that match a predicate, with its result. The description
@@ -235,18 +235,23 @@ impl<D: Clone + Send + Sync + 'static> Recording<D> {
         &mut self,
         collection: &str,
         description: &str,
-        found: Vec<(String, Found)>,
+        found: Vec<(String, RecordedRead)>,
         matches: impl Fn(&str, &D) -> bool + Send + Sync + 'static,
     ) {
         // The end of the range is the prefix with the character after the slash, "0".
-        let (from, to) = (full(collection, ""), format!("{collection}0"));
+        let (from, to) = (qualified_key(collection, ""), format!("{collection}0"));
         self.select(collection, format!("{collection}: {description}"), from..to, found, matches);
     }
 
     /// Records a read of all records in a range of keys, with its result.
-    pub fn scan(&mut self, collection: &str, keys: Range<&str>, found: Vec<(String, Found)>) {
+    pub fn scan(
+        &mut self,
+        collection: &str,
+        keys: Range<&str>,
+        found: Vec<(String, RecordedRead)>,
+    ) {
         let description = format!("{collection}/{}..{}", keys.start, keys.end);
-        let keys = full(collection, keys.start)..full(collection, keys.end);
+        let keys = qualified_key(collection, keys.start)..qualified_key(collection, keys.end);
         self.select(collection, description, keys, found, |_, _| true);
     }
 
@@ -255,175 +260,183 @@ impl<D: Clone + Send + Sync + 'static> Recording<D> {
         collection: &str,
         description: String,
         keys: Range<String>,
-        found: Vec<(String, Found)>,
+        found: Vec<(String, RecordedRead)>,
         matches: impl Fn(&str, &D) -> bool + Send + Sync + 'static,
     ) {
-        let prefix = full(collection, "");
+        let prefix = qualified_key(collection, "");
         let Range { start: from, end: to } = keys;
         let matches = Arc::new(matches);
         let selection = Selection { description, prefix, from, to, matches };
-        let found = found.into_iter().map(|(key, found)| (full(collection, &key), found));
-        self.steps.push(Step::Select { selection, found: found.collect() });
+        let found = found.into_iter().map(|(key, found)| (qualified_key(collection, &key), found));
+        self.steps.push(RawOp::Select { selection, found: found.collect() });
     }
 
     /// Records an acknowledged commit. `revisions` are those of its writes, in order; unknown ones are 0 or omitted at
     /// the end.
     pub fn committed(mut self, revisions: &[u64]) {
-        let writes = self.steps.iter().filter(|step| matches!(step, Step::Write { .. })).count();
+        let writes = self.steps.iter().filter(|step| matches!(step, RawOp::Write { .. })).count();
         assert!(revisions.len() <= writes, "{} revisions of {writes} writes", revisions.len());
-        self.end(End::Committed, revisions);
+        self.end(TxnEnd::Committed, revisions);
     }
 
     /// Records that the transaction was refused or rolled back. No read may ever return its writes.
     pub fn aborted(mut self) {
-        self.end(End::Aborted, &[]);
+        self.end(TxnEnd::Aborted, &[]);
     }
 
     /// Records that the outcome is unknown: all of the transaction took effect or none of it, now or later.
     pub fn unknown(mut self) {
-        self.end(End::Unknown, &[]);
+        self.end(TxnEnd::Unknown, &[]);
     }
 
-    fn end(&mut self, end: End, revisions: &[u64]) {
+    fn end(&mut self, end: TxnEnd, revisions: &[u64]) {
         let Some(shared) = self.shared.take() else { return };
         let revisions = revisions.to_vec();
         let steps = std::mem::take(&mut self.steps);
         let id = self.id;
         let process = self.process;
-        let span = (self.began, shared.moment());
-        lock(&shared.ended).push(Ended { id, process, steps, revisions, end, span });
-        shared.open.fetch_sub(1, Ordering::SeqCst);
+        let span = (self.began, shared.tick());
+        lock(&shared.finished).push(FinishedAttempt { id, process, steps, revisions, end, span });
+        shared.open_recordings.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
-impl<D: Clone + Send + Sync + 'static> Drop for Recording<D> {
+impl<D: Clone + Send + Sync + 'static> Drop for TxnRecording<D> {
     fn drop(&mut self) {
-        self.end(End::Unknown, &[]);
+        self.end(TxnEnd::Unknown, &[]);
     }
 }
 
 /// The token of each revision of each key, as reported by writers and by readers that extracted tokens.
 #[derive(Default)]
-struct Tokens {
-    known: HashMap<(String, u64), i64>,
+struct TokenIndex {
+    by_revision: HashMap<(String, u64), i64>,
     /// Writes whose revision is unknown.
-    spare: HashMap<String, Vec<i64>>,
+    unnumbered: HashMap<String, Vec<i64>>,
 }
 
-impl Tokens {
-    fn of<D>(ended: &[Ended<D>]) -> Self {
-        let mut known: HashMap<(String, u64), i64> = HashMap::new();
-        let mut note = |key: &String, revision: u64, token: i64| {
+impl TokenIndex {
+    fn build<D>(finished: &[FinishedAttempt<D>]) -> Self {
+        let mut by_revision: HashMap<(String, u64), i64> = HashMap::new();
+        let mut record = |key: &String, revision: u64, token: i64| {
             if revision > 0 {
-                known.entry((key.clone(), revision)).or_insert(token);
+                by_revision.entry((key.clone(), revision)).or_insert(token);
             }
         };
         // Inside a transaction, the revisions of its own writes are provisional, so reads of own writes are ignored.
-        let mut seen = Vec::new();
-        for one in ended {
-            let mut revisions = one.revisions.iter();
-            for step in &one.steps {
+        let mut reads = Vec::new();
+        for attempt in finished {
+            let mut revisions = attempt.revisions.iter();
+            for step in &attempt.steps {
                 match step {
-                    Step::Write { key, token } => {
-                        note(key, revisions.next().copied().unwrap_or(0), *token);
+                    RawOp::Write { key, token } => {
+                        record(key, revisions.next().copied().unwrap_or(0), *token);
                     }
-                    Step::Read { key, found } => seen.push((one, key, found)),
-                    Step::Select { found, .. } => {
-                        seen.extend(found.iter().map(|(key, found)| (one, key, found)));
+                    RawOp::Read { key, found } => reads.push((attempt, key, found)),
+                    RawOp::Select { found, .. } => {
+                        reads.extend(found.iter().map(|(key, found)| (attempt, key, found)));
                     }
                     _ => {}
                 }
             }
         }
-        for (one, key, found) in seen {
-            let own = |token: i64| one.steps.iter().any(|step| step.writes(key, token));
-            if let Some(token) = found.token.filter(|token| !own(*token)) {
-                note(key, found.revision, token);
+        for (attempt, key, found) in reads {
+            let is_own_write =
+                |token: i64| attempt.steps.iter().any(|step| step.writes(key, token));
+            if let Some(token) = found.token.filter(|token| !is_own_write(*token)) {
+                record(key, found.revision, token);
             }
         }
-        let placed: HashSet<(&str, i64)> =
-            known.iter().map(|((key, _), token)| (key.as_str(), *token)).collect();
-        let mut spare: HashMap<String, Vec<i64>> = HashMap::new();
-        for step in ended.iter().filter(|one| one.end != End::Aborted).flat_map(|one| &one.steps) {
-            if let Step::Write { key, token } = step
-                && !placed.contains(&(key.as_str(), *token))
+        let numbered: HashSet<(&str, i64)> =
+            by_revision.iter().map(|((key, _), token)| (key.as_str(), *token)).collect();
+        let mut unnumbered: HashMap<String, Vec<i64>> = HashMap::new();
+        for step in finished
+            .iter()
+            .filter(|attempt| attempt.end != TxnEnd::Aborted)
+            .flat_map(|attempt| &attempt.steps)
+        {
+            if let RawOp::Write { key, token } = step
+                && !numbered.contains(&(key.as_str(), *token))
             {
-                spare.entry(key.clone()).or_default().push(*token);
+                unnumbered.entry(key.clone()).or_default().push(*token);
             }
         }
-        Tokens { known, spare }
+        TokenIndex { by_revision, unnumbered }
     }
 }
 
-impl<D> Step<D> {
-    fn writes(&self, wanted: &str, token: i64) -> bool {
-        matches!(self, Step::Write { key, token: own } if key == wanted && *own == token)
+impl<D> RawOp<D> {
+    fn writes(&self, target_key: &str, token: i64) -> bool {
+        matches!(self, RawOp::Write { key, token: written_token } if key == target_key && *written_token == token)
     }
 }
 
 /// Converts the recorded steps of one transaction to operations for the checker.
-struct Resolving<'a, D> {
-    tokens: &'a Tokens,
+struct OpResolver<'a, D> {
+    tokens: &'a TokenIndex,
     documents: &'a Arc<HashMap<i64, D>>,
     /// Its last write of each key so far.
-    own: HashMap<&'a str, i64>,
+    own_writes: HashMap<&'a str, i64>,
 }
 
-impl<'a, D: Send + Sync + 'static> Resolving<'a, D> {
+impl<'a, D: Send + Sync + 'static> OpResolver<'a, D> {
     /// Converts a step. Returns `None` if several writes could be the version that was read.
-    fn op<'r>(
+    fn resolve<'r>(
         &mut self,
-        step: &'a Step<D>,
+        step: &'a RawOp<D>,
         revisions: &mut impl Iterator<Item = &'r u64>,
-    ) -> Option<Op> {
+    ) -> Option<HistoryOp> {
         Some(match step {
-            Step::Write { key, token } => {
-                self.own.insert(key, *token);
+            RawOp::Write { key, token } => {
+                self.own_writes.insert(key, *token);
                 let version = revisions.next().copied().filter(|revision| *revision > 0);
-                Op::Write { key: key.clone(), value: *token, version }
+                HistoryOp::Write { key: key.clone(), value: *token, version }
             }
-            Step::Read { key, found } => {
-                Op::Read { key: key.clone(), seen: self.seen(key, found)? }
+            RawOp::Read { key, found } => {
+                HistoryOp::Read { key: key.clone(), seen: self.resolve_version(key, found)? }
             }
-            Step::Append { key, element } => Op::Append { key: key.clone(), element: *element },
-            Step::ReadList { key, elements } => {
-                Op::ReadList { key: key.clone(), elements: elements.clone() }
+            RawOp::Append { key, element } => {
+                HistoryOp::Append { key: key.clone(), element: *element }
             }
-            Step::Select { selection, found } => {
+            RawOp::ReadList { key, elements } => {
+                HistoryOp::ReadList { key: key.clone(), elements: elements.clone() }
+            }
+            RawOp::Select { selection, found } => {
                 let mut matched = Vec::with_capacity(found.len());
                 for (key, found) in found {
-                    matched.extend(self.seen(key, found)?.map(|seen| (key.clone(), seen)));
+                    matched
+                        .extend(self.resolve_version(key, found)?.map(|seen| (key.clone(), seen)));
                 }
                 let predicate = selection.predicate(self.documents);
-                Op::ReadWhere { predicate, matched, unmatched: Vec::new() }
+                HistoryOp::ReadWhere { predicate, matched, unmatched: Vec::new() }
             }
         })
     }
 
     /// Returns the version read, or an inner `None` if the key was absent. Returns an outer `None` if the version is
     /// ambiguous.
-    fn seen(&self, key: &str, found: &Found) -> Option<Option<Seen>> {
+    fn resolve_version(&self, key: &str, found: &RecordedRead) -> Option<Option<ObservedVersion>> {
         let version = found.revision;
         if let (0, None) = (version, found.token) {
             return Some(None);
         }
-        let known = || self.tokens.known.get(&(key.to_owned(), version)).copied();
-        let own = || self.own.get(key).copied();
-        let value = match found.token.or_else(known).or_else(own) {
+        let known = || self.tokens.by_revision.get(&(key.to_owned(), version)).copied();
+        let own_write = || self.own_writes.get(key).copied();
+        let value = match found.token.or_else(known).or_else(own_write) {
             Some(value) => value,
-            None => match self.tokens.spare.get(key).map_or(&[][..], Vec::as_slice) {
+            None => match self.tokens.unnumbered.get(key).map_or(&[][..], Vec::as_slice) {
                 // No write matches. A negative value cannot be a token, so the checker reports it as unwritten.
                 [] => 0_i64.saturating_sub_unsigned(version),
                 [only] => *only,
                 _ => return None,
             },
         };
-        Some(Some(Seen { value, version }))
+        Some(Some(ObservedVersion { value, version }))
     }
 }
 
 impl<D: Send + Sync + 'static> Selection<D> {
-    fn predicate(&self, documents: &Arc<HashMap<i64, D>>) -> Predicate {
+    fn predicate(&self, documents: &Arc<HashMap<i64, D>>) -> ReadPredicate {
         let documents = documents.clone();
         let matches = self.matches.clone();
         let prefix = self.prefix.len();
@@ -431,6 +444,6 @@ impl<D: Send + Sync + 'static> Selection<D> {
             let document = documents.get(&token);
             document.is_some_and(|document| matches(key.get(prefix..).unwrap_or(key), document))
         };
-        Predicate::new(self.description.clone(), self.from.clone(), Some(self.to.clone()), test)
+        ReadPredicate::new(self.description.clone(), self.from.clone(), Some(self.to.clone()), test)
     }
 }

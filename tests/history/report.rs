@@ -5,7 +5,7 @@ use std::fmt;
 /// An anomaly, ordered from the most to the least severe. The names are Adya's where he defines one, and otherwise
 /// those of the Hermitage test suite. The first three, and aborted and intermediate reads, are found without the graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Kind {
+pub enum AnomalyKind {
     /// Observations contradict each other: no order of versions explains them.
     Contradiction,
     /// A read returned a version that no transaction wrote.
@@ -34,63 +34,63 @@ pub enum Kind {
     G2,
 }
 
-impl Kind {
+impl AnomalyKind {
     /// All kinds, in order of severity.
-    pub const ALL: [Kind; 13] = [
-        Kind::Contradiction,
-        Kind::Unwritten,
-        Kind::Internal,
-        Kind::G0,
-        Kind::G1a,
-        Kind::G1b,
-        Kind::G1c,
-        Kind::OTV,
-        Kind::PMP,
-        Kind::P4,
-        Kind::GSingle,
-        Kind::G2Item,
-        Kind::G2,
+    pub const ALL: [AnomalyKind; 13] = [
+        AnomalyKind::Contradiction,
+        AnomalyKind::Unwritten,
+        AnomalyKind::Internal,
+        AnomalyKind::G0,
+        AnomalyKind::G1a,
+        AnomalyKind::G1b,
+        AnomalyKind::G1c,
+        AnomalyKind::OTV,
+        AnomalyKind::PMP,
+        AnomalyKind::P4,
+        AnomalyKind::GSingle,
+        AnomalyKind::G2Item,
+        AnomalyKind::G2,
     ];
 
-    fn words(self) -> (&'static str, &'static str) {
+    fn name_and_meaning(self) -> (&'static str, &'static str) {
         match self {
-            Kind::Contradiction => ("contradiction", "no order of versions explains it"),
-            Kind::Unwritten => ("unwritten", "a version that nobody wrote"),
-            Kind::Internal => ("internal", "own writes not seen"),
-            Kind::G0 => ("G0", "write cycle"),
-            Kind::G1a => ("G1a", "aborted read"),
-            Kind::G1b => ("G1b", "intermediate read"),
-            Kind::G1c => ("G1c", "circular information flow"),
-            Kind::OTV => ("OTV", "observed transaction vanishes"),
-            Kind::PMP => ("PMP", "predicate-many-preceders"),
-            Kind::P4 => ("P4", "lost update"),
-            Kind::GSingle => ("G-single", "read skew"),
-            Kind::G2Item => ("G2-item", "write skew"),
-            Kind::G2 => ("G2", "phantoms"),
+            AnomalyKind::Contradiction => ("contradiction", "no order of versions explains it"),
+            AnomalyKind::Unwritten => ("unwritten", "a version that nobody wrote"),
+            AnomalyKind::Internal => ("internal", "own writes not seen"),
+            AnomalyKind::G0 => ("G0", "write cycle"),
+            AnomalyKind::G1a => ("G1a", "aborted read"),
+            AnomalyKind::G1b => ("G1b", "intermediate read"),
+            AnomalyKind::G1c => ("G1c", "circular information flow"),
+            AnomalyKind::OTV => ("OTV", "observed transaction vanishes"),
+            AnomalyKind::PMP => ("PMP", "predicate-many-preceders"),
+            AnomalyKind::P4 => ("P4", "lost update"),
+            AnomalyKind::GSingle => ("G-single", "read skew"),
+            AnomalyKind::G2Item => ("G2-item", "write skew"),
+            AnomalyKind::G2 => ("G2", "phantoms"),
         }
     }
 
     /// A description in a few words.
     pub fn meaning(self) -> &'static str {
-        self.words().1
+        self.name_and_meaning().1
     }
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for AnomalyKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.words().0)
+        f.write_str(self.name_and_meaning().0)
     }
 }
 
 /// Maximum number of reasons printed for an anomaly, and of graph-free anomalies kept for each kind. The rest is only
 /// counted.
-const TOLD_MAX: usize = 50;
+const REPORTED_MAX: usize = 50;
 
 /// One phenomenon.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Anomaly {
     /// The kind.
-    pub kind: Kind,
+    pub kind: AnomalyKind,
     /// True if the anomaly depends on real time: on one transaction having ended before another began.
     pub realtime: bool,
     /// The transactions involved. For a cycle these are its members in order; each precedes the next, and the last
@@ -106,10 +106,10 @@ impl fmt::Display for Anomaly {
             true => write!(f, "real-time violation, {} with real time:", self.kind)?,
             false => write!(f, "{} ({}):", self.kind, self.kind.meaning())?,
         }
-        for reason in self.reasons.iter().take(TOLD_MAX) {
+        for reason in self.reasons.iter().take(REPORTED_MAX) {
             write!(f, "\n  {reason}")?;
         }
-        match self.reasons.len().checked_sub(TOLD_MAX) {
+        match self.reasons.len().checked_sub(REPORTED_MAX) {
             None | Some(0) => Ok(()),
             Some(more) => write!(f, "\n  and {more} more"),
         }
@@ -118,7 +118,7 @@ impl fmt::Display for Anomaly {
 
 /// The result of checking a history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct AnomalyReport {
     /// The anomalies found. For cycles, one of each kind per strongly connected component.
     pub anomalies: Vec<Anomaly>,
     /// Transactions that count as committed.
@@ -128,12 +128,12 @@ pub struct Report {
     /// Observations with several explanations, which were not used.
     pub undecided: usize,
     /// Observations that only real time could explain. Cycles that use them count as real-time anomalies.
-    pub timed: usize,
+    pub decided_by_time: usize,
     /// Anomalies that were counted and not kept.
-    pub untold: usize,
+    pub omitted: usize,
 }
 
-impl Report {
+impl AnomalyReport {
     /// Returns true if no anomaly was found: the history is strictly serializable, as far as it was observed.
     pub fn is_clean(&self) -> bool {
         self.anomalies.is_empty()
@@ -141,44 +141,61 @@ impl Report {
 
     /// Returns true if all anomalies found are real-time violations.
     pub fn is_serializable(&self) -> bool {
-        self.anomalies.iter().all(|found| found.realtime)
+        self.anomalies.iter().all(|anomaly| anomaly.realtime)
     }
 
     /// The kinds found without real time, each once, most severe first.
-    pub fn kinds(&self) -> Vec<Kind> {
-        let mut kinds: Vec<Kind> =
-            self.anomalies.iter().filter(|found| !found.realtime).map(|found| found.kind).collect();
+    pub fn kinds(&self) -> Vec<AnomalyKind> {
+        let mut kinds: Vec<AnomalyKind> = self
+            .anomalies
+            .iter()
+            .filter(|anomaly| !anomaly.realtime)
+            .map(|anomaly| anomaly.kind)
+            .collect();
         kinds.dedup();
         kinds
     }
 
     /// The kinds found that depend on real time.
-    pub fn realtime_kinds(&self) -> Vec<Kind> {
-        let mut kinds: Vec<Kind> =
-            self.anomalies.iter().filter(|found| found.realtime).map(|found| found.kind).collect();
+    pub fn realtime_kinds(&self) -> Vec<AnomalyKind> {
+        let mut kinds: Vec<AnomalyKind> = self
+            .anomalies
+            .iter()
+            .filter(|anomaly| anomaly.realtime)
+            .map(|anomaly| anomaly.kind)
+            .collect();
         kinds.dedup();
         kinds
     }
 
-    pub(super) fn tell(&mut self, kind: Kind, transactions: Vec<u64>, reason: String) {
-        let found = Anomaly { kind, realtime: false, transactions, reasons: vec![reason] };
-        let of_its_kind = || self.anomalies.iter().filter(|known| known.kind == kind);
-        if of_its_kind().any(|known| *known == found) {
+    pub(super) fn add_anomaly(
+        &mut self,
+        kind: AnomalyKind,
+        transactions: Vec<u64>,
+        reason: String,
+    ) {
+        let anomaly = Anomaly { kind, realtime: false, transactions, reasons: vec![reason] };
+        let same_kind = || self.anomalies.iter().filter(|existing| existing.kind == kind);
+        if same_kind().any(|existing| *existing == anomaly) {
             return;
         }
-        if of_its_kind().count() < TOLD_MAX { self.anomalies.push(found) } else { self.untold += 1 }
+        if same_kind().count() < REPORTED_MAX {
+            self.anomalies.push(anomaly)
+        } else {
+            self.omitted += 1
+        }
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for AnomalyReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Report { transactions, edges, undecided, anomalies, untold, .. } = self;
-        let count = anomalies.len() + untold;
+        let AnomalyReport { transactions, edges, undecided, anomalies, omitted, .. } = self;
+        let count = anomalies.len() + omitted;
         write!(
             f,
             "{transactions} transactions, {edges} dependencies, {undecided} undecided, \
              {count} anomalies"
         )?;
-        anomalies.iter().try_for_each(|found| write!(f, "\n{found}"))
+        anomalies.iter().try_for_each(|anomaly| write!(f, "\n{anomaly}"))
     }
 }

@@ -2,154 +2,167 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::numbers::{Concluded, Numbers, Spare};
-use super::{End, History, Kind, Op, Report, reads};
+use super::version_numbers::{InferredWrites, UnnumberedWrite, VersionNumbers};
+use super::{AnomalyKind, AnomalyReport, HistoryOp, TxnEnd, TxnHistory, reads};
 
 /// One version of a key. For a list, the state after this element was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Version {
+pub(super) struct KeyVersion {
     /// Index of the transaction that wrote it.
-    pub by: usize,
+    pub writer: usize,
     /// The value or the list element.
     pub value: i64,
     /// The version number from the database; `None` for list elements.
     pub number: Option<u64>,
     /// Its position in the chain, starting at 1.
-    pub place: usize,
+    pub position: usize,
     /// Whether unreported versions precede it.
-    pub gap: Gap,
+    pub gap: VersionGap,
 }
 
 /// Unreported versions directly before another version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Gap {
+pub(super) enum VersionGap {
     /// No version is missing.
-    No,
+    Contiguous,
     /// The transaction that wrote the later version may have written all of them.
-    Own,
+    SameWriter,
     /// Other transactions wrote some of them.
-    Foreign,
+    OtherWriter,
 }
 
 /// The known versions of one key. A version that its own transaction overwrote has no entry; the later version takes
 /// its place.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Chain {
+pub(super) struct VersionChain {
     /// Committed versions, oldest first. The key is absent before the first.
-    pub versions: Vec<Version>,
+    pub versions: Vec<KeyVersion>,
     /// Committed versions that follow all of `versions`, in unknown order.
-    pub loose: Vec<Version>,
-    places: HashMap<i64, usize>,
+    pub unordered: Vec<KeyVersion>,
+    positions: HashMap<i64, usize>,
 }
 
-impl Chain {
+impl VersionChain {
     /// Returns the position of the version with this value.
-    pub fn place(&self, value: i64) -> Option<usize> {
-        self.places.get(&value).copied()
+    pub fn position(&self, value: i64) -> Option<usize> {
+        self.positions.get(&value).copied()
     }
 
     /// Returns the version at a position. Position 0 means absence.
-    pub fn at(&self, place: usize) -> Option<Version> {
-        self.versions.get(place.checked_sub(1)?).copied()
+    pub fn at(&self, position: usize) -> Option<KeyVersion> {
+        self.versions.get(position.checked_sub(1)?).copied()
     }
 
-    fn push(&mut self, by: usize, value: i64, number: Option<u64>, gap: Gap) {
-        let own = self.versions.pop_if(|last| last.by == by);
-        let gap = own.map_or(gap, |own| own.gap);
-        let place = self.versions.len() + 1;
-        self.versions.push(Version { by, value, number, place, gap });
-        self.places.insert(value, place);
+    fn push(&mut self, writer: usize, value: i64, number: Option<u64>, gap: VersionGap) {
+        let overwritten = self.versions.pop_if(|last| last.writer == writer);
+        let gap = overwritten.map_or(gap, |overwritten| overwritten.gap);
+        let position = self.versions.len() + 1;
+        self.versions.push(KeyVersion { writer, value, number, position, gap });
+        self.positions.insert(value, position);
     }
 }
 
 /// The writer of a value.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Written {
+pub(super) struct WriteInfo {
     /// Index of the transaction.
-    pub by: usize,
+    pub writer: usize,
     /// True if the transaction wrote the key again.
     pub overwritten: bool,
 }
 
 /// All writes, by key and value.
-pub(super) type Writers<'h> = HashMap<(&'h str, i64), Written>;
+pub(super) type WriteIndex<'h> = HashMap<(&'h str, i64), WriteInfo>;
 
 /// The versions of all keys.
 #[derive(Debug, Default)]
-pub(super) struct Versions<'h> {
+pub(super) struct VersionOrder<'h> {
     /// Registers by key.
-    pub registers: BTreeMap<&'h str, Chain>,
+    pub registers: BTreeMap<&'h str, VersionChain>,
     /// Lists by key.
-    pub lists: BTreeMap<&'h str, Chain>,
+    pub lists: BTreeMap<&'h str, VersionChain>,
     /// Writes of registers without a known version, which may have taken effect.
-    pub spare: HashMap<&'h str, Vec<Spare>>,
+    pub unnumbered: HashMap<&'h str, Vec<UnnumberedWrite>>,
     /// For each transaction, whether it counts as committed.
     pub committed: Vec<bool>,
 }
 
 /// Returns the elements that other transactions had appended when a list was read.
-pub(super) fn foreign<'e>(elements: &'e [i64], own: &[i64]) -> &'e [i64] {
-    elements.strip_suffix(own).unwrap_or(elements)
+pub(super) fn without_own_appends<'e>(elements: &'e [i64], own_elements: &[i64]) -> &'e [i64] {
+    elements.strip_suffix(own_elements).unwrap_or(elements)
 }
 
-impl<'h> Versions<'h> {
-    pub fn of(history: &'h History, report: &mut Report) -> Self {
-        let written = writers(history, report, false);
-        let appended = writers(history, report, true);
-        let told = told(history, &written, &appended, report);
-        let Told { committed, numbers, spare } = told;
+impl<'h> VersionOrder<'h> {
+    pub fn build(history: &'h TxnHistory, report: &mut AnomalyReport) -> Self {
+        let written = index_writes(history, report, false);
+        let appended = index_writes(history, report, true);
+        let resolved = resolve_versions(history, &written, &appended, report);
+        let ResolvedVersions { committed, numbers, unnumbered } = resolved;
         report.transactions = committed.iter().filter(|committed| **committed).count();
-        let mut versions = Versions { committed, spare, ..Versions::default() };
+        let mut versions = VersionOrder { committed, unnumbered, ..VersionOrder::default() };
         versions.order_registers(numbers, &written);
         versions.order_lists(history, &appended, report);
-        reads::judge(history, &versions.committed, [&written, &appended], report);
+        reads::check_reads(history, &versions.committed, [&written, &appended], report);
         versions
     }
 
-    fn order_registers(&mut self, numbers: Numbers<'h>, written: &Writers<'h>) {
+    fn order_registers(&mut self, numbers: VersionNumbers<'h>, written: &WriteIndex<'h>) {
         for (key, numbers) in numbers.values {
             let chain = self.registers.entry(key).or_default();
             for (number, value) in numbers {
-                let by = written.get(&(key, value)).map(|written| written.by);
-                if let Some(by) = by.filter(|by| self.committed[*by]) {
+                let writer = written.get(&(key, value)).map(|written| written.writer);
+                if let Some(writer) = writer.filter(|writer| self.committed[*writer]) {
                     let newest = chain.versions.last().and_then(|last| last.number).unwrap_or(0);
                     let missing = (number - newest).saturating_sub(1);
-                    let spare = self.spare.get(key).into_iter().flatten();
+                    let unnumbered = self.unnumbered.get(key).into_iter().flatten();
                     let gap = match missing {
-                        0 => Gap::No,
-                        _ if spare.filter(|one| one.by == by).count() as u64 >= missing => Gap::Own,
-                        _ => Gap::Foreign,
+                        0 => VersionGap::Contiguous,
+                        _ if unnumbered.filter(|write| write.writer == writer).count() as u64
+                            >= missing =>
+                        {
+                            VersionGap::SameWriter
+                        }
+                        _ => VersionGap::OtherWriter,
                     };
-                    chain.push(by, value, Some(number), gap);
+                    chain.push(writer, value, Some(number), gap);
                 }
             }
         }
     }
 
     /// Orders each list by the longest one that a committed transaction read. Every other list read must be a prefix.
-    fn order_lists(&mut self, history: &'h History, appended: &Writers<'h>, report: &mut Report) {
+    fn order_lists(
+        &mut self,
+        history: &'h TxnHistory,
+        appended: &WriteIndex<'h>,
+        report: &mut AnomalyReport,
+    ) {
         // Find the longest read of each list.
         let mut longest: BTreeMap<&str, (&[i64], u64)> = BTreeMap::new();
         for (index, transaction) in history.transactions.iter().enumerate() {
             for op in &transaction.ops {
-                let Op::ReadList { key, elements } = op else { continue };
+                let HistoryOp::ReadList { key, elements } = op else { continue };
                 if !self.committed[index] {
                     continue;
                 }
-                let known = longest.entry(key).or_insert((&elements[..], transaction.id));
-                let (long, short) = match elements.len() > known.0.len() {
-                    true => (&elements[..], known.0),
-                    false => (known.0, &elements[..]),
+                let longest_read = longest.entry(key).or_insert((&elements[..], transaction.id));
+                let (long, short) = match elements.len() > longest_read.0.len() {
+                    true => (&elements[..], longest_read.0),
+                    false => (longest_read.0, &elements[..]),
                 };
                 if !long.starts_with(short) {
                     let reason = format!(
                         "T{} read {key}={:?} and T{} read {key}={elements:?}: neither begins the \
                          other",
-                        known.1, known.0, transaction.id
+                        longest_read.1, longest_read.0, transaction.id
                     );
-                    report.tell(Kind::Contradiction, vec![known.1, transaction.id], reason);
-                } else if elements.len() > known.0.len() {
-                    *known = (&elements[..], transaction.id);
+                    report.add_anomaly(
+                        AnomalyKind::Contradiction,
+                        vec![longest_read.1, transaction.id],
+                        reason,
+                    );
+                } else if elements.len() > longest_read.0.len() {
+                    *longest_read = (&elements[..], transaction.id);
                 }
             }
         }
@@ -158,28 +171,28 @@ impl<'h> Versions<'h> {
             let distinct: BTreeSet<&i64> = elements.iter().collect();
             if distinct.len() < elements.len() {
                 let reason = format!("T{reader} read {key}={elements:?}: an element stands twice");
-                report.tell(Kind::Contradiction, vec![reader], reason);
+                report.add_anomaly(AnomalyKind::Contradiction, vec![reader], reason);
             }
             let chain = self.lists.entry(key).or_default();
             for element in elements {
-                let by = appended.get(&(key, *element)).map(|written| written.by);
-                if let Some(by) = by.filter(|by| self.committed[*by]) {
-                    chain.push(by, *element, None, Gap::No);
+                let writer = appended.get(&(key, *element)).map(|written| written.writer);
+                if let Some(writer) = writer.filter(|writer| self.committed[*writer]) {
+                    chain.push(writer, *element, None, VersionGap::Contiguous);
                 }
             }
         }
         // Elements that no transaction has read follow in unknown order.
         for (index, transaction) in history.transactions.iter().enumerate() {
             for op in &transaction.ops {
-                let Op::Append { key, element } = op else { continue };
+                let HistoryOp::Append { key, element } = op else { continue };
                 let chain = self.lists.entry(key).or_default();
-                if self.committed[index] && chain.place(*element).is_none() {
-                    let place = chain.versions.len() + 1;
-                    let by = index;
+                if self.committed[index] && chain.position(*element).is_none() {
+                    let position = chain.versions.len() + 1;
+                    let writer = index;
                     let value = *element;
                     let number = None;
-                    let gap = Gap::No;
-                    chain.loose.push(Version { by, value, number, place, gap });
+                    let gap = VersionGap::Contiguous;
+                    chain.unordered.push(KeyVersion { writer, value, number, position, gap });
                 }
             }
         }
@@ -187,14 +200,18 @@ impl<'h> Versions<'h> {
 }
 
 /// Returns the writer of each value (or list element) of each key.
-fn writers<'h>(history: &'h History, report: &mut Report, lists: bool) -> Writers<'h> {
-    let mut writers = Writers::new();
+fn index_writes<'h>(
+    history: &'h TxnHistory,
+    report: &mut AnomalyReport,
+    lists: bool,
+) -> WriteIndex<'h> {
+    let mut writers = WriteIndex::new();
     for (index, transaction) in history.transactions.iter().enumerate() {
         let mut last: HashMap<&str, i64> = HashMap::new();
         for op in &transaction.ops {
             let (key, value) = match op {
-                Op::Write { key, value, .. } if !lists => (key, value),
-                Op::Append { key, element } if lists => (key, element),
+                HistoryOp::Write { key, value, .. } if !lists => (key, value),
+                HistoryOp::Append { key, element } if lists => (key, element),
                 _ => continue,
             };
             if let Some(before) = last.insert(key, *value)
@@ -202,15 +219,15 @@ fn writers<'h>(history: &'h History, report: &mut Report, lists: bool) -> Writer
             {
                 written.overwritten = true;
             }
-            let new = Written { by: index, overwritten: false };
+            let new = WriteInfo { writer: index, overwritten: false };
             if let Some(other) = writers.insert((key.as_str(), *value), new) {
-                let ids = vec![history.transactions[other.by].id, transaction.id];
+                let ids = vec![history.transactions[other.writer].id, transaction.id];
                 let reason = format!(
                     "T{} and T{} both wrote {value} to {key}: histories to be judged write no \
                      value twice",
                     ids[0], ids[1]
                 );
-                report.tell(Kind::Contradiction, ids, reason);
+                report.add_anomaly(AnomalyKind::Contradiction, ids, reason);
             }
         }
     }
@@ -218,10 +235,10 @@ fn writers<'h>(history: &'h History, report: &mut Report, lists: bool) -> Writer
 }
 
 /// The versions of all registers, as reported and as inferred.
-struct Told<'h> {
+struct ResolvedVersions<'h> {
     committed: Vec<bool>,
-    numbers: Numbers<'h>,
-    spare: HashMap<&'h str, Vec<Spare>>,
+    numbers: VersionNumbers<'h>,
+    unnumbered: HashMap<&'h str, Vec<UnnumberedWrite>>,
 }
 
 /// Maximum number of rounds that assign missing versions to unanswered writes.
@@ -230,69 +247,72 @@ const ROUNDS_MAX: usize = 10;
 /// Collects the version numbers. If the count and order of unanswered writes fit the missing versions exactly, these
 /// writes took effect. Their transactions then count as committed, and their reads provide more versions for the next
 /// round.
-fn told<'h>(
-    history: &'h History,
-    written: &Writers<'h>,
-    appended: &Writers<'h>,
-    report: &mut Report,
-) -> Told<'h> {
-    let mut concluded = HashMap::new();
+fn resolve_versions<'h>(
+    history: &'h TxnHistory,
+    written: &WriteIndex<'h>,
+    appended: &WriteIndex<'h>,
+    report: &mut AnomalyReport,
+) -> ResolvedVersions<'h> {
+    let mut inferred = HashMap::new();
     let mut round = 0;
     loop {
         round += 1;
-        let committed = committed(history, written, appended, &concluded);
-        let mut contradictions = Report::default();
-        let numbers = Numbers::of(history, &committed, written, &concluded, &mut contradictions);
-        let spare = numbers.spare(history);
-        let mut more = numbers.conclude(&spare);
-        more.retain(|place, _| !concluded.contains_key(place));
-        if more.is_empty() || round == ROUNDS_MAX || !contradictions.is_clean() {
+        let committed = infer_committed(history, written, appended, &inferred);
+        let mut contradictions = AnomalyReport::default();
+        let numbers =
+            VersionNumbers::collect(history, &committed, written, &inferred, &mut contradictions);
+        let unnumbered = numbers.unnumbered_writes(history);
+        let mut newly_inferred = numbers.infer_writes(&unnumbered);
+        newly_inferred.retain(|write, _| !inferred.contains_key(write));
+        if newly_inferred.is_empty() || round == ROUNDS_MAX || !contradictions.is_clean() {
             report.anomalies.append(&mut contradictions.anomalies);
-            report.untold += contradictions.untold;
+            report.omitted += contradictions.omitted;
             // Contradicting observations explain missing versions, so the gaps are not reported as well.
             if report.is_clean() {
-                numbers.tell_gaps(&spare, report);
+                numbers.report_gaps(&unnumbered, report);
             }
-            return Told { committed, numbers, spare };
+            return ResolvedVersions { committed, numbers, unnumbered };
         }
-        concluded.extend(more);
+        inferred.extend(newly_inferred);
     }
 }
 
 /// Returns which transactions count as committed: the acknowledged ones, and those with unknown outcome if a committed
 /// transaction read one of their writes or if one of their writes must be a missing version.
-fn committed(
-    history: &History,
-    written: &Writers<'_>,
-    appended: &Writers<'_>,
-    concluded: &Concluded<'_>,
+fn infer_committed(
+    history: &TxnHistory,
+    written: &WriteIndex<'_>,
+    appended: &WriteIndex<'_>,
+    inferred: &InferredWrites<'_>,
 ) -> Vec<bool> {
     let ends = history.transactions.iter().map(|transaction| transaction.end);
-    let mut committed: Vec<bool> = ends.map(|end| end == End::Committed).collect();
-    for by in concluded.keys().filter_map(|place| written.get(place)).map(|written| written.by) {
-        committed[by] |= history.transactions[by].end == End::Unknown;
+    let mut committed: Vec<bool> = ends.map(|end| end == TxnEnd::Committed).collect();
+    for writer in
+        inferred.keys().filter_map(|write| written.get(write)).map(|written| written.writer)
+    {
+        committed[writer] |= history.transactions[writer].end == TxnEnd::Unknown;
     }
-    let mut open: Vec<usize> = (0..committed.len()).filter(|index| committed[*index]).collect();
-    while let Some(reader) = open.pop() {
-        let mut observe = |found: Option<&Written>| {
-            let unknown = |by: &usize| history.transactions[*by].end == End::Unknown;
-            if let Some(by) = found.map(|found| found.by).filter(unknown)
-                && !std::mem::replace(&mut committed[by], true)
+    let mut worklist: Vec<usize> = (0..committed.len()).filter(|index| committed[*index]).collect();
+    while let Some(reader) = worklist.pop() {
+        let mut observe = |found: Option<&WriteInfo>| {
+            let unknown = |writer: &usize| history.transactions[*writer].end == TxnEnd::Unknown;
+            if let Some(writer) = found.map(|found| found.writer).filter(unknown)
+                && !std::mem::replace(&mut committed[writer], true)
             {
-                open.push(by);
+                worklist.push(writer);
             }
         };
         for op in &history.transactions[reader].ops {
             match op {
-                Op::Read { key, seen: Some(seen) } => {
+                HistoryOp::Read { key, seen: Some(seen) } => {
                     observe(written.get(&(key.as_str(), seen.value)));
                 }
-                Op::ReadList { key, elements } => {
+                HistoryOp::ReadList { key, elements } => {
                     elements.iter().for_each(|element| {
                         observe(appended.get(&(key.as_str(), *element)));
                     });
                 }
-                Op::ReadWhere { matched, unmatched, .. } => {
+                HistoryOp::ReadWhere { matched, unmatched, .. } => {
                     for (key, seen) in matched.iter().chain(unmatched) {
                         observe(written.get(&(key.as_str(), seen.value)));
                     }

@@ -89,13 +89,13 @@ impl AsyncRuntime for SimRuntime {
         true
     }
 
-    /// Runs `act` as a task, because another thread would make the order of events random.
-    fn spawn_blocking<F, T>(act: F) -> impl Future<Output = std::io::Result<T>> + Send
+    /// Runs `work` as a task, because another thread would make the order of events random.
+    fn spawn_blocking<F, T>(work: F) -> impl Future<Output = std::io::Result<T>> + Send
     where
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static,
     {
-        Self::spawn(async move { act() }).map(|result| result.map_err(std::io::Error::other))
+        Self::spawn(async move { work() }).map(|result| result.map_err(std::io::Error::other))
     }
 
     fn sleep(duration: Duration) -> SimSleep {
@@ -121,6 +121,6 @@ impl AsyncRuntime for SimRuntime {
     }
 
     fn thread_rng() -> StdRng {
-        Scheduler::current().new_generator()
+        Scheduler::current().new_rng()
     }
 }

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use super::time::SimInstant;
 
 /// The number of the future that `block_on` runs.
-const MAIN: u64 = 0;
+const MAIN_TASK_ID: u64 = 0;
 
 thread_local! {
     static CURRENT: RefCell<Option<Arc<Scheduler>>> = const { RefCell::new(None) };
@@ -32,32 +32,32 @@ struct SpawnedTask {
 }
 
 /// The state that the mutex of [`Scheduler`] guards.
-struct Agenda {
+struct SchedulerState {
     /// The virtual time.
     now: SimInstant,
     /// Seeds the random generators of the tasks.
-    random: StdRng,
+    rng: StdRng,
     /// The number of the newest task or timer.
-    last_number: u64,
+    last_id: u64,
     /// All unfinished tasks except the running one.
     tasks: BTreeMap<u64, SpawnedTask>,
     /// The ids of the tasks that can run, in the order in which they were woken.
-    woken: VecDeque<u64>,
+    run_queue: VecDeque<u64>,
     /// The waker of each pending timer, in the order in which the timers fire.
     timers: BTreeMap<TimerId, Waker>,
 }
 
 /// The tasks and timers of a runtime. Tasks are polled, woken and dropped without the lock, because they take it themselves.
-pub(super) struct Scheduler(Mutex<Agenda>);
+pub(super) struct Scheduler(Mutex<SchedulerState>);
 
 impl Scheduler {
     pub fn new(seed: u64) -> Arc<Self> {
-        Arc::new(Scheduler(Mutex::new(Agenda {
+        Arc::new(Scheduler(Mutex::new(SchedulerState {
             now: SimInstant::START,
-            random: StdRng::seed_from_u64(seed),
-            last_number: MAIN,
+            rng: StdRng::seed_from_u64(seed),
+            last_id: MAIN_TASK_ID,
             tasks: BTreeMap::new(),
-            woken: VecDeque::new(),
+            run_queue: VecDeque::new(),
             timers: BTreeMap::new(),
         })))
     }
@@ -67,51 +67,51 @@ impl Scheduler {
         CURRENT.with_borrow(Clone::clone).expect("the simulated runtime is used only in `block_on`")
     }
 
-    fn agenda(&self) -> MutexGuard<'_, Agenda> {
+    fn state(&self) -> MutexGuard<'_, SchedulerState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn next_number(&self) -> u64 {
-        let mut agenda = self.agenda();
-        agenda.last_number += 1;
-        agenda.last_number
+    fn next_id(&self) -> u64 {
+        let mut state = self.state();
+        state.last_id += 1;
+        state.last_id
     }
 
     pub fn now(&self) -> SimInstant {
-        self.agenda().now
+        self.state().now
     }
 
-    pub fn new_generator(&self) -> StdRng {
-        StdRng::from_rng(&mut self.agenda().random)
+    pub fn new_rng(&self) -> StdRng {
+        StdRng::from_rng(&mut self.state().rng)
     }
 
     pub fn new_timer(&self, deadline: SimInstant) -> TimerId {
-        TimerId { deadline, number: self.next_number() }
+        TimerId { deadline, number: self.next_id() }
     }
 
     /// Checks whether `timer` is due. If not, `waker` is woken at its deadline.
     pub fn poll_timer(&self, timer: TimerId, waker: &Waker) -> Poll<()> {
-        let mut agenda = self.agenda();
-        if timer.deadline <= agenda.now {
+        let mut state = self.state();
+        if timer.deadline <= state.now {
             return Poll::Ready(());
         }
-        agenda.timers.insert(timer, waker.clone());
+        state.timers.insert(timer, waker.clone());
         Poll::Pending
     }
 
     pub fn cancel_timer(&self, timer: TimerId) {
-        self.agenda().timers.remove(&timer);
+        self.state().timers.remove(&timer);
     }
 
     pub fn spawn(self: &Arc<Self>, future: BoxFuture<'static, ()>) {
-        let number = self.next_number();
-        let waker = self.enqueue(number);
-        self.agenda().tasks.insert(number, SpawnedTask { future, waker });
+        let task_id = self.next_id();
+        let waker = self.enqueue(task_id);
+        self.state().tasks.insert(task_id, SpawnedTask { future, waker });
     }
 
     /// Queues the first poll of a task, and returns its waker.
-    fn enqueue(self: &Arc<Self>, number: u64) -> Waker {
-        let waker = Waker::from(Arc::new(TaskWaker { scheduler: Arc::downgrade(self), number }));
+    fn enqueue(self: &Arc<Self>, task_id: u64) -> Waker {
+        let waker = Waker::from(Arc::new(TaskWaker { scheduler: Arc::downgrade(self), task_id }));
         waker.wake_by_ref();
         waker
     }
@@ -120,7 +120,7 @@ impl Scheduler {
     pub fn block_on<F: Future>(self: &Arc<Self>, future: F) -> F::Output {
         let _current = CurrentGuard::set(self);
         let mut future = pin!(future);
-        let waker = self.enqueue(MAIN);
+        let waker = self.enqueue(MAIN_TASK_ID);
         loop {
             self.run_until_main_is_next();
             if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -131,32 +131,32 @@ impl Scheduler {
 
     fn run_until_main_is_next(&self) {
         loop {
-            let next = self.agenda().woken.pop_front();
+            let next = self.state().run_queue.pop_front();
             match next {
-                Some(MAIN) => return,
-                Some(number) => self.poll_task(number),
+                Some(MAIN_TASK_ID) => return,
+                Some(task_id) => self.poll_task(task_id),
                 None => self.advance_time(),
             }
         }
     }
 
-    fn poll_task(&self, number: u64) {
+    fn poll_task(&self, task_id: u64) {
         // A waker can outlive its task.
-        let Some(mut task) = self.agenda().tasks.remove(&number) else { return };
+        let Some(mut task) = self.state().tasks.remove(&task_id) else { return };
         if task.future.as_mut().poll(&mut Context::from_waker(&task.waker)).is_pending() {
-            self.agenda().tasks.insert(number, task);
+            self.state().tasks.insert(task_id, task);
         }
     }
 
     /// Jumps to the next deadline, and fires all its timers.
     fn advance_time(&self) {
-        let mut agenda = self.agenda();
-        let first = agenda.timers.keys().next();
+        let mut state = self.state();
+        let first = state.timers.keys().next();
         let deadline = first.expect("deadlock: no task can run, and no timer is set").deadline;
-        agenda.now = deadline;
+        state.now = deadline;
         let last = TimerId { deadline, number: u64::MAX };
-        let due: Vec<_> = agenda.timers.extract_if(..=last, |_, _| true).collect();
-        drop(agenda);
+        let due: Vec<_> = state.timers.extract_if(..=last, |_, _| true).collect();
+        drop(state);
         due.into_iter().for_each(|(_, waker)| waker.wake());
     }
 
@@ -164,7 +164,7 @@ impl Scheduler {
     pub fn drop_tasks(self: &Arc<Self>) {
         let _current = CurrentGuard::set(self);
         loop {
-            let Some(task) = self.agenda().tasks.pop_first() else { return };
+            let Some(task) = self.state().tasks.pop_first() else { return };
             drop(task);
         }
     }
@@ -172,15 +172,15 @@ impl Scheduler {
 
 struct TaskWaker {
     scheduler: Weak<Scheduler>,
-    number: u64,
+    task_id: u64,
 }
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         let Some(scheduler) = self.scheduler.upgrade() else { return };
-        let mut agenda = scheduler.agenda();
-        if !agenda.woken.contains(&self.number) {
-            agenda.woken.push_back(self.number);
+        let mut state = scheduler.state();
+        if !state.run_queue.contains(&self.task_id) {
+            state.run_queue.push_back(self.task_id);
         }
     }
 }

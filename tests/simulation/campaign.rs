@@ -27,9 +27,9 @@ const FAILURES_MAX_DEFAULT: usize = 4;
 const THREADS: usize = 2;
 /// Time limit of a case. Cases take seconds at most, so one that takes longer than this hangs, also on a machine that other
 /// programs share. There is no limit for all cases together.
-const CASE_US_MAX: u64 = 1200 * 1_000_000;
+const CASE_TIMEOUT_US: u64 = 1200 * 1_000_000;
 /// Interval at which the duration of the running cases is checked.
-const CHECK: Duration = Duration::from_secs(1);
+const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One run of a test.
 pub struct Campaign {
@@ -50,11 +50,11 @@ pub struct Campaign {
     pub crash: Option<String>,
     clock: RealClock,
     /// The sum of the counts that successful cases have returned.
-    judged: AtomicU64,
+    passed_cases: AtomicU64,
     /// The number of calls of `run_case`. It gives each running case a unique key.
-    begun: AtomicU64,
+    started_cases: AtomicU64,
     /// Shared with the watchdog thread.
-    running: Arc<Running>,
+    running: Arc<RunningCases>,
     /// The report of each failed case.
     failures: Mutex<Vec<String>>,
     failures_max: usize,
@@ -70,28 +70,28 @@ struct RunningCase {
 
 /// The cases that run at present, by their number.
 #[derive(Default)]
-struct Running(Mutex<BTreeMap<u64, RunningCase>>);
+struct RunningCases(Mutex<BTreeMap<u64, RunningCase>>);
 
-impl Running {
+impl RunningCases {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, RunningCase>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Ends the process if a case hangs. A thread that hangs cannot be ended alone.
-    fn watch(running: &Arc<Running>, clock: RealClock) {
+    fn spawn_watchdog(running: &Arc<RunningCases>, clock: RealClock) {
         let running = Arc::downgrade(running);
         std::thread::spawn(move || {
             while let Some(running) = running.upgrade() {
-                running.check(clock.monotonic_us());
+                running.abort_if_hung(clock.monotonic_us());
                 drop(running);
-                std::thread::park_timeout(CHECK);
+                std::thread::park_timeout(WATCHDOG_INTERVAL);
             }
         });
     }
 
-    fn check(&self, now_us: u64) {
+    fn abort_if_hung(&self, now_us: u64) {
         let cases = self.lock();
-        let hangs = |begun_us: u64| now_us.saturating_sub(begun_us) > CASE_US_MAX;
+        let hangs = |started_us: u64| now_us.saturating_sub(started_us) > CASE_TIMEOUT_US;
         if let Some(RunningCase { command, .. }) = cases.values().find(|it| hangs(it.started_us)) {
             eprintln!("a case hangs\n  repeat: {command}");
             std::process::abort();
@@ -101,7 +101,7 @@ impl Running {
 
 /// Identifies a case, so that it can be repeated alone.
 #[derive(Clone, Debug, Default)]
-pub struct Name {
+pub struct CaseId {
     /// The seed of the round.
     pub seed: u64,
     /// The script.
@@ -112,7 +112,7 @@ pub struct Name {
     pub crash: Option<String>,
 }
 
-fn variable<T: FromStr>(name: &str) -> Option<T> {
+fn parse_env<T: FromStr>(name: &str) -> Option<T> {
     let text = env::var(name).ok().filter(|text| !text.is_empty())?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} has a wrong value: {text:?}")))
 }
@@ -126,33 +126,33 @@ impl Campaign {
             () if cfg!(debug_assertions) => cases.div_ceil(2),
             () => cases,
         };
-        let soak_seconds: Option<u64> = variable("BLOCKDB_SOAK_SECONDS");
+        let soak_seconds: Option<u64> = parse_env("BLOCKDB_SOAK_SECONDS");
         let clock = RealClock::new();
         let running = Arc::default();
-        Running::watch(&running, clock);
+        RunningCases::spawn_watchdog(&running, clock);
         Campaign {
             package: "blockdb-tests",
             program: crate::program(),
             suite,
             test,
-            cases: variable("BLOCKDB_IMAGES").unwrap_or(cases),
-            seed: variable("BLOCKDB_SEED").unwrap_or(1),
+            cases: parse_env("BLOCKDB_IMAGES").unwrap_or(cases),
+            seed: parse_env("BLOCKDB_SEED").unwrap_or(1),
             soak_us: soak_seconds.map(|seconds| seconds * 1_000_000),
-            workload: variable("BLOCKDB_WORKLOAD"),
-            step: variable("BLOCKDB_STEP"),
-            crash: variable("BLOCKDB_CRASH"),
+            workload: parse_env("BLOCKDB_WORKLOAD"),
+            step: parse_env("BLOCKDB_STEP"),
+            crash: parse_env("BLOCKDB_CRASH"),
             clock,
-            judged: AtomicU64::new(0),
-            begun: AtomicU64::new(0),
+            passed_cases: AtomicU64::new(0),
+            started_cases: AtomicU64::new(0),
             running,
             failures: Mutex::default(),
-            failures_max: variable("BLOCKDB_FAILURES").unwrap_or(FAILURES_MAX_DEFAULT),
+            failures_max: parse_env("BLOCKDB_FAILURES").unwrap_or(FAILURES_MAX_DEFAULT),
         }
     }
 
     /// Lets a debug build run `cases` cases instead of a twentieth, for a test whose cases are slow.
     pub fn in_debug_build(self, cases: u64) -> Self {
-        let is_default = crate::is_debug_build() && variable::<u64>("BLOCKDB_IMAGES").is_none();
+        let is_default = crate::is_debug_build() && parse_env::<u64>("BLOCKDB_IMAGES").is_none();
         if is_default { Campaign { cases, ..self } } else { self }
     }
 
@@ -163,11 +163,11 @@ impl Campaign {
 
     /// Runs `round` with the first seed, and with further seeds until the soak time is over. Then prints the number of
     /// cases, and panics if any failed.
-    pub fn rounds(self, mut round: impl FnMut(&Campaign, u64)) {
+    pub fn run_rounds(self, mut round: impl FnMut(&Campaign, u64)) {
         for seed in self.seed.. {
             round(&self, seed);
-            let over = self.soak_us.is_none_or(|limit_us| self.clock.monotonic_us() >= limit_us);
-            if over || self.is_lost() {
+            let is_over = self.soak_us.is_none_or(|limit_us| self.clock.monotonic_us() >= limit_us);
+            if is_over || self.has_too_many_failures() {
                 break;
             }
         }
@@ -176,10 +176,10 @@ impl Campaign {
 
     fn finish(self) {
         let seconds = self.clock.monotonic_us() as f64 / 1e6;
-        let judged = self.judged.load(Ordering::Relaxed);
+        let passed_cases = self.passed_cases.load(Ordering::Relaxed);
         let failures = self.failures.into_inner().unwrap_or_else(PoisonError::into_inner);
         println!(
-            "{}::{}: {judged} cases from seed {} in {seconds:.1} s, {} failed",
+            "{}::{}: {passed_cases} cases from seed {} in {seconds:.1} s, {} failed",
             self.suite,
             self.test,
             self.seed,
@@ -189,39 +189,41 @@ impl Campaign {
     }
 
     /// Returns the scripts selected by the environment.
-    pub fn chosen(&self, scripts: Vec<Script>) -> Vec<Script> {
-        let wanted =
+    pub fn select_scripts(&self, scripts: Vec<Script>) -> Vec<Script> {
+        let is_selected =
             |script: &Script| self.workload.as_deref().is_none_or(|name| name == script.name);
-        scripts.into_iter().filter(wanted).collect()
+        scripts.into_iter().filter(is_selected).collect()
     }
 
     /// Returns true if the maximum number of failures is reached.
-    pub fn is_lost(&self) -> bool {
+    pub fn has_too_many_failures(&self) -> bool {
         self.failures.lock().unwrap_or_else(PoisonError::into_inner).len() >= self.failures_max
     }
 
-    /// Runs one case. `act` returns the number of cases it counts as.
-    pub fn case(&self, name: &Name, act: impl FnOnce() -> Result<u64, String>) {
-        let number = self.begun.fetch_add(1, Ordering::Relaxed);
+    /// Runs one case. `test_case` returns the number of cases it counts as.
+    pub fn run_case(&self, name: &CaseId, test_case: impl FnOnce() -> Result<u64, String>) {
+        let number = self.started_cases.fetch_add(1, Ordering::Relaxed);
         let started_us = self.clock.monotonic_us();
-        self.running.lock().insert(number, RunningCase { started_us, command: self.command(name) });
-        let outcome = catch_unwind(AssertUnwindSafe(act)).unwrap_or_else(|panic| {
+        self.running
+            .lock()
+            .insert(number, RunningCase { started_us, command: self.repeat_command(name) });
+        let outcome = catch_unwind(AssertUnwindSafe(test_case)).unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
             Err(format!("panic: {text}"))
         });
         self.running.lock().remove(&number);
         match outcome {
-            Ok(count) => drop(self.judged.fetch_add(count, Ordering::Relaxed)),
-            Err(what) => {
-                let report = format!("{what}\n  repeat: {}", self.command(name));
+            Ok(count) => drop(self.passed_cases.fetch_add(count, Ordering::Relaxed)),
+            Err(failure) => {
+                let report = format!("{failure}\n  repeat: {}", self.repeat_command(name));
                 println!("{report}");
                 self.failures.lock().unwrap_or_else(PoisonError::into_inner).push(report);
             }
         }
     }
 
-    fn command(&self, name: &Name) -> String {
+    fn repeat_command(&self, name: &CaseId) -> String {
         let mut command = format!("BLOCKDB_SEED={} BLOCKDB_WORKLOAD={}", name.seed, name.workload);
         for (key, value) in
             [("STEP", name.step.map(|step| step.to_string())), ("CRASH", name.crash.clone())]
@@ -237,13 +239,13 @@ impl Campaign {
     }
 
     /// Runs `job` for each item on all threads, until the maximum number of failures is reached.
-    pub fn each<T: Sync>(&self, items: &[T], job: impl Fn(&T) + Sync) {
+    pub fn for_each_parallel<T: Sync>(&self, items: &[T], job: impl Fn(&T) + Sync) {
         let next = AtomicUsize::new(0);
         std::thread::scope(|scope| {
             for _ in 0..THREADS {
                 scope.spawn(|| {
                     while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
-                        if self.is_lost() {
+                        if self.has_too_many_failures() {
                             break;
                         }
                         job(item);

@@ -5,40 +5,42 @@
 use std::io::ErrorKind;
 
 use blockdb::Code;
-use blockdb::internals::disk::simulated::{Fault, OpKind};
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::disk::simulated::{DiskFault, DiskOpKind};
+use blockdb::internals::host::simulated::SeededRng;
 
-use super::images::Crash;
-use super::oracle::{self, Depth};
-use super::script::{Script, Step};
-use super::session::{Outcome, Session};
-use super::{Machine, mixed};
+use super::crash_images::Crash;
+use super::oracle::{self, OracleDepth};
+use super::script::{Script, ScriptStep};
+use super::session::{SimSession, StepOutcome};
+use super::{SimMachine, mix_seeds};
 
 /// Number of steps run after the first failure, to check its consequences.
 const FAILED_STEPS_MAX: usize = 4;
 
 /// Returns the faults to try for an operation. `SyncErrorThenClean` is not tried for folders, because file systems that
 /// lose a change of a folder stop completely.
-pub fn kinds(op: OpKind) -> Vec<Fault> {
-    let mut kinds = vec![Fault::Once(ErrorKind::Other), Fault::ForGood(ErrorKind::Other)];
+pub fn faults_for(op: DiskOpKind) -> Vec<DiskFault> {
+    let mut kinds = vec![DiskFault::Once(ErrorKind::Other), DiskFault::Permanent(ErrorKind::Other)];
     match op {
-        OpKind::Write => kinds.extend([Fault::ShortWrite, Fault::NoSpace]),
-        OpKind::Create | OpKind::CreateDir | OpKind::SetLen => kinds.push(Fault::NoSpace),
-        OpKind::SyncData => kinds.push(Fault::SyncErrorThenClean),
+        DiskOpKind::Write => kinds.extend([DiskFault::ShortWrite, DiskFault::NoSpace]),
+        DiskOpKind::Create | DiskOpKind::CreateDir | DiskOpKind::SetLen => {
+            kinds.push(DiskFault::NoSpace)
+        }
+        DiskOpKind::SyncData => kinds.push(DiskFault::SyncErrorThenClean),
         _ => {}
     }
     kinds
 }
 
-/// Returns the operations that a script performs without faults. With `reads`, opening, reading and listing files also
+/// Returns the operations that a script performs without faults. With `reads_fail`, opening, reading and listing files also
 /// count as operations.
-pub fn operations(script: &Script, seed: u64, reads: bool) -> Result<Vec<OpKind>, String> {
-    let mut session = session(script, seed);
-    session.reads_fail = reads;
+pub fn operations(script: &Script, seed: u64, reads_fail: bool) -> Result<Vec<DiskOpKind>, String> {
+    let mut session = new_session(script, seed);
+    session.reads_fail = reads_fail;
     session.machine.disk.record_trace(true);
     session.run(script)?;
     let trace = session.machine.disk.trace();
-    let mut kinds = vec![OpKind::Unlink; session.machine.disk.ops() as usize];
+    let mut kinds = vec![DiskOpKind::Unlink; session.machine.disk.ops() as usize];
     for op in trace {
         if let Some(kind) = kinds.get_mut(op.index as usize) {
             *kind = op.kind;
@@ -47,71 +49,79 @@ pub fn operations(script: &Script, seed: u64, reads: bool) -> Result<Vec<OpKind>
     Ok(kinds)
 }
 
-fn session(script: &Script, seed: u64) -> Session {
-    let machine = Machine::new(script.tuning.clone(), script.durability, seed);
-    let mut session = Session::new(machine, None);
+fn new_session(script: &Script, seed: u64) -> SimSession {
+    let machine = SimMachine::new(script.tuning.clone(), script.durability, seed);
+    let mut session = SimSession::new(machine, None);
     session.keep_disk = true;
     session
 }
 
-/// Runs `script` with `fault` at operation `at`, and then checks `images` crashes of the resulting disk. `reads` has
+/// Runs `script` with `fault` at operation `op_index`, and then checks `images` crashes of the resulting disk. `reads_fail` has
 /// the same meaning as in [`operations`].
 pub fn run(
     script: &Script,
     seed: u64,
-    (at, fault): (u64, Fault),
-    reads: bool,
+    (op_index, fault): (u64, DiskFault),
+    reads_fail: bool,
     images: u64,
 ) -> Result<u64, String> {
-    let mut session = session(script, seed);
-    session.reads_fail = reads;
-    session.machine.disk.fail_at(at, fault);
-    let failed = steps(&mut session, script, fault)?;
+    let mut session = new_session(script, seed);
+    session.reads_fail = reads_fail;
+    session.machine.disk.fail_at(op_index, fault);
+    let failed_steps = run_steps(&mut session, script, fault)?;
     // Reads must work even if writes fail.
     session.machine.disk.count_reads(false);
-    session.check_reads().map_err(|what| format!("reading after {failed} failed calls: {what}"))?;
+    session
+        .check_reads()
+        .map_err(|failure| format!("reading after {failed_steps} failed calls: {failure}"))?;
     let (machine, history) = session.abandon();
-    for crash in Crash::plan(mixed(seed, at), at, images) {
+    for crash in Crash::plan(mix_seeds(seed, op_index), op_index, images) {
         let machine =
-            machine.with_disk(crash.of(&machine.disk), crash.seed).with_own_clock(crash.seed);
-        let depth = if crash.seed.is_multiple_of(4) { Depth::Life } else { Depth::State };
-        oracle::judge(&machine, &history, depth)
-            .map_err(|what| format!("after {crash}: {what}"))?;
+            machine.with_disk(crash.image_of(&machine.disk), crash.seed).with_own_clock(crash.seed);
+        let depth = if crash.seed.is_multiple_of(4) {
+            OracleDepth::ContinuedUse
+        } else {
+            OracleDepth::Recovery
+        };
+        oracle::check_recovery(&machine, &history, depth)
+            .map_err(|failure| format!("after {crash}: {failure}"))?;
     }
     Ok(images)
 }
 
-fn steps(session: &mut Session, script: &Script, fault: Fault) -> Result<usize, String> {
-    let mut failed = 0;
+fn run_steps(session: &mut SimSession, script: &Script, fault: DiskFault) -> Result<usize, String> {
+    let mut failed_steps = 0;
     let mut space_is_back = false;
     match session.open() {
-        Outcome::Done => {}
-        Outcome::Dead(error) if fault == Fault::NoSpace => {
+        StepOutcome::Done => {}
+        StepOutcome::CannotOpen(error) if fault == DiskFault::NoSpace => {
             check_code(&error)?;
             session.machine.disk.clear_faults();
             space_is_back = true;
-            if let Outcome::Dead(error) = session.open() {
+            if let StepOutcome::CannotOpen(error) = session.open() {
                 return Err(format!("with space again, it does not open: {error}"));
             }
         }
-        Outcome::Dead(error) | Outcome::Failed(error) => {
+        StepOutcome::CannotOpen(error) | StepOutcome::Failed(error) => {
             check_code(&error)?;
             return Ok(1);
         }
     }
     for (index, step) in script.steps.iter().enumerate() {
-        let place = |what: String| format!("{what}\n  in step {index}: {step:.200?}");
-        match session.perform(step).map_err(place)? {
-            Outcome::Done => {}
-            Outcome::Failed(error) | Outcome::Dead(error) if space_is_back => {
-                return Err(place(format!("with space again, writing does not resume: {error}")));
+        let add_context = |failure: String| format!("{failure}\n  in step {index}: {step:.200?}");
+        match session.perform(step).map_err(add_context)? {
+            StepOutcome::Done => {}
+            StepOutcome::Failed(error) | StepOutcome::CannotOpen(error) if space_is_back => {
+                return Err(add_context(format!(
+                    "with space again, writing does not resume: {error}"
+                )));
             }
-            Outcome::Failed(error) => {
-                check_code(&error).map_err(place)?;
-                failed += 1;
-                if failed >= FAILED_STEPS_MAX {
+            StepOutcome::Failed(error) => {
+                check_code(&error).map_err(add_context)?;
+                failed_steps += 1;
+                if failed_steps >= FAILED_STEPS_MAX {
                     match fault {
-                        Fault::NoSpace => {
+                        DiskFault::NoSpace => {
                             session.machine.disk.clear_faults();
                             space_is_back = true;
                         }
@@ -119,22 +129,24 @@ fn steps(session: &mut Session, script: &Script, fault: Fault) -> Result<usize, 
                     }
                 }
             }
-            Outcome::Dead(error) => {
-                check_code(&error).map_err(place)?;
-                failed += 1;
-                if fault != Fault::NoSpace {
+            StepOutcome::CannotOpen(error) => {
+                check_code(&error).map_err(add_context)?;
+                failed_steps += 1;
+                if fault != DiskFault::NoSpace {
                     break;
                 }
                 session.machine.disk.clear_faults();
                 space_is_back = true;
-                if let Outcome::Dead(error) = session.open() {
-                    return Err(place(format!("with space again, it does not open: {error}")));
+                if let StepOutcome::CannotOpen(error) = session.open() {
+                    return Err(add_context(format!(
+                        "with space again, it does not open: {error}"
+                    )));
                 }
                 session.check_all()?;
             }
         }
     }
-    Ok(failed)
+    Ok(failed_steps)
 }
 
 /// A failing disk must be reported as a storage failure, not as damage or as an internal error. Only a folder of optional
@@ -148,39 +160,48 @@ fn check_code(error: &blockdb::Error) -> Result<(), String> {
     }
 }
 
-/// Runs `script` with a failing sync at operation `at`. The process then restarts on the same machine, whose page cache
+/// Runs `script` with a failing sync at operation `op_index`. The process then restarts on the same machine, whose page cache
 /// still shows data that never reached the disk. The script continues, and finally the power fails.
-pub fn restart(script: &Script, seed: u64, at: u64, images: u64) -> Result<u64, String> {
-    let mut session = session(script, seed);
-    session.machine.disk.fail_at(at, Fault::SyncErrorThenClean);
-    if let Outcome::Dead(error) = session.open() {
+pub fn restart_after_failed_sync(
+    script: &Script,
+    seed: u64,
+    op_index: u64,
+    images: u64,
+) -> Result<u64, String> {
+    let mut session = new_session(script, seed);
+    session.machine.disk.fail_at(op_index, DiskFault::SyncErrorThenClean);
+    if let StepOutcome::CannotOpen(error) = session.open() {
         return Err(format!("a second try to open fails: {error}"));
     }
-    let mut left = usize::MAX;
-    let mut dice = Dice::new(mixed(seed, at));
+    let mut steps_left = usize::MAX;
+    let mut rng = SeededRng::new(mix_seeds(seed, op_index));
     for (index, step) in script.steps.iter().enumerate() {
-        let place = |what: String| format!("{what}\n  in step {index}: {step:.200?}");
-        match session.perform(step).map_err(place)? {
-            Outcome::Done => {}
-            Outcome::Dead(error) => return Err(place(format!("it does not open again: {error}"))),
-            Outcome::Failed(_) => {
-                if let Outcome::Dead(error) = session.perform(&Step::Reopen).map_err(place)? {
-                    return Err(place(format!("it does not open again: {error}")));
+        let add_context = |failure: String| format!("{failure}\n  in step {index}: {step:.200?}");
+        match session.perform(step).map_err(add_context)? {
+            StepOutcome::Done => {}
+            StepOutcome::CannotOpen(error) => {
+                return Err(add_context(format!("it does not open again: {error}")));
+            }
+            StepOutcome::Failed(_) => {
+                if let StepOutcome::CannotOpen(error) =
+                    session.perform(&ScriptStep::Reopen).map_err(add_context)?
+                {
+                    return Err(add_context(format!("it does not open again: {error}")));
                 }
-                left = dice.below(6) as usize + 1;
+                steps_left = rng.below(6) as usize + 1;
             }
         }
-        left -= 1;
-        if left == 0 {
+        steps_left -= 1;
+        if steps_left == 0 {
             break;
         }
     }
     let (machine, history) = session.abandon();
-    for crash in Crash::plan(mixed(seed, at), at, images) {
+    for crash in Crash::plan(mix_seeds(seed, op_index), op_index, images) {
         let machine =
-            machine.with_disk(crash.of(&machine.disk), crash.seed).with_own_clock(crash.seed);
-        oracle::judge(&machine, &history, Depth::State)
-            .map_err(|what| format!("after {crash}: {what}"))?;
+            machine.with_disk(crash.image_of(&machine.disk), crash.seed).with_own_clock(crash.seed);
+        oracle::check_recovery(&machine, &history, OracleDepth::Recovery)
+            .map_err(|failure| format!("after {crash}: {failure}"))?;
     }
     Ok(images)
 }

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A [`Session`](session::Session) runs steps one after the other on a single thread. Next to the engine it maintains a
-//! simple [`Model`](model::Model) of the expected content. A [`Moment`](moments::Moment) is the state of the disk
+//! simple [`Model`](model::Model) of the expected content. A [`Moment`](crash_points::CrashPoint) is the state of the disk
 //! before one operation, together with the history up to then. Any number of crash images can be made from it.
 //!
 //! The [`oracle`] alone decides whether a recovered state is valid. With A for the acknowledged effects, U for the
@@ -21,20 +21,20 @@
 //! - a second opening changes no byte.
 
 pub mod campaign;
-pub mod claims;
-pub mod damage;
+pub mod crash_images;
+pub mod crash_points;
 pub mod faults;
+pub mod file_search;
 pub mod history;
-pub mod images;
+pub mod insert_outcomes;
+pub mod log_corruption;
 pub mod model;
-pub mod moments;
 pub mod oracle;
+pub mod random_walk;
 pub mod replica;
 pub mod script;
-pub mod scripts;
-pub mod search;
 pub mod session;
-pub mod walk;
+pub mod workloads;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -42,11 +42,11 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::internals::disk::simulated::SimDisk;
-use blockdb::internals::host::simulated::{Dice, SimClock};
+use blockdb::internals::host::simulated::{SeededRng, SimClock};
 use blockdb::internals::host::{Clock, Host};
 use blockdb::{Code, Db, Durability, MasterKey, Options, Result, Tuning};
 
-use self::history::History;
+use self::history::AckHistory;
 
 /// The folder of every simulated database.
 pub const FOLDER: &str = "/db";
@@ -56,7 +56,7 @@ const START_US: i64 = 1_767_225_600_000_000;
 
 /// The environment of one simulated process.
 #[derive(Clone, Debug)]
-pub struct Machine {
+pub struct SimMachine {
     /// Its disk.
     pub disk: SimDisk,
     /// Its clock, which the session advances.
@@ -68,37 +68,37 @@ pub struct Machine {
     /// The seed of salts and ids. It differs for each opening.
     pub seed: u64,
     /// The numbers of the master keys that may open the database. Empty if the process has none.
-    pub masters: Vec<u8>,
+    pub master_keys: Vec<u8>,
 }
 
-impl Machine {
+impl SimMachine {
     /// Creates a machine with an empty disk.
     pub fn new(tuning: Tuning, durability: Durability, seed: u64) -> Self {
         let disk = SimDisk::new();
         let clock = SimClock::new(START_US);
-        Machine { disk, clock, tuning, durability, seed, masters: Vec::new() }
+        SimMachine { disk, clock, tuning, durability, seed, master_keys: Vec::new() }
     }
 
     /// Returns the same machine with another disk and other salts.
     pub fn with_disk(&self, disk: SimDisk, salt: u64) -> Self {
-        Machine { disk, seed: mixed(self.seed, salt), ..self.clone() }
+        SimMachine { disk, seed: mix_seeds(self.seed, salt), ..self.clone() }
     }
 
     /// Returns the same machine with its own clock, which may have jumped.
-    pub fn with_own_clock(&self, chance: u64) -> Self {
+    pub fn with_own_clock(&self, seed: u64) -> Self {
         let jumps_us = [0, -3_600_000_000, 60_000_000, 315_360_000_000_000];
-        let jump_us = jumps_us[(chance % 4) as usize];
-        Machine { clock: SimClock::new(self.clock.wall_us() + jump_us), ..self.clone() }
+        let jump_us = jumps_us[(seed % 4) as usize];
+        SimMachine { clock: SimClock::new(self.clock.wall_us() + jump_us), ..self.clone() }
     }
 
     /// Returns the same machine with the master keys that its database may have at that time.
-    pub fn with_masters(&self, history: &History) -> Self {
-        Machine { masters: history.masters.clone(), ..self.clone() }
+    pub fn with_master_keys(&self, history: &AckHistory) -> Self {
+        SimMachine { master_keys: history.master_keys.clone(), ..self.clone() }
     }
 
     /// Returns the options with which this machine opens its database.
     pub fn options(&self) -> Options {
-        self.options_with(self.masters.first().copied())
+        self.options_with(self.master_keys.first().copied())
     }
 
     fn options_with(&self, master: Option<u8>) -> Options {
@@ -123,11 +123,11 @@ impl Machine {
 
     /// Opens the database with the first master key that is not refused.
     fn open_with(&self, adapt: impl Fn(Options) -> Options) -> Result<Db> {
-        let mut masters = self.masters.iter().copied();
+        let mut master_keys = self.master_keys.iter().copied();
         loop {
-            let options = adapt(self.options_with(masters.next()));
+            let options = adapt(self.options_with(master_keys.next()));
             match options.open(Path::new(FOLDER)) {
-                Err(error) if masters.len() > 0 && is_about_master(&error) => {}
+                Err(error) if master_keys.len() > 0 && is_wrong_master_key(&error) => {}
                 opened => return opened,
             }
         }
@@ -146,13 +146,13 @@ pub fn master_key(number: u8) -> MasterKey {
 }
 
 /// Whether an error says that the master key is not the current one.
-fn is_about_master(error: &blockdb::Error) -> bool {
+fn is_wrong_master_key(error: &blockdb::Error) -> bool {
     error.code() == Code::InvalidArgument && error.detail().contains("master key")
 }
 
 /// Limits so small that every mechanism runs within a few hundred records: log segments of 8 KiB, ledger segments of 4
 /// KiB, memtables of 16 KiB, and tables of a few frames.
-pub fn tiny() -> Tuning {
+pub fn tiny_tuning() -> Tuning {
     let mut tuning = Tuning {
         file_handles_max: 24,
         log_bytes_max: 48 << 10,
@@ -170,11 +170,11 @@ pub fn tiny() -> Tuning {
 }
 
 /// Derives a number from two others.
-pub fn mixed(left: u64, right: u64) -> u64 {
-    Dice::new(left ^ Dice::new(right).bits().rotate_left(17)).bits()
+pub fn mix_seeds(left: u64, right: u64) -> u64 {
+    SeededRng::new(left ^ SeededRng::new(right).next_u64().rotate_left(17)).next_u64()
 }
 
 /// Derives a number from a word.
-pub fn number_of(word: &str) -> u64 {
-    word.bytes().fold(7, |number, byte| mixed(number, u64::from(byte)))
+pub fn seed_from_name(word: &str) -> u64 {
+    word.bytes().fold(7, |number, byte| mix_seeds(number, u64::from(byte)))
 }

@@ -9,7 +9,7 @@ use blockdb::{BlockInfo, Document};
 
 /// One revision of one record.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Entry {
+pub struct ModelRecord {
     /// The key.
     pub key: String,
     /// The revision number, starting at 1.
@@ -17,7 +17,7 @@ pub struct Entry {
     /// The document.
     pub body: Document,
     /// The data from the acknowledgement; `None` for a write in doubt.
-    pub receipt: Option<Receipt>,
+    pub ack: Option<WriteAck>,
     /// The id of its transaction; `None` for a single call.
     pub transaction: Option<String>,
     /// Whether the document was erased. The key and the revision stay taken.
@@ -26,7 +26,7 @@ pub struct Entry {
 
 /// The data that an acknowledgement returns for a record.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Receipt {
+pub struct WriteAck {
     /// Its sequence number.
     pub seq: u64,
     /// Its commit time, if the call returned it.
@@ -37,7 +37,7 @@ pub struct Receipt {
 #[derive(Clone, Debug, Default)]
 pub struct ModelCollection {
     /// All revisions of all records, in commit order.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<ModelRecord>,
     /// Positions in `entries` by key, oldest revision first.
     pub keys: BTreeMap<String, Vec<usize>>,
     /// All settings by name.
@@ -48,16 +48,16 @@ pub struct ModelCollection {
 
 /// All live collections.
 #[derive(Clone, Debug, Default)]
-pub struct Model {
+pub struct DatabaseModel {
     /// The collections by name.
     pub collections: BTreeMap<String, Arc<ModelCollection>>,
     /// The number of administrative operations so far. Each adds one record to the system collection.
-    pub acts: u64,
+    pub admin_ops: u64,
 }
 
 /// One atomic change, which corresponds to one log entry.
 #[derive(Clone, Debug)]
-pub enum Effect {
+pub enum ModelEffect {
     /// Creates a collection.
     Create {
         /// Its name.
@@ -82,12 +82,12 @@ pub enum Effect {
         /// The collection.
         name: String,
         /// The records.
-        entries: Vec<Entry>,
+        entries: Vec<ModelRecord>,
     },
     /// Appends the records of a transaction, to all its collections or to none.
     Transaction {
         /// The records by collection, in the order of the first write to each.
-        parts: Vec<(String, Vec<Entry>)>,
+        parts: Vec<(String, Vec<ModelRecord>)>,
     },
     /// Erases documents.
     Erase {
@@ -99,7 +99,7 @@ pub enum Effect {
 }
 
 /// The default settings of a collection.
-fn defaults() -> [(&'static str, Value); 8] {
+fn default_settings() -> [(&'static str, Value); 8] {
     [
         ("block_records", Value::Int(1024)),
         ("seal_interval_ms", Value::Int(1000)),
@@ -112,31 +112,32 @@ fn defaults() -> [(&'static str, Value); 8] {
     ]
 }
 
-impl Effect {
+impl ModelEffect {
     /// Returns true if the effect changes this collection.
-    pub fn is_about(&self, collection: &str) -> bool {
+    pub fn affects(&self, collection: &str) -> bool {
         match self {
-            Effect::Create { name, .. }
-            | Effect::Configure { name, .. }
-            | Effect::Drop { name }
-            | Effect::Append { name, .. }
-            | Effect::Erase { name, .. } => name == collection,
-            Effect::Transaction { parts } => parts.iter().any(|(name, _)| name == collection),
+            ModelEffect::Create { name, .. }
+            | ModelEffect::Configure { name, .. }
+            | ModelEffect::Drop { name }
+            | ModelEffect::Append { name, .. }
+            | ModelEffect::Erase { name, .. } => name == collection,
+            ModelEffect::Transaction { parts } => parts.iter().any(|(name, _)| name == collection),
         }
     }
 }
 
 impl ModelCollection {
     fn new(settings: &[(String, Value)]) -> Self {
-        let settings_by_name = defaults().map(|(key, value)| (key.to_owned(), value)).into();
-        let mut made = ModelCollection { settings: settings_by_name, ..Default::default() };
-        made.change(settings);
-        made
+        let settings_by_name =
+            default_settings().map(|(key, value)| (key.to_owned(), value)).into();
+        let mut created = ModelCollection { settings: settings_by_name, ..Default::default() };
+        created.apply_settings(settings);
+        created
     }
 
-    fn change(&mut self, settings: &[(String, Value)]) {
+    fn apply_settings(&mut self, settings: &[(String, Value)]) {
         for (key, value) in settings {
-            let default = defaults().into_iter().find(|(name, _)| name == key);
+            let default = default_settings().into_iter().find(|(name, _)| name == key);
             let value = match (value, default) {
                 (Value::Null, Some((_, default))) => default,
                 _ => value.clone(),
@@ -146,96 +147,99 @@ impl ModelCollection {
     }
 
     /// Returns true if keys may have several revisions.
-    pub fn revisions(&self) -> bool {
+    pub fn allows_revisions(&self) -> bool {
         self.settings.get("revisions") == Some(&Value::Bool(true))
     }
 
     /// Returns true if `settings` would change any value.
     pub fn changed_by(&self, settings: &[(String, Value)]) -> bool {
         let mut other = self.clone();
-        other.change(settings);
+        other.apply_settings(settings);
         other.settings != self.settings
     }
 
-    fn append(&mut self, entry: Entry) {
+    fn append(&mut self, entry: ModelRecord) {
         self.keys.entry(entry.key.clone()).or_default().push(self.entries.len());
         self.entries.push(entry);
     }
 
     fn erase(&mut self, key: &str, revision: u64) {
-        let places = self.keys.get(key).into_iter().flatten();
-        for place in places {
-            self.entries[*place].is_erased |= self.entries[*place].revision == revision;
+        let positions = self.keys.get(key).into_iter().flatten();
+        for position in positions {
+            self.entries[*position].is_erased |= self.entries[*position].revision == revision;
         }
     }
 
     /// Returns all revisions of `key`, oldest first.
-    pub fn revisions_of(&self, key: &str) -> impl DoubleEndedIterator<Item = &Entry> {
-        self.keys.get(key).into_iter().flatten().map(|place| &self.entries[*place])
+    pub fn revisions_of(&self, key: &str) -> impl DoubleEndedIterator<Item = &ModelRecord> {
+        self.keys.get(key).into_iter().flatten().map(|position| &self.entries[*position])
     }
 
     /// Returns a revision of `key`.
-    pub fn revision(&self, key: &str, revision: u64) -> Option<&Entry> {
+    pub fn revision(&self, key: &str, revision: u64) -> Option<&ModelRecord> {
         self.revisions_of(key).find(|entry| entry.revision == revision)
     }
 
     /// Returns the newest revision of `key`, which may be erased.
-    pub fn newest(&self, key: &str) -> Option<&Entry> {
+    pub fn newest(&self, key: &str) -> Option<&ModelRecord> {
         self.revisions_of(key).next_back()
     }
 
     /// Returns the readable revisions of `key`, oldest first.
-    pub fn history(&self, key: &str) -> impl Iterator<Item = &Entry> {
+    pub fn history(&self, key: &str) -> impl Iterator<Item = &ModelRecord> {
         self.revisions_of(key).filter(|entry| !entry.is_erased)
     }
 
     /// Returns the readable revisions of all records, in commit order.
-    pub fn readable(&self) -> impl Iterator<Item = &Entry> {
+    pub fn readable(&self) -> impl Iterator<Item = &ModelRecord> {
         self.entries.iter().filter(|entry| !entry.is_erased)
     }
 
     /// Returns the newest revision of every key, in key order. Keys whose newest revision is erased are left out.
-    pub fn newest_by_key(&self) -> impl DoubleEndedIterator<Item = &Entry> {
-        let newest = self.keys.values().filter_map(|places| places.last());
-        newest.map(|place| &self.entries[*place]).filter(|entry| !entry.is_erased)
+    pub fn newest_by_key(&self) -> impl DoubleEndedIterator<Item = &ModelRecord> {
+        let newest = self.keys.values().filter_map(|positions| positions.last());
+        newest.map(|position| &self.entries[*position]).filter(|entry| !entry.is_erased)
     }
 }
 
-impl Model {
+impl DatabaseModel {
     /// Applies one change.
-    pub fn apply(&mut self, effect: &Effect) {
+    pub fn apply(&mut self, effect: &ModelEffect) {
         match effect {
-            Effect::Create { name, settings } => {
-                let made = ModelCollection::new(settings);
-                self.collections.insert(name.clone(), Arc::new(made));
-                self.acts += 1;
+            ModelEffect::Create { name, settings } => {
+                let created = ModelCollection::new(settings);
+                self.collections.insert(name.clone(), Arc::new(created));
+                self.admin_ops += 1;
             }
-            Effect::Configure { name, settings } => {
-                self.collection_mut(name).change(settings);
-                self.acts += 1;
+            ModelEffect::Configure { name, settings } => {
+                self.collection_mut(name).apply_settings(settings);
+                self.admin_ops += 1;
             }
-            Effect::Drop { name } => {
+            ModelEffect::Drop { name } => {
                 self.collections.remove(name);
-                self.acts += 1;
+                self.admin_ops += 1;
             }
-            Effect::Append { name, entries } => self.append(name, entries),
-            Effect::Transaction { parts } => {
+            ModelEffect::Append { name, entries } => self.append(name, entries),
+            ModelEffect::Transaction { parts } => {
                 parts.iter().for_each(|(name, entries)| self.append(name, entries));
             }
-            Effect::Erase { name, records } => {
+            ModelEffect::Erase { name, records } => {
                 let collection = self.collection_mut(name);
                 records.iter().for_each(|(key, revision)| collection.erase(key, *revision));
             }
         }
     }
 
-    fn append(&mut self, name: &str, entries: &[Entry]) {
+    fn append(&mut self, name: &str, entries: &[ModelRecord]) {
         let collection = self.collection_mut(name);
         entries.iter().for_each(|entry| collection.append(entry.clone()));
     }
 
     /// Returns a copy of this model with further changes.
-    pub fn with<'a>(&self, effects: impl IntoIterator<Item = &'a Effect>) -> Model {
+    pub fn with_effects<'a>(
+        &self,
+        effects: impl IntoIterator<Item = &'a ModelEffect>,
+    ) -> DatabaseModel {
         let mut model = self.clone();
         effects.into_iter().for_each(|effect| model.apply(effect));
         model

@@ -10,39 +10,45 @@ use blockdb::{
     BlockInfo, Code, Collection, CollectionInfo, CollectionOptions, Db, Record, VerifyOptions, doc,
 };
 
-use super::Machine;
-use super::history::History;
-use super::model::{Effect, Entry, Model, ModelCollection, Receipt};
+use super::SimMachine;
+use super::history::AckHistory;
+use super::model::{DatabaseModel, ModelCollection, ModelEffect, ModelRecord, WriteAck};
 
 /// How thoroughly an image is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Depth {
+pub enum OracleDepth {
     /// The database opens, has an allowed state, and verifies.
-    State,
+    Recovery,
     /// In addition, read-only openings before and after change no byte, and the database accepts new writes.
-    Life,
+    ContinuedUse,
 }
 
 /// Checks a disk after a crash and returns the state found.
-pub fn judge(machine: &Machine, history: &History, depth: Depth) -> Result<Model, String> {
-    let machine = &machine.with_masters(history);
-    if depth == Depth::Life {
-        look_only(machine, history).map_err(|what| format!("opening read-only first: {what}"))?;
+pub fn check_recovery(
+    machine: &SimMachine,
+    history: &AckHistory,
+    depth: OracleDepth,
+) -> Result<DatabaseModel, String> {
+    let machine = &machine.with_master_keys(history);
+    if depth == OracleDepth::ContinuedUse {
+        check_read_only(machine, history)
+            .map_err(|failure| format!("opening read-only first: {failure}"))?;
     }
     let db = machine.open().map_err(|error| format!("it does not open: {error}"))?;
-    let found = find_state(&db, history)?;
-    encryption_is_kept(&db, history)?;
-    known_blocks_are_there(&db, &found)?;
+    let actual = find_state(&db, history)?;
+    check_encryption(&db, history)?;
+    check_known_blocks(&db, &actual)?;
     verify(&db)?;
-    if depth == Depth::Life {
-        live_on(machine, db, &found).map_err(|what| format!("living on: {what}"))?;
+    if depth == OracleDepth::ContinuedUse {
+        check_continued_use(machine, db, &actual)
+            .map_err(|failure| format!("living on: {failure}"))?;
     }
-    Ok(found)
+    Ok(actual)
 }
 
 /// Checks that opening for writing restored every block that was ever returned to a caller.
-fn known_blocks_are_there(db: &Db, found: &Model) -> Result<(), String> {
-    for (name, expected) in &found.collections {
+fn check_known_blocks(db: &Db, actual: &DatabaseModel) -> Result<(), String> {
+    for (name, expected) in &actual.collections {
         let info = db.collection(name).describe().map_err(|error| format!("{name}: {error}"))?;
         if info.blocks < expected.blocks.len() as u64 {
             let known = expected.blocks.len();
@@ -56,7 +62,7 @@ fn known_blocks_are_there(db: &Db, found: &Model) -> Result<(), String> {
 }
 
 /// Checks that all files are still encrypted, if that was acknowledged.
-fn encryption_is_kept(db: &Db, history: &History) -> Result<(), String> {
+fn check_encryption(db: &Db, history: &AckHistory) -> Result<(), String> {
     let status =
         db.database().encryptor().status().map_err(|error| format!("encryption: {error}"))?;
     // Files of an earlier master key wait for the next encryption. Plain files must never be accepted again.
@@ -70,7 +76,7 @@ fn encryption_is_kept(db: &Db, history: &History) -> Result<(), String> {
 }
 
 /// Checks that a read-only opening shows an allowed state and changes no byte.
-fn look_only(machine: &Machine, history: &History) -> Result<(), String> {
+fn check_read_only(machine: &SimMachine, history: &AckHistory) -> Result<(), String> {
     let before = machine.files();
     match machine.open_read_only() {
         Ok(db) => {
@@ -80,10 +86,13 @@ fn look_only(machine: &Machine, history: &History) -> Result<(), String> {
         Err(_) if !history.exists => {}
         Err(error) => return Err(error.to_string()),
     }
-    same_files(&before, &machine.files())
+    check_same_files(&before, &machine.files())
 }
 
-fn same_files(before: &[(String, Vec<u8>)], after: &[(String, Vec<u8>)]) -> Result<(), String> {
+fn check_same_files(
+    before: &[(String, Vec<u8>)],
+    after: &[(String, Vec<u8>)],
+) -> Result<(), String> {
     let names = |files: &[(String, Vec<u8>)]| {
         files.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>()
     };
@@ -98,36 +107,36 @@ fn same_files(before: &[(String, Vec<u8>)], after: &[(String, Vec<u8>)]) -> Resu
 
 /// Checks that the database accepts new writes, closes, and shows them to a read-only opening that changes no byte. An
 /// encryption can continue.
-fn live_on(machine: &Machine, db: Db, found: &Model) -> Result<(), String> {
-    if !machine.masters.is_empty() {
+fn check_continued_use(machine: &SimMachine, db: Db, actual: &DatabaseModel) -> Result<(), String> {
+    if !machine.master_keys.is_empty() {
         let status = db.database().encryptor().encrypt(&mut |_| {});
         let status = status.map_err(|error| format!("encrypting: {error}"))?;
         if !status.is_encrypted || status.files_left > 0 {
             return Err(format!("the encryption ended with {status:?}"));
         }
     }
-    let mut model = found.clone();
+    let mut model = actual.clone();
     let mut write = |name: &str, key: &str| {
         let body = doc! { "written": "after the crash" };
         let record = db.collection(name).insert((key, body.clone()));
         let record = record.map_err(|error| format!("inserting into {name}: {error}"))?;
-        let receipt = Some(Receipt { seq: record.seq, timestamp: Some(record.timestamp) });
+        let ack = Some(WriteAck { seq: record.seq, timestamp: Some(record.timestamp) });
         let key = key.to_owned();
         let entries =
-            vec![Entry { key, revision: 1, body, receipt, transaction: None, is_erased: false }];
-        model.apply(&Effect::Append { name: name.to_owned(), entries });
+            vec![ModelRecord { key, revision: 1, body, ack, transaction: None, is_erased: false }];
+        model.apply(&ModelEffect::Append { name: name.to_owned(), entries });
         Ok::<_, String>(())
     };
-    for name in found.collections.keys().take(2) {
+    for name in actual.collections.keys().take(2) {
         // An earlier check may already have written this record.
-        if found.collections[name].newest("~judge").is_some() {
+        if actual.collections[name].newest("~judge").is_some() {
             continue;
         }
         write(name, "~judge")?;
     }
     let created = db.create_collection("judge", CollectionOptions::new());
     created.map_err(|error| format!("creating a collection: {error}"))?;
-    model.apply(&Effect::Create { name: "judge".to_owned(), settings: Vec::new() });
+    model.apply(&ModelEffect::Create { name: "judge".to_owned(), settings: Vec::new() });
     compare(&db, &model)?;
     db.run_background().map_err(|error| format!("background work: {error}"))?;
     db.close().map_err(|error| format!("closing: {error}"))?;
@@ -138,23 +147,23 @@ fn live_on(machine: &Machine, db: Db, found: &Model) -> Result<(), String> {
     compare(&db, &model)?;
     verify(&db)?;
     drop(db);
-    same_files(&before, &machine.files())
+    check_same_files(&before, &machine.files())
 }
 
 /// Returns the allowed state that matches the content of the database.
-pub fn find_state(db: &Db, history: &History) -> Result<Model, String> {
-    let mut nearest = None;
+pub fn find_state(db: &Db, history: &AckHistory) -> Result<DatabaseModel, String> {
+    let mut first_mismatch = None;
     let mut count = 0;
-    for state in history.candidates() {
+    for state in history.allowed_states() {
         count += 1;
         match compare(db, &state) {
             Ok(()) => return Ok(state),
-            Err(what) => nearest = nearest.or(Some(what)),
+            Err(failure) => first_mismatch = first_mismatch.or(Some(failure)),
         }
     }
     Err(format!(
         "none of {count} allowed states; from the first it differs: {}",
-        nearest.unwrap_or_default()
+        first_mismatch.unwrap_or_default()
     ))
 }
 
@@ -166,7 +175,7 @@ pub fn verify(db: &Db) -> Result<(), String> {
 }
 
 /// Compares everything that a reader can see with the model.
-pub fn compare(db: &Db, model: &Model) -> Result<(), String> {
+pub fn compare(db: &Db, model: &DatabaseModel) -> Result<(), String> {
     let infos = db.collections("").map_err(|error| format!("collections: {error}"))?;
     let names: Vec<&str> = infos.iter().map(|info| info.name.as_str()).collect();
     let expected: Vec<&str> = model.collections.keys().map(String::as_str).collect();
@@ -174,43 +183,45 @@ pub fn compare(db: &Db, model: &Model) -> Result<(), String> {
         return Err(format!("collections are {names:?}, expected {expected:?}"));
     }
     let system = db.collection(SYSTEM_NAME).describe();
-    let acts = system.map_err(|error| format!("_system: {error}"))?.records;
+    let system_records = system.map_err(|error| format!("_system: {error}"))?.records;
     // Each pair of signing keys has a record too. The first is written when the database is first opened for writing.
     let pairs = db.database().keys().pairs().map_err(|error| format!("keys: {error}"))?;
-    let expected = model.acts + pairs.len() as u64;
-    if acts != expected {
-        return Err(format!("_system holds {acts} records, expected {expected}"));
+    let expected = model.admin_ops + pairs.len() as u64;
+    if system_records != expected {
+        return Err(format!("_system holds {system_records} records, expected {expected}"));
     }
-    let mut commits = Commits::new();
+    let mut commits = CommitTimes::new();
     for (info, expected) in infos.iter().zip(model.collections.values()) {
-        let found = Found { collection: db.collection(&info.name), info, expected };
-        found.compare(&mut commits).map_err(|what| format!("collection {}: {what}", info.name))?;
+        let check = CollectionCheck { collection: db.collection(&info.name), info, expected };
+        check
+            .compare(&mut commits)
+            .map_err(|failure| format!("collection {}: {failure}", info.name))?;
     }
     Ok(())
 }
 
 /// The commit time of each transaction, taken from the first of its records.
-type Commits = BTreeMap<String, Timestamp>;
+type CommitTimes = BTreeMap<String, Timestamp>;
 
 /// A collection and its expected content.
-struct Found<'a> {
+struct CollectionCheck<'a> {
     collection: Collection,
     info: &'a CollectionInfo,
     expected: &'a Arc<ModelCollection>,
 }
 
-impl Found<'_> {
-    fn compare(&self, commits: &mut Commits) -> Result<(), String> {
-        self.sequence(commits)?;
-        self.figures()?;
-        self.keys()?;
-        self.settings()?;
-        self.chain()
+impl CollectionCheck<'_> {
+    fn compare(&self, commits: &mut CommitTimes) -> Result<(), String> {
+        self.check_sequence(commits)?;
+        self.check_counts()?;
+        self.check_keys()?;
+        self.check_settings()?;
+        self.check_chain()
     }
 
     /// Compares all revisions of all records, in sequence order. The records of one transaction must have the same time
     /// in all collections.
-    fn sequence(&self, commits: &mut Commits) -> Result<(), String> {
+    fn check_sequence(&self, commits: &mut CommitTimes) -> Result<(), String> {
         let mut expected = self.expected.readable();
         let records = self.collection.changes(None, None).map_err(|error| error.to_string())?;
         let mut count = 0;
@@ -220,7 +231,7 @@ impl Found<'_> {
             let entry = expected.next().ok_or_else(|| {
                 format!("{} {} too much, expected {count} records", record.key, record.revision)
             })?;
-            same(&record, entry)?;
+            check_record(&record, entry)?;
             if last.is_some_and(|last| last.seq >= record.seq || last.timestamp > record.timestamp)
             {
                 return Err(format!("seq or time went back at {record:?}"));
@@ -240,32 +251,32 @@ impl Found<'_> {
         }
     }
 
-    fn figures(&self) -> Result<(), String> {
+    fn check_counts(&self) -> Result<(), String> {
         let keys = self.expected.newest_by_key().count() as u64;
         let count = self.collection.count().map_err(|error| format!("count: {error}"))?;
-        let found = (count, self.info.keys, self.info.records);
+        let actual = (count, self.info.keys, self.info.records);
         let expected = (keys, keys, self.expected.entries.len() as u64);
-        match found == expected {
+        match actual == expected {
             true => Ok(()),
-            false => Err(format!("count, keys and records are {found:?}, expected {expected:?}")),
+            false => Err(format!("count, keys and records are {actual:?}, expected {expected:?}")),
         }
     }
 
     /// Compares the records by key: a full scan, and lookups of some keys.
-    fn keys(&self) -> Result<(), String> {
+    fn check_keys(&self) -> Result<(), String> {
         let mut expected = self.expected.newest_by_key();
         for record in self.collection.scan(..) {
             let record = record.map_err(|error| format!("scan: {error}"))?;
             let entry =
                 expected.next().ok_or_else(|| format!("scan shows {} too much", record.key))?;
-            same(&record, entry).map_err(|what| format!("scan: {what}"))?;
+            check_record(&record, entry).map_err(|failure| format!("scan: {failure}"))?;
         }
         if let Some(entry) = expected.next() {
             return Err(format!("scan does not show {}", entry.key));
         }
         let step = (self.expected.keys.len() / 8).max(1);
         for key in self.expected.keys.keys().step_by(step) {
-            self.one_key(key).map_err(|what| format!("key {key}: {what}"))?;
+            self.check_key(key).map_err(|failure| format!("key {key}: {failure}"))?;
         }
         match self.collection.get("never written") {
             Ok(None) => Ok(()),
@@ -273,49 +284,53 @@ impl Found<'_> {
         }
     }
 
-    fn one_key(&self, key: &str) -> Result<(), String> {
+    fn check_key(&self, key: &str) -> Result<(), String> {
         let history = self.collection.history(key).map_err(|error| error.to_string())?;
-        let expected: Vec<&Entry> = self.expected.history(key).collect();
+        let expected: Vec<&ModelRecord> = self.expected.history(key).collect();
         if history.len() != expected.len() {
             return Err(format!("{} revisions, expected {}", history.len(), expected.len()));
         }
         for (record, entry) in history.iter().zip(&expected) {
-            same(record, entry)?;
+            check_record(record, entry)?;
         }
-        let of_history = |revision: u64| history.iter().find(|record| record.revision == revision);
+        let from_history =
+            |revision: u64| history.iter().find(|record| record.revision == revision);
         let entry = self.expected.newest(key);
-        let newest = readable(self.collection.get(key), entry)?;
-        if newest.as_ref() != entry.and_then(|entry| of_history(entry.revision)) {
+        let newest = check_erased_read(self.collection.get(key), entry)?;
+        if newest.as_ref() != entry.and_then(|entry| from_history(entry.revision)) {
             return Err(format!("get shows {newest:?}, not the last of its history"));
         }
-        let first = readable(self.collection.get_revision(key, 1), self.expected.revision(key, 1))?;
-        match first.as_ref() == of_history(1) {
+        let first = check_erased_read(
+            self.collection.get_revision(key, 1),
+            self.expected.revision(key, 1),
+        )?;
+        match first.as_ref() == from_history(1) {
             true => Ok(()),
             false => Err(format!("revision 1 is {first:?}, not the first of its history")),
         }
     }
 
-    fn settings(&self) -> Result<(), String> {
-        let found = &self.info.settings;
+    fn check_settings(&self) -> Result<(), String> {
+        let actual = &self.info.settings;
         let optional = |text: &Option<String>| text.clone().map_or(Value::Null, Value::String);
-        let found = [
-            ("block_records", Value::Int(found.block_records as i64)),
-            ("seal_interval_ms", Value::Int(found.seal_interval_ms as i64)),
-            ("revisions", Value::Bool(found.revisions)),
-            ("key_field", optional(&found.key_field)),
-            ("compression", Value::String(found.compression.clone())),
-            ("flush_bytes", Value::Int(found.flush_bytes as i64)),
-            ("flush_interval_ms", Value::Int(found.flush_interval_ms as i64)),
+        let actual = [
+            ("block_records", Value::Int(actual.block_records as i64)),
+            ("seal_interval_ms", Value::Int(actual.seal_interval_ms as i64)),
+            ("revisions", Value::Bool(actual.revisions)),
+            ("key_field", optional(&actual.key_field)),
+            ("compression", Value::String(actual.compression.clone())),
+            ("flush_bytes", Value::Int(actual.flush_bytes as i64)),
+            ("flush_interval_ms", Value::Int(actual.flush_interval_ms as i64)),
             ("description", optional(&self.info.description)),
         ];
-        match found.iter().find(|(key, value)| self.expected.settings.get(*key) != Some(value)) {
+        match actual.iter().find(|(key, value)| self.expected.settings.get(*key) != Some(value)) {
             Some((key, value)) => Err(format!("setting {key} is {value:?}")),
             None => Ok(()),
         }
     }
 
     /// Checks the chain of blocks, and every block header that was ever returned to a caller.
-    fn chain(&self) -> Result<(), String> {
+    fn check_chain(&self) -> Result<(), String> {
         let mut last: Option<BlockInfo> = None;
         for id in 0..self.info.blocks {
             let block =
@@ -346,25 +361,28 @@ impl Found<'_> {
 }
 
 /// Returns the result of reading one revision. If it is erased, the read must fail with `erased`; then returns `None`.
-pub fn readable(
-    found: blockdb::Result<Option<Record>>,
-    expected: Option<&Entry>,
+pub fn check_erased_read(
+    actual: blockdb::Result<Option<Record>>,
+    expected: Option<&ModelRecord>,
 ) -> Result<Option<Record>, String> {
     let is_erased = expected.is_some_and(|entry| entry.is_erased);
-    match found {
+    match actual {
         Err(error) if is_erased && error.code() == Code::Erased => Ok(None),
         Err(error) => Err(error.to_string()),
-        Ok(found) if is_erased => Err(format!("the record is erased, and a read gives {found:?}")),
-        Ok(found) => Ok(found),
+        Ok(actual) if is_erased => {
+            Err(format!("the record is erased, and a read gives {actual:?}"))
+        }
+        Ok(actual) => Ok(actual),
     }
 }
 
 /// Checks that a record has the expected content and transaction, and the expected position if that is known.
-pub fn same(record: &Record, entry: &Entry) -> Result<(), String> {
+pub fn check_record(record: &Record, entry: &ModelRecord) -> Result<(), String> {
     let equal = (&record.key, record.revision, &record.document, &record.transaction)
         == (&entry.key, entry.revision, &entry.body, &entry.transaction);
-    let receipt = entry.receipt.is_none_or(|receipt| {
-        receipt.seq == record.seq && receipt.timestamp.is_none_or(|time| time == record.timestamp)
+    let ack_matches = entry.ack.is_none_or(|ack_matches| {
+        ack_matches.seq == record.seq
+            && ack_matches.timestamp.is_none_or(|time| time == record.timestamp)
     });
-    if equal && receipt { Ok(()) } else { Err(format!("found {record:?}, expected {entry:?}")) }
+    if equal && ack_matches { Ok(()) } else { Err(format!("found {record:?}, expected {entry:?}")) }
 }

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use blockdb::internals::database::Database;
-use blockdb::internals::ledger::Slot;
+use blockdb::internals::ledger::BodySlot;
 use blockdb::proof::{BlockHeader, Hash, hash_leaf, hash_node};
 
 /// The data that one collection commits to.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Committed {
+pub struct MerkleContent {
     /// The encoded leaves, including block headers.
     pub leaves: Vec<Vec<u8>>,
     /// Salt and body of each leaf, if they are still stored.
@@ -21,28 +21,30 @@ pub struct Committed {
 }
 
 /// Reads every collection by id, including dropped ones.
-pub fn committed(database: &Database) -> Result<BTreeMap<[u8; 16], Committed>, String> {
+pub fn read_merkle_content(
+    database: &Database,
+) -> Result<BTreeMap<[u8; 16], MerkleContent>, String> {
     let state = database.shard.snapshot();
     let mut all = BTreeMap::new();
     for (id, view) in state.collections.iter() {
-        let mut found = Committed::default();
+        let mut content = MerkleContent::default();
         let mut hashes = Vec::new();
         for leaf in view.leaves(0) {
             let leaf = leaf.map_err(|error| format!("collection {id}: {error}"))?;
             let mut encoded = Vec::new();
             leaf.encode(id.0, &mut encoded)
                 .map_err(|error| format!("leaf {}: {error}", leaf.seq))?;
-            if leaf.seq != found.leaves.len() as u64 {
+            if leaf.seq != content.leaves.len() as u64 {
                 return Err(format!(
                     "collection {id}: leaf {} at place {}",
                     leaf.seq,
-                    found.leaves.len()
+                    content.leaves.len()
                 ));
             }
             hashes.push(hash_leaf(&encoded));
-            found.leaves.push(encoded);
-            found.bodies.push(match leaf.slot {
-                Slot::Live { salt, body } => Some((salt, body.to_vec())),
+            content.leaves.push(encoded);
+            content.bodies.push(match leaf.slot {
+                BodySlot::Live { salt, body } => Some((salt, body.to_vec())),
                 _ => None,
             });
         }
@@ -52,23 +54,23 @@ pub fn committed(database: &Database) -> Result<BTreeMap<[u8; 16], Committed>, S
                 .map_err(|error| format!("collection {id}: {error}"))?
                 .ok_or_else(|| format!("collection {id} has no block {block}"))?;
             check_header(&header, &hash, &hashes)?;
-            found.headers.push((header, hash));
+            content.headers.push((header, hash));
         }
-        found.root = root(&hashes);
-        all.insert(id.0, found);
+        content.root = root(&hashes);
+        all.insert(id.0, content);
     }
     Ok(all)
 }
 
 /// Checks that a header commits to the tree before it, and is itself the leaf after its block.
 fn check_header(header: &BlockHeader, hash: &Hash, hashes: &[Hash]) -> Result<(), String> {
-    let place = (header.first_seq + header.count) as usize;
-    let holds = hashes.get(place) == Some(hash)
-        && hashes.get(..place).is_some_and(|before| root(before) == header.merkle_root);
-    match holds {
+    let index = (header.first_seq + header.count) as usize;
+    let is_valid = hashes.get(index) == Some(hash)
+        && hashes.get(..index).is_some_and(|before| root(before) == header.merkle_root);
+    match is_valid {
         true => Ok(()),
         false => {
-            Err(format!("block {} does not commit to the {place} leaves before it", header.id))
+            Err(format!("block {} does not commit to the {index} leaves before it", header.id))
         }
     }
 }
@@ -86,17 +88,17 @@ pub fn root(hashes: &[Hash]) -> Hash {
 }
 
 /// Describes the first difference between two databases.
-pub fn differ(
-    left: &BTreeMap<[u8; 16], Committed>,
-    right: &BTreeMap<[u8; 16], Committed>,
+pub fn first_difference(
+    left: &BTreeMap<[u8; 16], MerkleContent>,
+    right: &BTreeMap<[u8; 16], MerkleContent>,
 ) -> Option<String> {
     if left.keys().ne(right.keys()) {
         return Some(format!("{} collections and {}", left.len(), right.len()));
     }
     for ((id, left), right) in left.iter().zip(right.values()) {
-        let place = left.leaves.iter().zip(&right.leaves).position(|(left, right)| left != right);
-        if let Some(place) = place {
-            return Some(format!("collection {id:02x?}: leaf {place}"));
+        let index = left.leaves.iter().zip(&right.leaves).position(|(left, right)| left != right);
+        if let Some(index) = index {
+            return Some(format!("collection {id:02x?}: leaf {index}"));
         }
         if left != right {
             return Some(format!(

@@ -3,11 +3,11 @@
 use blockdb::document::Value;
 use blockdb::{Document, Durability, ErasedRevisions, Tuning, doc};
 
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 
 /// One call, or one event in the environment.
 #[derive(Clone, Debug)]
-pub enum Step {
+pub enum ScriptStep {
     /// `create_collection`.
     Create {
         /// Its name.
@@ -69,7 +69,7 @@ pub enum Step {
         /// The revisions of each key.
         revisions: ErasedRevisions,
         /// Whether the documents are removed from the files in the background.
-        later: bool,
+        in_background: bool,
     },
     /// `begin`, several writes, and `commit` or `rollback`. A refused write rolls the transaction back.
     Transaction {
@@ -100,7 +100,7 @@ pub enum Step {
         ms: u64,
     },
     /// The wall clock jumps forwards or backwards.
-    Jump {
+    ClockJump {
         /// The size of the jump.
         seconds: i64,
     },
@@ -109,7 +109,7 @@ pub enum Step {
     /// The process is killed and the database opened again.
     Kill,
     /// `close`, then open again with this master key.
-    GiveKey {
+    ReopenWithKey {
         /// Its number.
         master: u8,
     },
@@ -132,7 +132,7 @@ pub struct TransactionWrite {
     /// The document.
     pub body: Document,
     /// Whether it is a `put` without an expected revision, rather than an `insert`.
-    pub put: bool,
+    pub is_put: bool,
 }
 
 /// A workload.
@@ -145,48 +145,48 @@ pub struct Script {
     /// Size limits of the engine.
     pub tuning: Tuning,
     /// The steps in order.
-    pub steps: Vec<Step>,
+    pub steps: Vec<ScriptStep>,
 }
 
 /// Builds scripts. Documents and keys follow from the seed.
 #[derive(Debug)]
-pub struct Writer {
+pub struct ScriptBuilder {
     /// The source of random numbers.
-    pub dice: Dice,
-    steps: Vec<Step>,
+    pub rng: SeededRng,
+    steps: Vec<ScriptStep>,
 }
 
-impl Writer {
+impl ScriptBuilder {
     /// Creates an empty script.
     pub fn new(seed: u64) -> Self {
-        Writer { dice: Dice::new(seed), steps: Vec::new() }
+        ScriptBuilder { rng: SeededRng::new(seed), steps: Vec::new() }
     }
 
     /// Returns the finished script.
     pub fn finish(self, name: &'static str, durability: Durability) -> Script {
-        Script { name, durability, tuning: super::tiny(), steps: self.steps }
+        Script { name, durability, tuning: super::tiny_tuning(), steps: self.steps }
     }
 
     /// Adds a step.
-    pub fn step(&mut self, step: Step) -> &mut Self {
+    pub fn step(&mut self, step: ScriptStep) -> &mut Self {
         self.steps.push(step);
         self
     }
 
     /// Creates a collection with small blocks.
     pub fn create(&mut self, name: &str, revisions: bool) -> &mut Self {
-        let block_records = 4 + self.dice.below(5) as i64;
+        let block_records = 4 + self.rng.below(5) as i64;
         let settings = vec![
             ("block_records".to_owned(), Value::Int(block_records)),
             ("revisions".to_owned(), Value::Bool(revisions)),
         ];
-        self.step(Step::Create { name: name.to_owned(), settings })
+        self.step(ScriptStep::Create { name: name.to_owned(), settings })
     }
 
     /// Inserts one record under `key`.
     pub fn insert(&mut self, name: &str, key: &str) -> &mut Self {
-        let body = document(&mut self.dice);
-        self.step(Step::Insert { name: name.to_owned(), key: key.to_owned(), body })
+        let body = document(&mut self.rng);
+        self.step(ScriptStep::Insert { name: name.to_owned(), key: key.to_owned(), body })
     }
 
     /// Inserts records `from..to` of a series, one by one.
@@ -201,16 +201,16 @@ impl Writer {
     /// Inserts records `from..to` of a series as one batch.
     pub fn insert_batch(&mut self, name: &str, from: u64, to: u64) -> &mut Self {
         let items: Vec<_> =
-            (from..to).map(|number| (series_key(number), document(&mut self.dice))).collect();
+            (from..to).map(|number| (series_key(number), document(&mut self.rng))).collect();
         let batch = items.len().max(1);
-        self.step(Step::InsertMany { name: name.to_owned(), items, batch, skip: false })
+        self.step(ScriptStep::InsertMany { name: name.to_owned(), items, batch, skip: false })
     }
 
     /// Puts the next revision of a record of a series.
     pub fn put(&mut self, name: &str, number: u64) -> &mut Self {
-        let body = document(&mut self.dice);
+        let body = document(&mut self.rng);
         let key = series_key(number);
-        self.step(Step::Put { name: name.to_owned(), key, body, expect: None })
+        self.step(ScriptStep::Put { name: name.to_owned(), key, body, expect: None })
     }
 
     /// Erases all revisions of some records of a series.
@@ -218,7 +218,7 @@ impl Writer {
         self.erase_revisions(name, numbers, ErasedRevisions::All, false)
     }
 
-    /// Like [`Writer::erase`], but the documents are removed from the files in the background.
+    /// Like [`ScriptBuilder::erase`], but the documents are removed from the files in the background.
     pub fn erase_later(&mut self, name: &str, numbers: &[u64]) -> &mut Self {
         self.erase_revisions(name, numbers, ErasedRevisions::All, true)
     }
@@ -229,58 +229,58 @@ impl Writer {
         name: &str,
         numbers: &[u64],
         revisions: ErasedRevisions,
-        later: bool,
+        in_background: bool,
     ) -> &mut Self {
         let keys = numbers.iter().map(|number| series_key(*number)).collect();
-        self.step(Step::Erase { name: name.to_owned(), keys, revisions, later })
+        self.step(ScriptStep::Erase { name: name.to_owned(), keys, revisions, in_background })
     }
 
-    /// Commits a transaction with the writes given in the notation of `Writer::writes`.
+    /// Commits a transaction with the writes given in the notation of `ScriptBuilder::parse_writes`.
     pub fn transaction(&mut self, writes: &str) -> &mut Self {
-        let writes = self.writes(writes);
-        self.step(Step::Transaction { writes, rolls_back: false })
+        let writes = self.parse_writes(writes);
+        self.step(ScriptStep::Transaction { writes, rolls_back: false })
     }
 
-    /// Rolls back a transaction with the writes given in the notation of `Writer::writes`.
+    /// Rolls back a transaction with the writes given in the notation of `ScriptBuilder::parse_writes`.
     pub fn rolled_back(&mut self, writes: &str) -> &mut Self {
-        let writes = self.writes(writes);
-        self.step(Step::Transaction { writes, rolls_back: true })
+        let writes = self.parse_writes(writes);
+        self.step(ScriptStep::Transaction { writes, rolls_back: true })
     }
 
     /// Parses writes: `a+x` inserts key `x` into `a`, and `a=x` puts it.
     ///
     /// # Panics
     /// If a word has another form. Scripts are written by hand.
-    fn writes(&mut self, words: &str) -> Vec<TransactionWrite> {
+    fn parse_writes(&mut self, words: &str) -> Vec<TransactionWrite> {
         let write = |word: &str| {
             let sign = word.find(['+', '=']).expect("a write is name+key or name=key");
             let name = word[..sign].to_owned();
             let key = word[sign + 1..].to_owned();
-            let put = word[sign..].starts_with('=');
-            TransactionWrite { name, key, body: document(&mut self.dice), put }
+            let is_put = word[sign..].starts_with('=');
+            TransactionWrite { name, key, body: document(&mut self.rng), is_put }
         };
         words.split_whitespace().map(write).collect()
     }
 
     /// Seals a collection.
     pub fn seal(&mut self, name: &str) -> &mut Self {
-        self.step(Step::Seal { name: name.to_owned() })
+        self.step(ScriptStep::Seal { name: name.to_owned() })
     }
 
     /// Flushes the memtable of a collection.
     pub fn flush(&mut self, name: &str) -> &mut Self {
-        self.step(Step::Rotate { name: name.to_owned() }).step(Step::Background)
+        self.step(ScriptStep::Rotate { name: name.to_owned() }).step(ScriptStep::Background)
     }
 
     /// Changes one setting.
     pub fn configure(&mut self, name: &str, key: &str, value: impl Into<Value>) -> &mut Self {
         let settings = vec![(key.to_owned(), value.into())];
-        self.step(Step::Configure { name: name.to_owned(), settings })
+        self.step(ScriptStep::Configure { name: name.to_owned(), settings })
     }
 
     /// Drops a collection.
     pub fn drop_collection(&mut self, name: &str, purge: bool) -> &mut Self {
-        self.step(Step::Drop { name: name.to_owned(), purge })
+        self.step(ScriptStep::Drop { name: name.to_owned(), purge })
     }
 }
 
@@ -290,12 +290,12 @@ pub fn series_key(number: u64) -> String {
 }
 
 /// Returns a document of a few to a few hundred bytes, partly compressible.
-pub fn document(dice: &mut Dice) -> Document {
-    let words = match dice.below(12) {
+pub fn document(rng: &mut SeededRng) -> Document {
+    let words = match rng.below(12) {
         0 => 60,
         1..4 => 20,
-        _ => dice.below(8),
+        _ => rng.below(8),
     };
-    let text: String = (0..words).map(|_| format!("{:x} ", dice.below(1 << 20))).collect();
-    doc! { "n": dice.below(1 << 40) as i64, "text": text, "pad": "x".repeat(dice.below(40) as usize) }
+    let text: String = (0..words).map(|_| format!("{:x} ", rng.below(1 << 20))).collect();
+    doc! { "n": rng.below(1 << 40) as i64, "text": text, "pad": "x".repeat(rng.below(40) as usize) }
 }

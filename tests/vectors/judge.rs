@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::proof::tlog_tiles::{TileContent, TilePath, decode_bundle};
 use blockdb::proof::{
-    CheckOptions, CoseReceipt, CoseStanding, Hash, Progress, TlogProof, VerifiedCheckpoint,
+    CheckOptions, CoseReceipt, CoseStatus, Hash, Progress, TlogProof, VerifiedCheckpoint,
     VerifierKeys, check, decode_leaf, hash_leaf, verify_consistency, verify_inclusion,
 };
 use serde_json::{Value, json};
@@ -140,9 +140,9 @@ fn receipt(case: &Case<'_>) -> Option<Value> {
     };
     let verdict = check(&bytes, &case.keys()?, options).ok()?;
     let cose = match verdict.cose {
-        CoseStanding::Absent => "absent",
-        CoseStanding::PathHolds => "path_holds",
-        CoseStanding::Signed => "signed",
+        CoseStatus::Absent => "absent",
+        CoseStatus::PathHolds => "path_holds",
+        CoseStatus::Signed => "signed",
     };
     let since = verdict.since.map(|progress| match progress {
         Progress::Same => "same",

@@ -7,6 +7,7 @@
 // These lints make the engine access the system through traits. This program is not part of the engine.
 #![allow(clippy::disallowed_methods)]
 
+mod artifacts;
 mod bench;
 mod checks;
 mod folders;
@@ -14,7 +15,6 @@ mod languages;
 mod packages;
 mod parallel;
 mod platforms;
-mod products;
 mod release;
 mod reports;
 mod server;
@@ -28,16 +28,16 @@ use clap::{Parser, Subcommand};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use crate::checks::{Part, compiler, plan, quick, schema, soak, sql, suites, upgrade};
+use crate::checks::{CiPart, compiler, plan, quick, schema, soak, sql, suites, upgrade};
 use crate::languages::{bundlers, console, node, python, swift, verifier};
-use crate::release::target::Target;
+use crate::release::target::ReleaseTarget;
 use crate::release::{archives, sql_package};
-use crate::step::Step;
+use crate::step::TaskStep;
 
 /// Development tasks of BlockDB
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask")]
-struct Door {
+struct XtaskCli {
     #[command(subcommand)]
     task: Task,
 }
@@ -67,7 +67,7 @@ enum Task {
         compatibility: bool,
         /// Run only these parts of `--rest` and `--compatibility`
         #[arg(long, value_enum, value_delimiter = ',', group = "instead")]
-        only: Vec<Part>,
+        only: Vec<CiPart>,
         /// Test the Swift package instead. Needs Linux, root, debootstrap, and 3 GB for a separate Debian
         #[arg(long, group = "instead")]
         swift: bool,
@@ -95,7 +95,7 @@ enum Task {
     /// Build and test `blockdb-sql`, also with psql, JDBC, pandas and the driver of Grafana (the first build takes long)
     Sql,
     /// Run one suite with large counts, the suites with seeded defects (`bugs`), or the tests with processes under load (`processes`)
-    Soak(soak::Arguments),
+    Soak(soak::SoakArgs),
     /// Open the golden folders of every released format, or write one for the current format
     Golden {
         /// Write tests/golden/NAME with this build. Existing folders are never overwritten
@@ -116,7 +116,7 @@ enum Task {
         /// Build for these platforms. Packages for Linux then also run on older systems. Without this option, packages for
         /// Python and Node are made of this machine's release build
         #[arg(long, value_enum, value_delimiter = ',')]
-        platform: Vec<Target>,
+        platform: Vec<ReleaseTarget>,
         /// For `sql`: pack and try this build of `blockdb-sql` instead of making a release build
         #[arg(long, value_name = "FILE")]
         program: Option<PathBuf>,
@@ -174,7 +174,7 @@ fn main() -> ExitCode {
     if let Some(status) = compiler::run_as_compiler() {
         return status;
     }
-    match run(Door::parse().task) {
+    match run(XtaskCli::parse().task) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             terminal::failed(&format!("{error:#}"));
@@ -197,14 +197,14 @@ fn run(task: Task) -> anyhow::Result<()> {
         Task::Test { compatibility: true, .. } => checks::run(&plan::COMPATIBILITY),
         Task::Test { only, .. } if only.is_empty() => quick::run(),
         Task::Test { only, .. } => checks::run_only(&only),
-        Task::Lint => checks::run_only(&[Part::Lint]),
+        Task::Lint => checks::run_only(&[CiPart::Lint]),
         Task::Bench { page: true, .. } => bench::write_page(),
         Task::Bench { args, .. } => bench::compare(args),
         Task::Sql => sql::run(),
         Task::Soak(arguments) => soak::run(&arguments),
         Task::Golden { write } => golden(write.as_deref()),
         Task::Upgrade { revision } => upgrade::run(&revision),
-        Task::Foreign => checks::run_only(&[Part::Foreign]),
+        Task::Foreign => checks::run_only(&[CiPart::Foreign]),
         Task::Package { language, platform, program } => package(language, platform, program),
         Task::Release { folder } => release::complete(&std::path::absolute(folder)?),
         Task::Platforms { only } => platforms::run(&only),
@@ -219,21 +219,21 @@ fn run(task: Task) -> anyhow::Result<()> {
 
 /// Builds the command without the server, and runs its demonstration.
 fn demo(args: Vec<String>) -> anyhow::Result<()> {
-    let build = Step::cargo("demo", ["build"]).args(workspace::DEMO.map(str::to_owned));
-    build.env("CARGO_INCREMENTAL", "0").quietly()?;
+    let build = TaskStep::cargo("demo", ["build"]).args(workspace::DEMO_ARGS.map(str::to_owned));
+    build.env("CARGO_INCREMENTAL", "0").run_quietly()?;
     // The next build of the tests replaces the program, but the demonstration tells the user to go on with it.
     let folder = workspace::target().join("demo");
-    folders::fresh(&folder)?;
-    let command = products::command();
-    let own = folder.join(command.file_name().context("the command has a name")?);
-    std::fs::copy(&command, &own).with_context(|| workspace::word(&own))?;
-    Step::cargo("demo", ["demo"]).program(own).args(args).quietly()
+    folders::recreate(&folder)?;
+    let command = artifacts::command_path();
+    let demo_program = folder.join(command.file_name().context("the command has a name")?);
+    std::fs::copy(&command, &demo_program).with_context(|| workspace::path_arg(&demo_program))?;
+    TaskStep::cargo("demo", ["demo"]).program(demo_program).args(args).run_quietly()
 }
 
 /// Builds the release packages for a language.
 fn package(
     language: Language,
-    mut platforms: Vec<Target>,
+    mut platforms: Vec<ReleaseTarget>,
     program: Option<PathBuf>,
 ) -> anyhow::Result<()> {
     anyhow::ensure!(
@@ -250,10 +250,10 @@ fn package(
     let can_be_native =
         cfg!(target_os = "linux") && !matches!(language, Language::Command | Language::Sql);
     if has_platforms && platforms.is_empty() && !can_be_native {
-        let here = Target::here();
-        platforms.push(here.context("this machine has no release packages; choose a --platform")?);
+        let host = ReleaseTarget::host();
+        platforms.push(host.context("this machine has no release packages; choose a --platform")?);
     }
-    platforms.iter().try_for_each(|platform| platform.check())?;
+    platforms.iter().try_for_each(|platform| platform.check_toolchain())?;
     match language {
         Language::Python if platforms.is_empty() => python::package(),
         Language::Python => python::package_for(&platforms),
@@ -273,9 +273,9 @@ fn package(
 fn golden(write: Option<&str>) -> anyhow::Result<()> {
     let step = suites::step("golden")?;
     let Some(name) = write else { return step.run() };
-    let plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     anyhow::ensure!(
-        name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(plain),
+        name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_allowed),
         "invalid name of a golden folder {name:?}; use A-Z a-z 0-9 . _ - and begin with a letter or digit"
     );
     let folder = workspace::root().join("tests/golden").join(name);
@@ -294,41 +294,42 @@ mod tests {
 
     #[test]
     fn every_command_line_is_well_formed() {
-        Door::command().debug_assert();
+        XtaskCli::command().debug_assert();
     }
 
     #[test]
     fn arguments_after_a_command_are_passed_on_unchanged() {
-        let door = Door::parse_from(["xtask", "bench", "--rounds", "3", "--markdown"]);
-        let Task::Bench { args, .. } = door.task else { panic!("not a bench") };
+        let cli = XtaskCli::parse_from(["xtask", "bench", "--rounds", "3", "--markdown"]);
+        let Task::Bench { args, .. } = cli.task else { panic!("not a bench") };
         assert_eq!(args, ["--rounds", "3", "--markdown"]);
     }
 
     #[test]
     fn the_arguments_of_a_test_runner_follow_its_package() {
         let Task::Test { package, args, .. } =
-            Door::parse_from(["xtask", "test", "python", "-k", "a"]).task
+            XtaskCli::parse_from(["xtask", "test", "python", "-k", "a"]).task
         else {
             panic!("not a test")
         };
         assert!(matches!(package, Some(Package::Python)));
         assert_eq!(args, ["-k", "a"]);
-        assert!(Door::try_parse_from(["xtask", "test", "--rest", "--only", "fmt"]).is_err());
+        assert!(XtaskCli::try_parse_from(["xtask", "test", "--rest", "--only", "fmt"]).is_err());
     }
 
     #[test]
     fn packages_are_built_for_several_platforms_at_once() {
         let line = ["xtask", "package", "python", "--platform", "linux-x64,linux-arm64"];
-        let Task::Package { platform, .. } = Door::parse_from(line).task else {
+        let Task::Package { platform, .. } = XtaskCli::parse_from(line).task else {
             panic!("not a package")
         };
-        assert_eq!(platform, [Target::LinuxX64, Target::LinuxArm64]);
+        assert_eq!(platform, [ReleaseTarget::LinuxX64, ReleaseTarget::LinuxArm64]);
     }
 
     #[test]
     fn the_verifier_has_no_platform() {
-        let error =
-            package(Language::Verifier, vec![Target::LinuxX64], None).unwrap_err().to_string();
+        let error = package(Language::Verifier, vec![ReleaseTarget::LinuxX64], None)
+            .unwrap_err()
+            .to_string();
         assert!(error.ends_with("leave out --platform"), "{error}");
     }
 }

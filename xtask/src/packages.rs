@@ -6,12 +6,12 @@ use std::process::Command;
 
 use anyhow::{Context, bail};
 
-use crate::step::Step;
-use crate::workspace::word;
+use crate::step::TaskStep;
+use crate::workspace::path_arg;
 use crate::{tools, workspace};
 
 /// A set of packages. It is installed again only if the pins have changed.
-struct Packages {
+struct PinnedPackages {
     /// The installation folder.
     folder: PathBuf,
     /// A copy of the pins, written after a complete installation.
@@ -19,23 +19,23 @@ struct Packages {
     pins: String,
 }
 
-impl Packages {
+impl PinnedPackages {
     /// The packages pinned in the file `pins`, installed in `folder` below the build folder.
     fn new(folder: &str, pins: &Path) -> anyhow::Result<Self> {
         let folder = workspace::target().join(folder);
-        let pins = std::fs::read_to_string(pins).with_context(|| word(pins))?;
-        Ok(Packages { stamp: folder.join("installed"), folder, pins })
+        let pins = std::fs::read_to_string(pins).with_context(|| path_arg(pins))?;
+        Ok(PinnedPackages { stamp: folder.join("installed"), folder, pins })
     }
 
     /// Runs `steps` in an empty folder if the packages are not installed yet. `cache_key` describes further inputs
     /// whose change requires a new installation.
     fn install(
         &self,
-        with: &str,
-        steps: impl FnOnce(&Path) -> anyhow::Result<Vec<Step>>,
+        cache_key: &str,
+        steps: impl FnOnce(&Path) -> anyhow::Result<Vec<TaskStep>>,
     ) -> anyhow::Result<()> {
-        let wanted = format!("{with}\n{}", self.pins);
-        if std::fs::read_to_string(&self.stamp).is_ok_and(|found| found == wanted) {
+        let expected_stamp = format!("{cache_key}\n{}", self.pins);
+        if std::fs::read_to_string(&self.stamp).is_ok_and(|found| found == expected_stamp) {
             return Ok(());
         }
         if self.folder.exists() {
@@ -45,14 +45,14 @@ impl Packages {
         for step in steps(&self.folder)? {
             step.run()?;
         }
-        Ok(std::fs::write(&self.stamp, wanted)?)
+        Ok(std::fs::write(&self.stamp, expected_stamp)?)
     }
 }
 
 /// A Python interpreter: its program, and the version that pyenv must select for it.
 struct Python {
     program: &'static str,
-    switch: Option<String>,
+    pyenv_version: Option<String>,
     version: String,
 }
 
@@ -63,7 +63,7 @@ impl Python {
         if let Some(python) = Python::first_of(&["python3.12", "python3.13"]) {
             return Ok(python);
         }
-        match Python::ask("python3", None) {
+        match Python::probe("python3", None) {
             Some(python) if python.minor() >= 11 => Ok(python),
             Some(python) => bail!("Python 3.11 or later is needed, found {}", python.version),
             None => bail!("Python 3.11 or later is needed, and there is no python3"),
@@ -73,18 +73,21 @@ impl Python {
     /// Returns the first of these programs that is available, including pyenv versions.
     fn first_of(programs: &[&'static str]) -> Option<Self> {
         programs.iter().find_map(|program| {
-            let switches = std::iter::once(None).chain(switches(program).into_iter().map(Some));
-            switches.into_iter().find_map(|switch| Python::ask(program, switch))
+            let versions =
+                std::iter::once(None).chain(pyenv_versions(program).into_iter().map(Some));
+            versions.into_iter().find_map(|pyenv_version| Python::probe(program, pyenv_version))
         })
     }
 
-    fn ask(program: &'static str, switch: Option<String>) -> Option<Self> {
-        let ask = "import sys, ensurepip, venv; print('%d.%d' % sys.version_info[:2])";
+    fn probe(program: &'static str, pyenv_version: Option<String>) -> Option<Self> {
+        let script = "import sys, ensurepip, venv; print('%d.%d' % sys.version_info[:2])";
         let mut command = Command::new(program);
-        command.args(["-c", ask]).envs(switch.as_ref().map(|version| (SWITCH, version)));
-        let answer = command.output().ok().filter(|answer| answer.status.success())?;
-        let version = String::from_utf8_lossy(&answer.stdout).trim().to_owned();
-        Some(Python { program, switch, version })
+        command
+            .args(["-c", script])
+            .envs(pyenv_version.as_ref().map(|version| (PYENV_VERSION_VAR, version)));
+        let output = command.output().ok().filter(|output| output.status.success())?;
+        let version = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        Some(Python { program, pyenv_version, version })
     }
 
     fn minor(&self) -> u32 {
@@ -92,28 +95,33 @@ impl Python {
     }
 
     /// A step that runs this interpreter.
-    fn run<const N: usize>(&self, name: &str, args: [&str; N]) -> Step {
-        let step = Step::cargo(name, args).program(self.program);
-        match &self.switch {
-            Some(version) => step.env(SWITCH, version),
+    fn step<const N: usize>(&self, name: &str, args: [&str; N]) -> TaskStep {
+        let step = TaskStep::cargo(name, args).program(self.program);
+        match &self.pyenv_version {
+            Some(version) => step.env(PYENV_VERSION_VAR, version),
             None => step,
         }
     }
 
     /// Creates a virtual environment with the packages pinned in the file `pins`, and returns its interpreter.
-    fn with(&self, folder: &str, pins: &Path, installer: Installer) -> anyhow::Result<PathBuf> {
-        let packages = Packages::new(folder, pins)?;
+    fn create_venv(
+        &self,
+        folder: &str,
+        pins: &Path,
+        installer: Installer,
+    ) -> anyhow::Result<PathBuf> {
+        let packages = PinnedPackages::new(folder, pins)?;
         let environment = packages.folder.join("venv");
-        let own = interpreter(&environment);
+        let venv_python = interpreter(&environment);
         packages.install(&self.version, |_| {
-            let create = self.run("python venv", ["-m", "venv"]).arg(word(&environment));
+            let create = self.step("python venv", ["-m", "venv"]).arg(path_arg(&environment));
             let (create, install) = match installer {
-                Installer::Pip => (create, pip_install(&own)),
-                Installer::Uv => (create.arg("--without-pip"), uv_install(&own)?),
+                Installer::Pip => (create, pip_install(&venv_python)),
+                Installer::Uv => (create.arg("--without-pip"), uv_install(&venv_python)?),
             };
-            Ok(vec![create, install.arg("--only-binary=:all:").arg("-r").arg(word(pins))])
+            Ok(vec![create, install.arg("--only-binary=:all:").arg("-r").arg(path_arg(pins))])
         })?;
-        Ok(own)
+        Ok(venv_python)
     }
 }
 
@@ -126,41 +134,45 @@ enum Installer {
     Uv,
 }
 
-fn pip_install(python: &Path) -> Step {
+fn pip_install(python: &Path) -> TaskStep {
     // Most modules are never imported, so compiling all of them would take longer than using them.
     let install =
         ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"];
-    Step::cargo("python packages", install).program(python)
+    TaskStep::cargo("python packages", install).program(python)
 }
 
-fn uv_install(python: &Path) -> anyhow::Result<Step> {
-    let uv = python_with_tools("tools/python", &tools::pins())?.with_file_name("uv");
-    let install = Step::cargo("python packages", ["pip", "install", "--quiet", "--python"]);
+fn uv_install(python: &Path) -> anyhow::Result<TaskStep> {
+    let uv = tools_venv("tools/python", &tools::pins_file())?.with_file_name("uv");
+    let install = TaskStep::cargo("python packages", ["pip", "install", "--quiet", "--python"]);
     let cache = workspace::target().join("tools").join("uv-cache");
-    Ok(install.program(uv).arg(word(python)).arg("--cache-dir").arg(word(&cache)))
+    Ok(install.program(uv).arg(path_arg(python)).arg("--cache-dir").arg(path_arg(&cache)))
 }
 
 /// The environment variable that selects a pyenv version.
-const SWITCH: &str = "PYENV_VERSION";
+const PYENV_VERSION_VAR: &str = "PYENV_VERSION";
 
 /// The pyenv versions that provide `program`. Empty without pyenv.
-fn switches(program: &str) -> Vec<String> {
-    let answer = Command::new("pyenv").args(["whence", program]).output();
-    let answer = answer.ok().filter(|answer| answer.status.success());
-    let versions = answer.map(|answer| String::from_utf8_lossy(&answer.stdout).into_owned());
+fn pyenv_versions(program: &str) -> Vec<String> {
+    let output = Command::new("pyenv").args(["whence", program]).output();
+    let output = output.ok().filter(|output| output.status.success());
+    let versions = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
     versions.unwrap_or_default().lines().map(|line| line.trim().to_owned()).collect()
 }
 
 /// Installs the npm packages pinned by the `package-lock.json` in `source`. Returns their folder, which is below the build
 /// folder.
-pub fn node_with(folder: &str, source: &Path) -> anyhow::Result<PathBuf> {
-    let packages = Packages::new(folder, &source.join("package-lock.json"))?;
-    packages.install("npm", |place| {
+pub fn install_npm_packages(folder: &str, source: &Path) -> anyhow::Result<PathBuf> {
+    let packages = PinnedPackages::new(folder, &source.join("package-lock.json"))?;
+    packages.install("npm", |install_folder| {
         for file in ["package.json", "package-lock.json"] {
-            std::fs::copy(source.join(file), place.join(file))?;
+            std::fs::copy(source.join(file), install_folder.join(file))?;
         }
         let install = ["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix"];
-        Ok(vec![Step::cargo("node packages", install).program(npm_program("npm")).arg(word(place))])
+        Ok(vec![
+            TaskStep::cargo("node packages", install)
+                .program(npm_program("npm"))
+                .arg(path_arg(install_folder)),
+        ])
     })?;
     Ok(packages.folder)
 }
@@ -171,8 +183,8 @@ pub fn interpreter(environment: &Path) -> PathBuf {
 }
 
 /// A step that runs Python without any packages.
-pub fn python_step<const N: usize>(name: &str, args: [&str; N]) -> anyhow::Result<Step> {
-    Ok(Python::find()?.run(name, args))
+pub fn python_step<const N: usize>(name: &str, args: [&str; N]) -> anyhow::Result<TaskStep> {
+    Ok(Python::find()?.step(name, args))
 }
 
 /// The name of a program that npm installs: itself, or one of a package. On Windows it is a script.
@@ -181,17 +193,17 @@ pub fn npm_program(name: &str) -> String {
 }
 
 /// Returns an interpreter with the packages pinned in the file `pins`, installed in `folder` below the build folder.
-pub fn python_with(folder: &str, pins: &Path) -> anyhow::Result<PathBuf> {
-    Python::find()?.with(folder, pins, Installer::Uv)
+pub fn python_venv(folder: &str, pins: &Path) -> anyhow::Result<PathBuf> {
+    Python::find()?.create_venv(folder, pins, Installer::Uv)
 }
 
-/// Like [`python_with`], for a few tools. It installs them with pip.
-pub fn python_with_tools(folder: &str, pins: &Path) -> anyhow::Result<PathBuf> {
-    Python::find()?.with(folder, pins, Installer::Pip)
+/// Like [`python_venv`], for a few tools. It installs them with pip.
+pub fn tools_venv(folder: &str, pins: &Path) -> anyhow::Result<PathBuf> {
+    Python::find()?.create_venv(folder, pins, Installer::Pip)
 }
 
-/// Like [`python_with`], but for free-threaded Python. Returns `None` if it is not installed.
-pub fn free_threaded_python_with(folder: &str, pins: &Path) -> anyhow::Result<Option<PathBuf>> {
+/// Like [`python_venv`], but for free-threaded Python. Returns `None` if it is not installed.
+pub fn free_threaded_venv(folder: &str, pins: &Path) -> anyhow::Result<Option<PathBuf>> {
     let python = Python::first_of(&["python3.15t", "python3.14t"]);
-    python.map(|python| python.with(folder, pins, Installer::Pip)).transpose()
+    python.map(|python| python.create_venv(folder, pins, Installer::Pip)).transpose()
 }

@@ -9,7 +9,7 @@ use std::thread;
 const THREADS: usize = 2;
 
 /// Runs `job` for all items, two at a time. Returns the results in the order of the items.
-pub fn each<T: Sync, R: Send>(
+pub fn parallel_map<T: Sync, R: Send>(
     items: &[T],
     job: impl Fn(&T) -> anyhow::Result<R> + Sync,
 ) -> anyhow::Result<Vec<R>> {
@@ -19,10 +19,10 @@ pub fn each<T: Sync, R: Send>(
         for _ in 0..THREADS {
             scope.spawn(|| {
                 loop {
-                    let at = next.fetch_add(1, Ordering::Relaxed);
-                    let Some(item) = items.get(at) else { break };
+                    let index = next.fetch_add(1, Ordering::Relaxed);
+                    let Some(item) = items.get(index) else { break };
                     let result = job(item);
-                    results.lock().unwrap_or_else(PoisonError::into_inner).insert(at, result);
+                    results.lock().unwrap_or_else(PoisonError::into_inner).insert(index, result);
                 }
             });
         }
@@ -40,7 +40,7 @@ mod tests {
     fn results_have_the_order_of_the_items() {
         let items: Vec<u64> = (0..20).rev().collect();
         let ended = AtomicUsize::new(0);
-        let results = each(&items, |item| {
+        let results = parallel_map(&items, |item| {
             if *item == items[0] {
                 let others = items.len() - 1;
                 wait::until("all other jobs have ended", || ended.load(Ordering::SeqCst) == others);
@@ -49,7 +49,7 @@ mod tests {
             Ok(*item)
         });
         assert_eq!(results.unwrap(), items);
-        let failed = each(&items, |item| match item {
+        let failed = parallel_map(&items, |item| match item {
             7 => bail!("seven"),
             _ => Ok(()),
         });

@@ -1,20 +1,20 @@
-//! A server for tests that send requests. It uses a temporary database and is stopped when [`Server`] is dropped.
+//! A server for tests that send requests. It uses a temporary database and is stopped when [`CheckServer`] is dropped.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::Context;
 
-use crate::{products, workspace};
+use crate::{artifacts, workspace};
 
 /// A running server.
-pub struct Server {
+pub struct CheckServer {
     process: Child,
     /// The address, such as `http://127.0.0.1:7420`.
     pub url: String,
 }
 
-impl Drop for Server {
+impl Drop for CheckServer {
     fn drop(&mut self) {
         // The process may have ended already.
         let _ = self.process.kill();
@@ -22,16 +22,16 @@ impl Drop for Server {
     }
 }
 
-impl Server {
+impl CheckServer {
     /// Builds the command and starts a server on a free port. Its database is `data` in the build folder; the one of
     /// an earlier run is deleted first.
     pub fn start(data: &str) -> anyhow::Result<Self> {
-        products::build()?;
+        artifacts::build()?;
         let data = workspace::target().join(data);
         if data.exists() {
             std::fs::remove_dir_all(&data)?;
         }
-        let mut process = Command::new(products::command())
+        let mut process = Command::new(artifacts::command_path())
             .arg("--db")
             .arg(&data)
             .args(["serve", "--listen", "127.0.0.1:0"])
@@ -40,7 +40,7 @@ impl Server {
             .spawn()
             .context("the server starts")?;
         let mut log = BufReader::new(process.stderr.take().context("piped")?);
-        let mut server = Server { process, url: String::new() };
+        let mut server = CheckServer { process, url: String::new() };
         while server.url.is_empty() {
             let mut line = String::new();
             anyhow::ensure!(log.read_line(&mut line)? > 0, "the server ended before it was ready");

@@ -8,23 +8,23 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::checks::compiler::{self, Lints};
-use crate::checks::{leftovers, postponed, scratch};
+use crate::checks::compiler::{self, LintTiming};
+use crate::checks::{deferred_lints, leaked_processes, scratch};
 use crate::{terminal, workspace};
 
 thread_local! {
-    /// Total time of this thread's steps marked with [`Step::compiles`].
+    /// Total time of this thread's steps marked with [`TaskStep::compiles`].
     static COMPILING: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 /// Total compile time of this thread. Each part runs on one thread, and other parts may run at the same time.
-pub fn compiling() -> Duration {
+pub fn total_compile_time() -> Duration {
     COMPILING.get()
 }
 
 /// A named command.
 #[derive(Clone)]
-pub struct Step {
+pub struct TaskStep {
     name: String,
     program: OsString,
     args: Vec<String>,
@@ -34,10 +34,10 @@ pub struct Step {
     /// Whether the duration counts as compile time in the final table.
     compiles: bool,
     /// With a value, cargo uses [`compiler`] as the compiler.
-    lints: Option<Lints>,
+    lints: Option<LintTiming>,
 }
 
-impl Step {
+impl TaskStep {
     /// A step that runs cargo.
     pub fn cargo<const N: usize>(name: &str, args: [&str; N]) -> Self {
         Self {
@@ -51,20 +51,21 @@ impl Step {
         }
     }
 
-    /// A cargo step for the whole workspace with all features ([`workspace::TREE`]), so that later steps can reuse
+    /// A cargo step for the whole workspace with all features ([`workspace::WORKSPACE_ARGS`]), so that later steps can reuse
     /// its build results.
-    pub fn tree<const C: usize, const N: usize>(
+    pub fn cargo_workspace<const C: usize, const N: usize>(
         name: &str,
         command: [&str; C],
         args: [&str; N],
     ) -> Self {
-        let mut step = Step::cargo(name, command).args(workspace::TREE.map(str::to_owned));
-        step.lints = Some(Lints::Now);
+        let mut step =
+            TaskStep::cargo(name, command).args(workspace::WORKSPACE_ARGS.map(str::to_owned));
+        step.lints = Some(LintTiming::Now);
         step.args(args.map(str::to_owned))
     }
 
-    /// Compiles to the same files as [`Step::tree`], and runs the lints now or later.
-    pub fn linted(mut self, lints: Lints) -> Self {
+    /// Compiles to the same files as [`TaskStep::cargo_workspace`], and runs the lints now or later.
+    pub fn with_lints(mut self, lints: LintTiming) -> Self {
         self.lints = Some(lints);
         self
     }
@@ -102,30 +103,30 @@ impl Step {
     }
 
     /// Runs the command in `folder`.
-    pub fn within(mut self, folder: &Path) -> Self {
+    pub fn current_dir(mut self, folder: &Path) -> Self {
         self.folder = Some(folder.to_owned());
         self
     }
 
     /// Announces the step, runs it and prints how long it took.
     pub fn run(&self) -> anyhow::Result<()> {
-        terminal::begin(&self.name, &self.line());
+        terminal::begin(&self.name, &self.shell_line());
         let started = Instant::now();
-        let outcome = self.quietly();
-        let took = started.elapsed();
+        let outcome = self.run_quietly();
+        let elapsed = started.elapsed();
         if self.compiles {
-            COMPILING.set(COMPILING.get() + took);
+            COMPILING.set(COMPILING.get() + elapsed);
         }
         outcome?;
-        terminal::done(&self.name, took);
+        terminal::done(&self.name, elapsed);
         Ok(())
     }
 
     /// Runs the command without printing name and duration, for commands whose own output matters.
-    pub fn quietly(&self) -> anyhow::Result<()> {
-        let status = self.command()?.status().with_context(|| self.line())?;
+    pub fn run_quietly(&self) -> anyhow::Result<()> {
+        let status = self.command()?.status().with_context(|| self.shell_line())?;
         if !status.success() {
-            bail!("{}, {status}; to repeat it:\n  {}", self.name, self.line());
+            bail!("{}, {status}; to repeat it:\n  {}", self.name, self.shell_line());
         }
         Ok(())
     }
@@ -134,12 +135,17 @@ impl Step {
     pub fn output(&self) -> anyhow::Result<String> {
         let mut command = self.command()?;
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let ran = command.output().with_context(|| self.line())?;
-        if !ran.status.success() {
-            let messages = String::from_utf8_lossy(&ran.stderr);
-            bail!("{}, {}: {messages}to repeat it:\n  {}", self.name, ran.status, self.line());
+        let output = command.output().with_context(|| self.shell_line())?;
+        if !output.status.success() {
+            let messages = String::from_utf8_lossy(&output.stderr);
+            bail!(
+                "{}, {}: {messages}to repeat it:\n  {}",
+                self.name,
+                output.status,
+                self.shell_line()
+            );
         }
-        String::from_utf8(ran.stdout).with_context(|| self.line())
+        String::from_utf8(output.stdout).with_context(|| self.shell_line())
     }
 
     /// Builds the command, to be run by the caller.
@@ -147,28 +153,28 @@ impl Step {
         let mut command = Command::new(&self.program);
         command.args(&self.args).envs(self.env.iter().map(|(k, v)| (k, v)));
         command.current_dir(self.folder.clone().unwrap_or_else(workspace::root));
-        if let Some(output) = terminal::collecting()? {
+        if let Some(output) = terminal::capture_file()? {
             command.stdout(output.try_clone()?).stderr(output);
         }
-        leftovers::mark(&mut command);
-        scratch::assign(&mut command);
+        leaked_processes::tag_command(&mut command);
+        scratch::set_tmpdir(&mut command);
         // Tests start some large Python programs many times. Their compiled modules are kept below the build folder, also on
         // machines that forbid writing them next to the sources.
         command.env_remove("PYTHONDONTWRITEBYTECODE");
         command.env("PYTHONPYCACHEPREFIX", workspace::target().join("bytecode"));
         if let Some(lints) = self.lints {
-            if lints == Lints::Now {
-                postponed::run()?;
+            if lints == LintTiming::Now {
+                deferred_lints::run()?;
             }
             command.envs(compiler::environment(lints)?);
         }
         // Remove variables that `cargo run` sets for xtask's own crate. Build scripts that depend on them would
         // otherwise run again each time.
         for (name, _) in std::env::vars_os() {
-            let of_xtask = name.to_str().is_some_and(|name| {
+            let is_xtask_variable = name.to_str().is_some_and(|name| {
                 ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_"].iter().any(|p| name.starts_with(p))
             });
-            if of_xtask {
+            if is_xtask_variable {
                 command.env_remove(name);
             }
         }
@@ -177,22 +183,22 @@ impl Step {
 
     /// The command line for a shell. It omits the variables of [`compiler`], because the result is the same without
     /// them.
-    pub fn line(&self) -> String {
-        let env = self.env.iter().map(|(name, value)| format!("{name}={}", quoted(value)));
+    pub fn shell_line(&self) -> String {
+        let env = self.env.iter().map(|(name, value)| format!("{name}={}", shell_quote(value)));
         let program = std::iter::once(self.program.to_string_lossy().into_owned());
-        let words = env.chain(program).chain(self.args.iter().map(|a| quoted(a)));
+        let words = env.chain(program).chain(self.args.iter().map(|a| shell_quote(a)));
         let line = words.collect::<Vec<_>>().join(" ");
         match &self.folder {
-            Some(folder) => format!("(cd {} && {line})", quoted(&folder.to_string_lossy())),
+            Some(folder) => format!("(cd {} && {line})", shell_quote(&folder.to_string_lossy())),
             None => line,
         }
     }
 }
 
 /// Quotes a word for a shell, if necessary.
-pub fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,+@".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
+pub fn shell_quote(word: &str) -> String {
+    let is_safe = |c: char| c.is_ascii_alphanumeric() || "-_./=:,+@".contains(c);
+    if !word.is_empty() && word.chars().all(is_safe) {
         word.to_owned()
     } else {
         format!("'{}'", word.replace('\'', r"'\''"))
@@ -205,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_printed_command_survives_the_shell() {
-        let step = Step::cargo("doc", ["doc"]).env("RUSTDOCFLAGS", "-D warnings").arg("it's");
-        assert_eq!(step.line(), r"RUSTDOCFLAGS='-D warnings' cargo doc 'it'\''s'");
+        let step = TaskStep::cargo("doc", ["doc"]).env("RUSTDOCFLAGS", "-D warnings").arg("it's");
+        assert_eq!(step.shell_line(), r"RUSTDOCFLAGS='-D warnings' cargo doc 'it'\''s'");
     }
 }

@@ -25,7 +25,7 @@ thread_local! {
 }
 
 /// Runs `work`, and collects the output of this thread and its steps in `file`. Prints it after `work` has ended.
-pub fn collect<T>(file: &Path, work: impl FnOnce() -> T) -> io::Result<T> {
+pub fn capture<T>(file: &Path, work: impl FnOnce() -> T) -> io::Result<T> {
     COLLECTED.set(Some(File::create(file)?));
     let result = work();
     COLLECTED.set(None);
@@ -35,14 +35,14 @@ pub fn collect<T>(file: &Path, work: impl FnOnce() -> T) -> io::Result<T> {
 }
 
 /// The file that collects the output of this thread, for its child processes. `None` for the terminal.
-pub fn collecting() -> io::Result<Option<File>> {
+pub fn capture_file() -> io::Result<Option<File>> {
     COLLECTED.with_borrow(|file| file.as_ref().map(File::try_clone).transpose())
 }
 
 fn line(text: Arguments<'_>) {
-    let is_collected = COLLECTED
+    let is_captured = COLLECTED
         .with_borrow(|file| file.as_ref().is_some_and(|mut file| writeln!(file, "{text}").is_ok()));
-    if !is_collected {
+    if !is_captured {
         eprintln!("{text}");
     }
 }
@@ -58,8 +58,8 @@ pub fn begin(name: &str, command: &str) {
 }
 
 /// Reports a successful step.
-pub fn done(name: &str, took: Duration) {
-    line(format_args!("{GOOD}ok{GOOD:#} {name}  {}\n", seconds(took)));
+pub fn done(name: &str, elapsed: Duration) {
+    line(format_args!("{GOOD}ok{GOOD:#} {name}  {}\n", format_duration(elapsed)));
 }
 
 /// Reports a failure. This is the last output, so that it stays visible.
@@ -68,8 +68,8 @@ pub fn failed(reason: &str) {
 }
 
 /// Prints a row of the final table.
-pub fn row(good: bool, cells: &str) {
-    let (style, word) = if good { (GOOD, "ok     ") } else { (BAD, "failed ") };
+pub fn row(is_ok: bool, cells: &str) {
+    let (style, word) = if is_ok { (GOOD, "ok     ") } else { (BAD, "failed ") };
     line(format_args!("{style}{word}{style:#} {cells}"));
 }
 
@@ -79,8 +79,8 @@ pub fn skipped(cells: &str) {
 }
 
 /// Formats a duration in minutes and seconds.
-pub fn seconds(took: Duration) -> String {
-    let tenths = took.as_millis() / 100;
+pub fn format_duration(elapsed: Duration) -> String {
+    let tenths = elapsed.as_millis() / 100;
     let minutes = tenths / 600;
     let rest = tenths % 600;
     if minutes > 0 {
@@ -93,22 +93,22 @@ pub fn seconds(took: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::step::Step;
+    use crate::step::TaskStep;
 
     #[test]
     fn the_output_of_a_part_is_collected_in_order() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("part.txt");
-        let step = Step::cargo("greeting", ["hello"]).program("echo");
-        collect(&file, || step.run()).unwrap().unwrap();
+        let step = TaskStep::cargo("greeting", ["hello"]).program("echo");
+        capture(&file, || step.run()).unwrap().unwrap();
         let text = std::fs::read_to_string(&file).unwrap();
-        let places = ["== greeting", "\nhello\n", "ok"].map(|part| text.find(part));
-        assert!(places[0].is_some() && places.is_sorted(), "{text}");
+        let positions = ["== greeting", "\nhello\n", "ok"].map(|part| text.find(part));
+        assert!(positions[0].is_some() && positions.is_sorted(), "{text}");
     }
 
     #[test]
     fn times_are_short_and_exact_enough() {
-        assert_eq!(seconds(Duration::from_millis(1_240)), "1.2 s");
-        assert_eq!(seconds(Duration::from_secs(125)), "2 min 5 s");
+        assert_eq!(format_duration(Duration::from_millis(1_240)), "1.2 s");
+        assert_eq!(format_duration(Duration::from_secs(125)), "2 min 5 s");
     }
 }

@@ -9,61 +9,63 @@ use std::process::{Command, Stdio};
 
 use anyhow::Context;
 
-use crate::packages::python_with_tools;
-use crate::step::Step;
+use crate::packages::tools_venv;
+use crate::step::TaskStep;
 use crate::workspace;
 
 const PINS: &str = include_str!("../tools.txt");
 
 /// The file with the versions of the tools.
-pub fn pins() -> PathBuf {
+pub fn pins_file() -> PathBuf {
     workspace::root().join("xtask").join("tools.txt")
 }
 
 /// Returns the path of the tool `name`, and installs it if it is missing.
 pub fn tool(name: &str) -> anyhow::Result<PathBuf> {
-    let version = version(name).with_context(|| format!("xtask/tools.txt has no {name}"))?;
-    let built = workspace::target().join("tools").join(name);
-    let own = built.join("bin").join(format!("{name}{}", std::env::consts::EXE_SUFFIX));
-    if let Some(found) =
-        [PathBuf::from(name), own.clone()].into_iter().find(|path| is(path, version))
+    let version = pinned_version(name).with_context(|| format!("xtask/tools.txt has no {name}"))?;
+    let install_root = workspace::target().join("tools").join(name);
+    let built_program =
+        install_root.join("bin").join(format!("{name}{}", std::env::consts::EXE_SUFFIX));
+    if let Some(found) = [PathBuf::from(name), built_program.clone()]
+        .into_iter()
+        .find(|path| has_version(path, version))
     {
         return Ok(found);
     }
-    let installed = python_with_tools("tools/python", &pins())
+    let installed = tools_venv("tools/python", &pins_file())
         .map(|python| python.with_file_name(name))
         .inspect_err(|error| {
             crate::terminal::row(false, &format!("no ready-made {name}: {error:#}"))
         });
-    if let Some(installed) = installed.ok().filter(|path| is(path, version)) {
+    if let Some(installed) = installed.ok().filter(|path| has_version(path, version)) {
         return Ok(installed);
     }
-    build(name, version, &built)?;
-    Ok(own)
+    build(name, version, &install_root)?;
+    Ok(built_program)
 }
 
 /// Builds a tool from its crate. An unoptimised build takes a fraction of the time, and the tool is fast enough.
 fn build(name: &str, version: &str, root: &Path) -> anyhow::Result<()> {
-    Step::cargo(&format!("install {name}"), ["install", "--debug", "--locked", name])
+    TaskStep::cargo(&format!("install {name}"), ["install", "--debug", "--locked", name])
         .args(["--version".to_owned(), version.to_owned()])
-        .args(["--root".to_owned(), workspace::word(root)])
-        .args(["--target-dir".to_owned(), workspace::word(&root.join("build"))])
+        .args(["--root".to_owned(), workspace::path_arg(root)])
+        .args(["--target-dir".to_owned(), workspace::path_arg(&root.join("build"))])
         .env("CARGO_PROFILE_DEV_DEBUG", "false")
         .compiles()
         .run()
 }
 
 /// The pinned version of a tool.
-fn version(name: &str) -> Option<&'static str> {
-    let wanted = format!("astral-dev-toolchain-{name}==");
-    PINS.lines().find_map(|line| line.strip_prefix(&wanted))
+fn pinned_version(name: &str) -> Option<&'static str> {
+    let prefix = format!("astral-dev-toolchain-{name}==");
+    PINS.lines().find_map(|line| line.strip_prefix(&prefix))
 }
 
 /// Whether `program` exists and has this version.
-fn is(program: &Path, version: &str) -> bool {
-    let Ok(answer) = Command::new(program).arg("--version").output() else { return false };
-    let text = String::from_utf8_lossy(&answer.stdout);
-    answer.status.success() && text.split_whitespace().nth(1) == Some(version)
+fn has_version(program: &Path, version: &str) -> bool {
+    let Ok(output) = Command::new(program).arg("--version").output() else { return false };
+    let text = String::from_utf8_lossy(&output.stdout);
+    output.status.success() && text.split_whitespace().nth(1) == Some(version)
 }
 
 /// Whether `program` can be started.
@@ -74,7 +76,7 @@ pub fn is_installed(program: &str) -> bool {
 }
 
 /// Whether the toolchain has the standard library of a target.
-pub fn has_library(target: &str) -> anyhow::Result<bool> {
+pub fn has_std(target: &str) -> anyhow::Result<bool> {
     let output =
         Command::new("rustc").args(["--print", "target-libdir", "--target", target]).output()?;
     let folder = String::from_utf8(output.stdout)?;
@@ -82,11 +84,11 @@ pub fn has_library(target: &str) -> anyhow::Result<bool> {
 }
 
 /// Installs the standard library of a target, unless the toolchain has it.
-pub fn add_library(target: &str) -> anyhow::Result<()> {
-    if has_library(target)? {
+pub fn install_std(target: &str) -> anyhow::Result<()> {
+    if has_std(target)? {
         return Ok(());
     }
-    let add = Step::cargo("standard library", ["target", "add", target]).program("rustup");
+    let add = TaskStep::cargo("standard library", ["target", "add", target]).program("rustup");
     add.run().with_context(|| format!("the standard library for {target} cannot be installed"))
 }
 
@@ -96,14 +98,17 @@ mod tests {
 
     #[test]
     fn unknown_programs_and_targets_are_missing() {
-        assert!(!has_library("no-such-target").unwrap());
+        assert!(!has_std("no-such-target").unwrap());
         assert!(!is_installed("blockdb-no-such-program"));
     }
 
     #[test]
     fn both_tools_are_pinned() {
         for name in ["cargo-deny", "cargo-nextest"] {
-            assert!(version(name).is_some_and(|version| version.split('.').count() == 3), "{name}");
+            assert!(
+                pinned_version(name).is_some_and(|version| version.split('.').count() == 3),
+                "{name}"
+            );
         }
     }
 }

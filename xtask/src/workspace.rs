@@ -13,15 +13,15 @@ pub fn root() -> PathBuf {
 /// All crates with all features, except the generator for Kotlin and Swift, which takes minutes to compile.
 /// The other selections for unoptimised builds enable the same features of dependencies,
 /// through the packages in `xtask/features`. Otherwise cargo would compile these dependencies again.
-pub const TREE: [&str; 4] =
+pub const WORKSPACE_ARGS: [&str; 4] =
     ["--workspace", "--locked", "--features", "blockdb/tested,blockdb-server/otel"];
 
 /// Selects the command as `cargo xtask demo` builds it: without the server, because new users wait for this build.
-pub const DEMO: [&str; 6] =
+pub const DEMO_ARGS: [&str; 6] =
     ["--locked", "-p", "blockdb-cli", "-p", "blockdb-features-base", "--no-default-features"];
 
 /// Selects what the tests of Python, Node and the console need.
-pub const LOOP: [&str; 11] = [
+pub const BINDING_TEST_ARGS: [&str; 11] = [
     "--locked",
     "-p",
     "blockdb-cli",
@@ -36,10 +36,10 @@ pub const LOOP: [&str; 11] = [
 ];
 
 /// The profile of release packages, and the name of its folder below the build folder.
-pub const PACKAGES: &str = "packages";
+pub const PACKAGES_PROFILE: &str = "packages";
 
 /// Converts a path to a command-line argument.
-pub fn word(path: &Path) -> String {
+pub fn path_arg(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
@@ -55,12 +55,13 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::step::Step;
+    use crate::step::TaskStep;
 
     /// The crates that `selection` compiles, each with its features. `edges` are the kinds of dependencies that count.
     fn crates(selection: &[&str], edges: &str) -> BTreeSet<String> {
         let tree = ["tree", "--prefix", "none", "--format", "{p} [{f}]", "--edges", edges];
-        let step = Step::cargo("tree", tree).args(selection.iter().map(|word| (*word).to_owned()));
+        let step =
+            TaskStep::cargo("tree", tree).args(selection.iter().map(|arg| (*arg).to_owned()));
         step.output().unwrap().lines().map(|line| line.replace(" (*)", "")).collect()
     }
 
@@ -68,10 +69,10 @@ mod tests {
         line.split(" [").next().unwrap()
     }
 
-    /// The crates that `whole` compiles too, but only with other features.
-    fn compiled_again(part: &BTreeSet<String>, whole: &BTreeSet<String>) -> Vec<String> {
-        let pairs = part.difference(whole).filter_map(|line| {
-            let other = whole.iter().find(|other| name(other) == name(line))?;
+    /// The crates that `full_build` compiles too, but only with other features.
+    fn compiled_again(part: &BTreeSet<String>, full_build: &BTreeSet<String>) -> Vec<String> {
+        let pairs = part.difference(full_build).filter_map(|line| {
+            let other = full_build.iter().find(|other| name(other) == name(line))?;
             Some(format!("{line}\n  and {other}"))
         });
         pairs.collect()
@@ -80,11 +81,11 @@ mod tests {
     #[test]
     fn all_unoptimised_builds_share_their_dependencies() {
         const TESTS: &str = "normal,build,dev";
-        let whole = crates(&TREE, TESTS);
+        let full_build = crates(&WORKSPACE_ARGS, TESTS);
         let mut parts = vec![
             crates(&["-p", "xtask"], "normal,build"),
-            crates(&DEMO, "normal,build"),
-            crates(&LOOP, "normal,build"),
+            crates(&DEMO_ARGS, "normal,build"),
+            crates(&BINDING_TEST_ARGS, "normal,build"),
             crates(&["-p", "blockdb"], TESTS),
             crates(&["-p", "blockdb-verifier"], TESTS),
         ];
@@ -93,13 +94,19 @@ mod tests {
         for package in names.split(' ') {
             let part = crates(&["-p", &format!("blockdb-{package}")], TESTS);
             let engine = part.iter().find(|line| line.starts_with("blockdb v")).unwrap();
-            assert!(whole.contains(engine), "the tests of {package} need the feature `tested`");
+            assert!(
+                full_build.contains(engine),
+                "the tests of {package} need the feature `tested`"
+            );
             parts.push(part);
         }
         for mut part in parts {
             part.retain(|line| !line.starts_with("blockdb"));
-            let again = compiled_again(&part, &whole).join("\n");
-            assert!(again.is_empty(), "add the missing features in xtask/features:\n{again}");
+            let duplicates = compiled_again(&part, &full_build).join("\n");
+            assert!(
+                duplicates.is_empty(),
+                "add the missing features in xtask/features:\n{duplicates}"
+            );
         }
     }
 
@@ -108,8 +115,11 @@ mod tests {
         let command = crates(&["-p", "blockdb-cli"], "normal,build");
         for package in ["blockdb-python", "blockdb-node"] {
             let both = crates(&["-p", "blockdb-cli", "-p", package], "normal,build");
-            let again = compiled_again(&command, &both).join("\n");
-            assert!(again.is_empty(), "enable the features of {package} in Cargo.toml:\n{again}");
+            let duplicates = compiled_again(&command, &both).join("\n");
+            assert!(
+                duplicates.is_empty(),
+                "enable the features of {package} in Cargo.toml:\n{duplicates}"
+            );
             assert!(!both.iter().any(|line| line.starts_with("blockdb-features")));
         }
     }

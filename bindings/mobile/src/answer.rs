@@ -4,12 +4,12 @@ use blockdb::{
     AnswerOptions, Auditor, CheckedAnswer, Document, FindVerifiedOptions, ProveFindOptions,
 };
 
-use crate::database::{NativeDatabase, json};
+use crate::database::{NativeDatabase, to_json};
 use crate::error::Result;
-use crate::page::{NativePage, filter, natural};
+use crate::page::{NativePage, non_negative, parse_filter};
 use crate::receipt::ReceiptOptions;
 use crate::record::NativeRecord;
-use crate::warning::Verified;
+use crate::warning::ProofWarningGuard;
 
 /// The question that an answer is requested for, or that a check expects.
 #[derive(Clone, Debug, uniffi::Record)]
@@ -26,8 +26,8 @@ pub struct NativeQuestion {
     pub as_of_seq: Option<i64>,
 }
 
-fn position(as_of_seq: Option<i64>) -> Result<Option<u64>> {
-    as_of_seq.map(|seq| natural("as_of_seq", seq)).transpose()
+fn checked_seq(as_of_seq: Option<i64>) -> Result<Option<u64>> {
+    as_of_seq.map(|seq| non_negative("as_of_seq", seq)).transpose()
 }
 
 #[uniffi::export]
@@ -41,9 +41,12 @@ impl NativeDatabase {
         last: bool,
     ) -> Result<Vec<u8>> {
         let NativeQuestion { filter: matching, history, totals, sum, as_of_seq } = question;
-        let as_of_seq = position(as_of_seq)?;
+        let as_of_seq = checked_seq(as_of_seq)?;
         let options = ProveFindOptions { history, totals, sum, as_of_seq, since, last };
-        Ok(self.0.collection(collection).prove_find(filter(matching.as_deref())?, &options)?)
+        Ok(self
+            .0
+            .collection(collection)
+            .prove_find(parse_filter(matching.as_deref())?, &options)?)
     }
 
     /// Returns the records of a filter after checking that none is left out.
@@ -54,11 +57,11 @@ impl NativeDatabase {
         history: bool,
         as_of_seq: Option<i64>,
     ) -> Result<NativePage> {
-        let options = FindVerifiedOptions { history, as_of_seq: position(as_of_seq)? };
-        let matching = filter(Some(matching))?;
-        let read = Verified(self.0.collection(collection));
-        let records = read.0.find_verified(matching, options)?;
-        NativePage::of_records(read.during(records))
+        let options = FindVerifiedOptions { history, as_of_seq: checked_seq(as_of_seq)? };
+        let matching = parse_filter(Some(matching))?;
+        let guard = ProofWarningGuard(self.0.collection(collection));
+        let records = guard.0.find_verified(matching, options)?;
+        NativePage::from_records(guard.attach_to(records))
     }
 
     /// Returns the count and the sum of the records of a filter after checking their proof.
@@ -68,8 +71,12 @@ impl NativeDatabase {
         matching: &str,
         sum: Option<String>,
     ) -> Result<String> {
-        let matching = filter(Some(matching))?;
-        json(&Verified(self.0.collection(collection)).0.count_verified(matching, sum.as_deref())?)
+        let matching = parse_filter(Some(matching))?;
+        to_json(
+            &ProofWarningGuard(self.0.collection(collection))
+                .0
+                .count_verified(matching, sum.as_deref())?,
+        )
     }
 }
 
@@ -119,16 +126,16 @@ pub struct NativeCheckedAnswer {
 }
 
 impl NativeCheckedAnswer {
-    fn of(checked: CheckedAnswer) -> Result<Self> {
+    fn from_checked(checked: CheckedAnswer) -> Result<Self> {
         Ok(NativeCheckedAnswer {
-            assessment: json(&checked.assessment)?,
+            assessment: to_json(&checked.assessment)?,
             origin: checked.origin,
             collection: checked.collection,
             filter: checked.filter.to_json(),
             form: checked.form.to_owned(),
             as_of_seq: checked.as_of_seq.map(|seq| seq as i64),
             records: checked.records.into_iter().map(NativeRecord::from).collect(),
-            erased_revisions: json(&checked.erased_revisions)?,
+            erased_revisions: to_json(&checked.erased_revisions)?,
             count: checked.count as i64,
             sum: checked.sum,
             sum_field: checked.sum_field,
@@ -140,7 +147,7 @@ impl NativeCheckedAnswer {
             witnesses: checked.witnesses as i64,
             auditor: checked.auditor,
             since: checked.since.map(str::to_owned),
-            replaces: checked.replaces.map(|began| began.to_string()),
+            replaces: checked.replaces.map(|predecessor| predecessor.to_string()),
         })
     }
 }
@@ -157,10 +164,10 @@ pub fn check_answer_offline(
 ) -> Result<NativeCheckedAnswer> {
     let filter = question.filter.as_deref().map(Document::from_json).transpose()?;
     let expected = AnswerOptions {
-        log: options.requirements()?,
+        log: options.check_options()?,
         filter: filter.as_ref(),
         form: None,
-        as_of_seq: position(question.as_of_seq)?,
+        as_of_seq: checked_seq(question.as_of_seq)?,
         sum: question.sum.as_deref(),
         auditor: Auditor::of(auditor.as_deref(), audits.as_deref())?,
         expect: None,
@@ -169,5 +176,7 @@ pub fn check_answer_offline(
     let until = complete_until.as_deref().map(blockdb::Timestamp::parse).transpose()?;
     let keys = options.keys()?;
     let collection = options.collection.as_deref();
-    NativeCheckedAnswer::of(blockdb::check_answer_of(&answer, &keys, expected, collection, until)?)
+    NativeCheckedAnswer::from_checked(blockdb::check_answer_of(
+        &answer, &keys, expected, collection, until,
+    )?)
 }

@@ -8,13 +8,14 @@ use blockdb::{
     ProveOptions,
 };
 
-use crate::database::{NativeDatabase, json};
+use crate::database::{NativeDatabase, to_json};
 use crate::error::Result;
 use crate::page::{
-    NativePage, NativeQuery, NativeRange, NativeWatch, QueryPage, filter, natural, place,
+    NativePage, NativeQuery, NativeRange, NativeWatch, QueryPage, non_negative, parse_filter,
+    parse_position,
 };
 use crate::record::{NativeItem, NativeRecord};
-use crate::warning::{Verified, Warnings};
+use crate::warning::{ProofWarningGuard, QueryWarningGuard};
 
 /// The revisions to erase, and why.
 #[derive(Clone, Debug, uniffi::Record)]
@@ -44,7 +45,7 @@ fn ask(_: &Collection, _: &[String], _: &str) -> blockdb::Result<Cosigned> {
 impl NativeDatabase {
     /// Inserts a document under a new key.
     pub fn insert(&self, collection: &str, item: NativeItem) -> Result<NativeRecord> {
-        Ok(self.0.collection(collection).insert(item.read()?)?.into())
+        Ok(self.0.collection(collection).insert(item.parse()?)?.into())
     }
 
     /// Appends the next revision of a key.
@@ -55,14 +56,14 @@ impl NativeDatabase {
         document: &str,
         expect: Option<i64>,
     ) -> Result<NativeRecord> {
-        let expect = expect.map(|revision| natural("expect", revision)).transpose()?;
+        let expect = expect.map(|revision| non_negative("expect", revision)).transpose()?;
         let document = Document::from_json(document)?;
         Ok(self.0.collection(collection).put(key, document, expect)?.into())
     }
 
     /// Returns the number of leaves of a collection as soon as it differs from `seen`. Only for an embedded database.
     pub fn await_leaves(&self, collection: &str, seen: Option<i64>) -> Result<i64> {
-        let seen = seen.map(|seen| natural("seen", seen)).transpose()?;
+        let seen = seen.map(|seen| non_negative("seen", seen)).transpose()?;
         Ok(self.0.collection(collection).await_leaves(seen)? as i64)
     }
 
@@ -75,10 +76,10 @@ impl NativeDatabase {
         skip: bool,
     ) -> Result<String> {
         let on_error = if skip { OnError::Skip } else { OnError::Stop };
-        let options = InsertMany { batch: natural("batch", batch)? as usize, on_error };
-        let items = items.into_iter().enumerate().map(|(index, item)| item.read_as(index));
+        let options = InsertMany { batch: non_negative("batch", batch)? as usize, on_error };
+        let items = items.into_iter().enumerate().map(|(index, item)| item.parse_at_index(index));
         let items: Vec<_> = items.collect::<Result<_>>()?;
-        json(&self.0.collection(collection).insert_many_with(items, options, &mut |_, _| {})?)
+        to_json(&self.0.collection(collection).insert_many_with(items, options, &mut |_, _| {})?)
     }
 
     /// Returns the newest revision of a key, or revision `revision`, or the newest one at the moment `as_of`.
@@ -89,11 +90,11 @@ impl NativeDatabase {
         revision: Option<i64>,
         as_of: Option<String>,
     ) -> Result<Option<NativeRecord>> {
-        let revision = revision.map(|revision| natural("revision", revision)).transpose()?;
-        let as_of = place(as_of.as_deref())?;
-        crate::warning::report(self.0.collection(collection).warnings_at(as_of)?);
-        let found = self.0.collection(collection).get_given(key, revision, as_of)?;
-        Ok(found.map(NativeRecord::from))
+        let revision = revision.map(|revision| non_negative("revision", revision)).transpose()?;
+        let as_of = parse_position(as_of.as_deref())?;
+        crate::warning::warn_all(self.0.collection(collection).warnings_at(as_of)?);
+        let record = self.0.collection(collection).get_given(key, revision, as_of)?;
+        Ok(record.map(NativeRecord::from))
     }
 
     /// Returns several keys as of the same snapshot.
@@ -103,8 +104,8 @@ impl NativeDatabase {
         keys: Vec<String>,
     ) -> Result<Vec<Option<NativeRecord>>> {
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-        let found = self.0.collection(collection).get_many(&keys)?;
-        Ok(found.into_iter().map(|record| record.map(NativeRecord::from)).collect())
+        let records = self.0.collection(collection).get_many(&keys)?;
+        Ok(records.into_iter().map(|record| record.map(NativeRecord::from)).collect())
     }
 
     /// Returns all revisions of a key, oldest first.
@@ -115,18 +116,19 @@ impl NativeDatabase {
 
     /// Returns records sorted by key.
     pub fn scan(&self, collection: &str, range: NativeRange) -> Result<NativePage> {
-        let as_of = place(range.as_of.as_deref())?;
-        let (range, limit) = range.read()?;
-        crate::warning::report(self.0.collection(collection).warnings_at(as_of)?);
+        let as_of = parse_position(range.as_of.as_deref())?;
+        let (range, limit) = range.into_range_and_limit()?;
+        crate::warning::warn_all(self.0.collection(collection).warnings_at(as_of)?);
         let scan = self.0.collection(collection).scan_range(range).as_of(as_of);
-        NativePage::of_records(limit.map_or(scan.clone(), |limit| scan.limit(limit)).iter()?)
+        NativePage::from_records(limit.map_or(scan.clone(), |limit| scan.limit(limit)).iter()?)
     }
 
     /// Returns the records that match a query.
     pub fn find(&self, collection: &str, query: NativeQuery) -> Result<NativePage> {
-        let warnings = Warnings::default();
-        let find = self.0.collection(collection).find_as(query.read()?).tallying(&warnings.0);
-        NativePage::of_records(warnings.after(find.iter()?))
+        let warnings = QueryWarningGuard::default();
+        let find =
+            self.0.collection(collection).find_as(query.to_find_query()?).tallying(&warnings.0);
+        NativePage::from_records(warnings.attach_to(find.iter()?))
     }
 
     /// Returns one page of a query result. `cursor` is the position after the previous page.
@@ -137,16 +139,17 @@ impl NativeDatabase {
         limit: i64,
         cursor: Option<String>,
     ) -> Result<QueryPage> {
-        let find = self.0.collection(collection).find_as(query.read()?);
-        let warnings = Warnings::default();
-        let page = find.tallying(&warnings.0).page(natural("limit", limit)?, cursor.as_deref())?;
+        let find = self.0.collection(collection).find_as(query.to_find_query()?);
+        let warnings = QueryWarningGuard::default();
+        let page =
+            find.tallying(&warnings.0).page(non_negative("limit", limit)?, cursor.as_deref())?;
         let records = page.records.into_iter().map(NativeRecord::from).collect();
         Ok(QueryPage { records, next_cursor: page.next_cursor })
     }
 
     /// Runs a query and returns its plan.
     pub fn explain(&self, collection: &str, query: NativeQuery) -> Result<String> {
-        json(&self.0.collection(collection).find_as(query.read()?).explain()?)
+        to_json(&self.0.collection(collection).find_as(query.to_find_query()?).explain()?)
     }
 
     /// Returns the number of keys, or of records that match a filter.
@@ -157,17 +160,23 @@ impl NativeDatabase {
         as_of: Option<String>,
         all_revisions: bool,
     ) -> Result<i64> {
-        let warnings = Warnings::default();
-        let find =
-            self.0.collection(collection).find(filter(matching.as_deref())?)?.tallying(&warnings.0);
-        Ok(find.as_of(place(as_of.as_deref())?).all_revisions(all_revisions).count()? as i64)
+        let warnings = QueryWarningGuard::default();
+        let find = self
+            .0
+            .collection(collection)
+            .find(parse_filter(matching.as_deref())?)?
+            .tallying(&warnings.0);
+        Ok(find.as_of(parse_position(as_of.as_deref())?).all_revisions(all_revisions).count()?
+            as i64)
     }
 
     /// Groups records. `query` is a JSON object with the names of the engine. Returns one document per group.
     pub fn aggregate(&self, collection: &str, query: &str) -> Result<Vec<String>> {
         let query = Document::from_json(query)?.deserialize()?;
-        let groups =
-            self.0.collection(collection).aggregate_tallying(&query, &Warnings::default().0)?;
+        let groups = self
+            .0
+            .collection(collection)
+            .aggregate_tallying(&query, &QueryWarningGuard::default().0)?;
         Ok(groups.iter().map(Document::to_json).collect())
     }
 
@@ -179,14 +188,14 @@ impl NativeDatabase {
         until: Option<String>,
         limit: Option<i64>,
     ) -> Result<NativePage> {
-        let after = place(after.as_deref())?;
-        let until = place(until.as_deref())?;
+        let after = parse_position(after.as_deref())?;
+        let until = parse_position(until.as_deref())?;
         let records = self.0.collection(collection).changes(after, until)?;
         let events =
-            records.map(|read| read.map(|record| Event { cursor: record.cursor(), record }));
-        NativePage::of_events(match limit {
+            records.map(|result| result.map(|record| Event { cursor: record.cursor(), record }));
+        NativePage::from_events(match limit {
             None => Box::new(events),
-            Some(limit) => Box::new(events.take(natural("limit", limit)? as usize)),
+            Some(limit) => Box::new(events.take(non_negative("limit", limit)? as usize)),
         })
     }
 
@@ -198,10 +207,10 @@ impl NativeDatabase {
         matching: Option<String>,
     ) -> Result<Arc<NativeWatch>> {
         let collection = self.0.collection(collection);
-        let after = place(after.as_deref())?;
+        let after = parse_position(after.as_deref())?;
         let watch = match matching {
             None => collection.watch(after)?,
-            Some(text) => collection.watch_matching(after, filter(Some(&text))?)?,
+            Some(text) => collection.watch_matching(after, parse_filter(Some(&text))?)?,
         };
         Ok(Arc::new(watch.into()))
     }
@@ -216,7 +225,7 @@ impl NativeDatabase {
         block: bool,
         cose: bool,
     ) -> Result<Vec<u8>> {
-        let revision = revision.map(|revision| natural("revision", revision)).transpose()?;
+        let revision = revision.map(|revision| non_negative("revision", revision)).transpose()?;
         let options = ProveOptions { revision, since, block, cose };
         Ok(self.0.collection(collection).prove_with(key, &options)?)
     }
@@ -228,7 +237,7 @@ impl NativeDatabase {
         from_size: i64,
         to_size: i64,
     ) -> Result<Vec<Vec<u8>>> {
-        let (from, to) = (natural("from_size", from_size)?, natural("to_size", to_size)?);
+        let (from, to) = (non_negative("from_size", from_size)?, non_negative("to_size", to_size)?);
         let proof = self.0.collection(collection).consistency(from, to)?;
         Ok(proof.path.iter().map(|hash| hash.to_vec()).collect())
     }
@@ -240,17 +249,17 @@ impl NativeDatabase {
         witnesses: Vec<String>,
         policy: &str,
     ) -> Result<String> {
-        json(&ask(&self.0.collection(collection), &witnesses, policy)?)
+        to_json(&ask(&self.0.collection(collection), &witnesses, policy)?)
     }
 
     /// Checks that the log contains everything that a checkpoint from another place has signed.
     pub fn verify_against(&self, collection: &str, note: &str) -> Result<String> {
-        json(&self.0.collection(collection).verify_against(note)?)
+        to_json(&self.0.collection(collection).verify_against(note)?)
     }
 
     /// Returns the newest revision of a key after checking its proof.
     pub fn get_verified(&self, collection: &str, key: &str) -> Result<NativeRecord> {
-        Ok(Verified(self.0.collection(collection)).0.get_verified(key)?.into())
+        Ok(ProofWarningGuard(self.0.collection(collection)).0.get_verified(key)?.into())
     }
 
     /// Returns the records in a range of the log after checking the proof of each.
@@ -260,11 +269,11 @@ impl NativeDatabase {
         after: Option<i64>,
         until: Option<i64>,
     ) -> Result<NativePage> {
-        let after = after.map(|seq| natural("after", seq)).transpose()?;
-        let until = until.map(|seq| natural("until", seq)).transpose()?;
-        let read = Verified(self.0.collection(collection));
-        let records = read.0.scan_verified(after, until)?;
-        NativePage::of_records(read.during(records))
+        let after = after.map(|seq| non_negative("after", seq)).transpose()?;
+        let until = until.map(|seq| non_negative("until", seq)).transpose()?;
+        let guard = ProofWarningGuard(self.0.collection(collection));
+        let records = guard.0.scan_verified(after, until)?;
+        NativePage::from_records(guard.attach_to(records))
     }
 
     /// Erases the documents of records for ever.
@@ -275,17 +284,18 @@ impl NativeDatabase {
         wanted: NativeErasure,
     ) -> Result<String> {
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-        let revision = wanted.revision.map(|revision| natural("revision", revision)).transpose()?;
+        let revision =
+            wanted.revision.map(|revision| non_negative("revision", revision)).transpose()?;
         let options = EraseOptions {
             revisions: ErasedRevisions::of(revision, wanted.all_revisions),
             reason: wanted.reason,
             in_background: wanted.background,
         };
-        json(&self.0.collection(collection).erase(&keys, &options)?)
+        to_json(&self.0.collection(collection).erase(&keys, &options)?)
     }
 
     /// Exports the log to a folder in the layout of C2SP tlog-tiles.
     pub fn export_tlog(&self, collection: &str, path: &str) -> Result<String> {
-        json(&self.0.collection(collection).export_tlog(path, &|_, _| {})?)
+        to_json(&self.0.collection(collection).export_tlog(path, &|_, _| {})?)
     }
 }

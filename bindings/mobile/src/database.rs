@@ -10,8 +10,8 @@ use blockdb::{
 use serde::Serialize;
 
 use crate::error::Result;
-use crate::page::{NativePage, NativeWatch, natural};
-use crate::receipt::verifier_keys;
+use crate::page::{NativePage, NativeWatch, non_negative};
+use crate::receipt::load_verifier_keys;
 use crate::transaction::NativeTransaction;
 
 /// Options for opening a database.
@@ -38,14 +38,14 @@ pub struct NativeOptions {
 }
 
 impl NativeOptions {
-    fn read(&self) -> Result<Options> {
-        let mut options = with_key(default_options(), self.master_key.as_deref())
+    fn to_options(&self) -> Result<Options> {
+        let mut options = with_master_key(default_options(), self.master_key.as_deref())
             .for_app()
             .create(self.create)
             .read_only(self.read_only)
             .durability(Durability::parse(&self.durability)?)
-            .memory_mb(natural("memory_mb", self.memory_mb)?)
-            .wait_ms(natural("wait_ms", self.wait_ms)?);
+            .memory_mb(non_negative("memory_mb", self.memory_mb)?)
+            .wait_ms(non_negative("wait_ms", self.wait_ms)?);
         if let Some(key) = &self.verifier_key {
             options = options.verifier_key(key);
         }
@@ -56,7 +56,7 @@ impl NativeOptions {
     }
 }
 
-fn with_key(options: Options, master_key: Option<&str>) -> Options {
+fn with_master_key(options: Options, master_key: Option<&str>) -> Options {
     match master_key {
         Some(key) => options.master_key(MasterKey::new(key)),
         None => options,
@@ -100,7 +100,7 @@ fn published(
     let evidence = evidence.map(Into::into);
     let options =
         blockdb_storage::PublishedOptions { collection, verifier_key, endpoint, evidence };
-    json(&blockdb_storage::verify_published(db, address, &options)?)
+    to_json(&blockdb_storage::verify_published(db, address, &options)?)
 }
 
 #[cfg(not(feature = "published"))]
@@ -141,7 +141,7 @@ pub struct NativeDatabase(pub(crate) Db);
 /// Opens the database in the folder `path`.
 #[uniffi::export]
 pub fn open_database(path: &str, options: NativeOptions) -> Result<Arc<NativeDatabase>> {
-    Ok(Arc::new(NativeDatabase(options.read()?.open(path)?)))
+    Ok(Arc::new(NativeDatabase(options.to_options()?.open(path)?)))
 }
 
 /// Connects to a server. `urls` can contain several addresses, separated by commas; the first one that responds is
@@ -157,7 +157,8 @@ pub fn connect_database(
     ca: Option<String>,
     reads: Option<String>,
 ) -> Result<Arc<NativeDatabase>> {
-    let mut options = blockdb::ConnectOptions::new().timeout_ms(natural("timeout_ms", timeout_ms)?);
+    let mut options =
+        blockdb::ConnectOptions::new().timeout_ms(non_negative("timeout_ms", timeout_ms)?);
     if let Some(token) = &token {
         options = options.token(token);
     }
@@ -190,35 +191,36 @@ pub fn restore_database(
 ) -> Result<String> {
     let blocks: Vec<(&str, u64)> = blocks
         .iter()
-        .map(|(name, block)| Ok((name.as_str(), natural("block", *block)?)))
+        .map(|(name, block)| Ok((name.as_str(), non_negative("block", *block)?)))
         .collect::<Result<_>>()?;
     let time = at.as_deref().map(Timestamp::parse).transpose()?;
     let options =
-        with_key(Options::new(), master_key.as_deref()).apply_erasures(erasures.as_deref());
+        with_master_key(Options::new(), master_key.as_deref()).apply_erasures(erasures.as_deref());
     #[cfg(feature = "published")]
     let report = {
-        let chosen =
+        let restore_options =
             blockdb_storage::RestoreOptions { blocks: &blocks, at: time, ..Default::default() };
-        blockdb_storage::restore(&options, backup, path, &chosen)?
+        blockdb_storage::restore(&options, backup, path, &restore_options)?
     };
     #[cfg(not(feature = "published"))]
     let report = options.restore_given(backup, path, &blocks, time)?;
     if let Some(keys) = &signing_keys {
-        let restored = |error: Error| error.note("the database was restored without signing keys");
-        options.store_signing_keys(path.as_ref(), keys).map_err(restored)?;
+        let add_context =
+            |error: Error| error.note("the database was restored without signing keys");
+        options.store_signing_keys(path.as_ref(), keys).map_err(add_context)?;
     }
-    json(&report)
+    to_json(&report)
 }
 
 /// Lists the states of a backup, and checks its data.
 #[uniffi::export]
 pub fn verify_database_backup(backup: &str, master_key: Option<String>) -> Result<String> {
-    let options = with_key(default_options(), master_key.as_deref());
+    let options = with_master_key(default_options(), master_key.as_deref());
     #[cfg(feature = "published")]
     let report = blockdb_storage::verify_backup(&options, backup, &Default::default())?;
     #[cfg(not(feature = "published"))]
     let report = options.verify_backup(backup)?;
-    json(&report)
+    to_json(&report)
 }
 
 /// Rebuilds everything that is derived from the ledgers. The database in `path` must be closed.
@@ -228,7 +230,10 @@ pub fn repair_database(
     collection: Option<String>,
     master_key: Option<String>,
 ) -> Result<String> {
-    json(&with_key(default_options(), master_key.as_deref()).repair(path, collection.as_deref())?)
+    to_json(
+        &with_master_key(default_options(), master_key.as_deref())
+            .repair(path, collection.as_deref())?,
+    )
 }
 
 #[uniffi::export]
@@ -240,7 +245,7 @@ impl NativeDatabase {
 
     /// Returns the collections whose names begin with `prefix`.
     pub fn collections(&self, prefix: &str) -> Result<String> {
-        json(&self.0.collections(prefix)?)
+        to_json(&self.0.collections(prefix)?)
     }
 
     /// Begins a transaction.
@@ -252,8 +257,8 @@ impl NativeDatabase {
     ) -> Result<Arc<NativeTransaction>> {
         let options = TransactionOptions {
             read_only,
-            timeout_ms: natural("timeout_ms", timeout_ms)?,
-            lock_timeout_ms: natural("lock_timeout_ms", lock_timeout_ms)?,
+            timeout_ms: non_negative("timeout_ms", timeout_ms)?,
+            lock_timeout_ms: non_negative("lock_timeout_ms", lock_timeout_ms)?,
         };
         Ok(Arc::new(NativeTransaction(self.0.begin(options)?)))
     }
@@ -261,13 +266,14 @@ impl NativeDatabase {
     /// Runs a JSON list of operations as one atomic transaction.
     pub fn run(&self, operations: &str, timeout_ms: i64) -> Result<String> {
         let list = OperationList::from_json(operations)?;
-        let options = TransactionOptions::default().timeout_ms(natural("timeout_ms", timeout_ms)?);
+        let options =
+            TransactionOptions::default().timeout_ms(non_negative("timeout_ms", timeout_ms)?);
         Ok(self.0.run(&list, options)?.to_json())
     }
 
     /// Returns all changes of the collections whose names begin with `prefix`.
     pub fn changes(&self, prefix: &str, cursor: Option<String>) -> Result<NativePage> {
-        NativePage::of_events(self.0.changes(prefix, cursor.as_deref())?)
+        NativePage::from_events(self.0.changes(prefix, cursor.as_deref())?)
     }
 
     /// Returns changes as they are committed, from now on or after `cursor`.
@@ -288,13 +294,13 @@ impl NativeDatabase {
         let options = VerifyOptions {
             collection,
             threads: 0,
-            verifier_keys: verifier_key.as_deref().map(verifier_keys).transpose()?,
+            verifier_keys: verifier_key.as_deref().map(load_verifier_keys).transpose()?,
             against,
             expect,
-            from_block: from_block.map(|block| natural("from_block", block)).transpose()?,
+            from_block: from_block.map(|block| non_negative("from_block", block)).transpose()?,
             stop: Some(stop.0.clone()),
         };
-        json(&self.0.verify(&options, &|_, _| {})?)
+        to_json(&self.0.verify(&options, &|_, _| {})?)
     }
 
     /// Checks that the logs contain the checkpoints in a folder, a bucket or a web server.
@@ -311,7 +317,7 @@ impl NativeDatabase {
 
     /// Returns the recovery report of opening. `None` for a database on a server.
     pub fn recovery(&self) -> Result<Option<String>> {
-        self.0.recovery().map(json).transpose()
+        self.0.recovery().map(to_json).transpose()
     }
 
     /// Writes a backup. An existing backup in `path` is extended by new data.
@@ -320,7 +326,7 @@ impl NativeDatabase {
         if let Some(warning) = report.warning() {
             crate::warning::warn(warning);
         }
-        json(&report)
+        to_json(&report)
     }
 
     /// Returns the secret signing keys, one per line.
@@ -340,8 +346,8 @@ impl NativeDatabase {
 }
 
 /// Serializes a report as JSON, with the field names used by all interfaces.
-pub fn json(report: &impl Serialize) -> Result<String> {
-    let unwritten =
+pub fn to_json(report: &impl Serialize) -> Result<String> {
+    let internal_error =
         |error: serde_json::Error| Error::new(blockdb::Code::Internal, error.to_string());
-    Ok(serde_json::to_string(report).map_err(unwritten)?)
+    Ok(serde_json::to_string(report).map_err(internal_error)?)
 }

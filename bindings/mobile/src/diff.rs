@@ -4,7 +4,7 @@ use blockdb::Document;
 
 use crate::database::NativeDatabase;
 use crate::error::Result;
-use crate::page::{natural, place};
+use crate::page::{non_negative, parse_position};
 
 #[uniffi::export]
 impl NativeDatabase {
@@ -17,11 +17,11 @@ impl NativeDatabase {
         key: Option<String>,
         limit: Option<i64>,
     ) -> Result<Vec<String>> {
-        let after = place(after.as_deref())?;
-        let until = place(until.as_deref())?;
-        let limit = limit.map(|limit| natural("limit", limit)).transpose()?;
+        let after = parse_position(after.as_deref())?;
+        let until = parse_position(until.as_deref())?;
+        let limit = limit.map(|limit| non_negative("limit", limit)).transpose()?;
         let collection = self.0.collection(collection);
-        crate::warning::report(collection.warnings_between(after, until)?);
+        crate::warning::warn_all(collection.warnings_between(after, until)?);
         let changes = match key {
             Some(key) => collection.diff_key(&key, after, until)?,
             None => collection.diff(after, until)?,
@@ -38,8 +38,8 @@ impl NativeDatabase {
         earlier: Option<i64>,
         later: Option<i64>,
     ) -> Result<String> {
-        let from = earlier.map(|revision| natural("from", revision)).transpose()?;
-        let to = later.map(|revision| natural("to", revision)).transpose()?;
+        let from = earlier.map(|revision| non_negative("from", revision)).transpose()?;
+        let to = later.map(|revision| non_negative("to", revision)).transpose()?;
         let change = self.0.collection(collection).diff_revisions(key, from, to)?;
         Ok(Document::from_serialize(&change)?.to_json())
     }

@@ -38,10 +38,10 @@ pub struct BrokenRule {
 
 impl From<Error> for NativeFailure {
     fn from(error: Error) -> Self {
-        let errors = error.errors().iter().map(|each| BrokenRule {
-            path: each.path.clone(),
-            rule: each.rule.clone(),
-            found: each.found.clone(),
+        let errors = error.errors().iter().map(|violation| BrokenRule {
+            path: violation.path.clone(),
+            rule: violation.rule.clone(),
+            found: violation.found.clone(),
         });
         NativeFailure::Failed {
             code: error.code().as_str().to_owned(),

@@ -12,7 +12,7 @@ use crate::error::Result;
 use crate::record::NativeRecord;
 
 /// Maximum number of records per page. A page also ends when it has reached [`PAGE_BYTES`].
-const PAGE_RECORDS: usize = 256;
+const PAGE_RECORDS_MAX: usize = 256;
 const PAGE_BYTES: usize = 64 << 10;
 
 /// The first records of a result, and a reader for the remaining ones.
@@ -33,18 +33,18 @@ pub struct QueryPage {
     pub next_cursor: Option<String>,
 }
 
-type Source = Box<dyn Iterator<Item = blockdb::Result<NativeRecord>> + Send>;
+type RecordIter = Box<dyn Iterator<Item = blockdb::Result<NativeRecord>> + Send>;
 
 /// Reads the remaining records of a result.
 #[derive(uniffi::Object)]
-pub struct NativeReader(Mutex<Reading>);
+pub struct NativeReader(Mutex<Pager>);
 
 /// The position in a result. `NativeReader` holds its mutex while it reads a page.
-struct Reading {
+struct Pager {
     /// The records that no page has returned yet.
-    source: Source,
+    source: RecordIter,
     /// An error that occurred after the records of the last page. The next call returns it.
-    failed: Option<Error>,
+    pending_error: Option<Error>,
 }
 
 impl std::fmt::Debug for NativeReader {
@@ -53,15 +53,15 @@ impl std::fmt::Debug for NativeReader {
     }
 }
 
-impl Reading {
+impl Pager {
     /// Returns the next records, and whether there may be more.
-    fn page(&mut self) -> Result<(Vec<NativeRecord>, bool)> {
-        if let Some(error) = self.failed.take() {
+    fn next_page(&mut self) -> Result<(Vec<NativeRecord>, bool)> {
+        if let Some(error) = self.pending_error.take() {
             return Err(error.into());
         }
         let mut records = Vec::new();
         let mut bytes = 0;
-        while records.len() < PAGE_RECORDS && bytes < PAGE_BYTES {
+        while records.len() < PAGE_RECORDS_MAX && bytes < PAGE_BYTES {
             match self.source.next() {
                 None => return Ok((records, false)),
                 Some(Ok(record)) => {
@@ -70,7 +70,7 @@ impl Reading {
                 }
                 Some(Err(error)) if records.is_empty() => return Err(error.into()),
                 Some(Err(error)) => {
-                    self.failed = Some(error);
+                    self.pending_error = Some(error);
                     break;
                 }
             }
@@ -80,21 +80,21 @@ impl Reading {
 }
 
 impl NativePage {
-    fn begin(source: Source) -> Result<Self> {
-        let mut reading = Reading { source, failed: None };
-        let (records, more) = reading.page()?;
-        let rest = more.then(|| Arc::new(NativeReader(Mutex::new(reading))));
+    fn first_page(source: RecordIter) -> Result<Self> {
+        let mut pager = Pager { source, pending_error: None };
+        let (records, has_more) = pager.next_page()?;
+        let rest = has_more.then(|| Arc::new(NativeReader(Mutex::new(pager))));
         Ok(NativePage { records, rest })
     }
 
     /// Returns the first page of a result.
-    pub fn of_records(records: Records) -> Result<Self> {
-        NativePage::begin(Box::new(records.map(|record| record.map(NativeRecord::from))))
+    pub fn from_records(records: Records) -> Result<Self> {
+        NativePage::first_page(Box::new(records.map(|record| record.map(NativeRecord::from))))
     }
 
     /// Returns the first page of a change feed.
-    pub fn of_events(events: Events) -> Result<Self> {
-        NativePage::begin(Box::new(events.map(|event| event.map(NativeRecord::from))))
+    pub fn from_events(events: Events) -> Result<Self> {
+        NativePage::first_page(Box::new(events.map(|event| event.map(NativeRecord::from))))
     }
 }
 
@@ -102,7 +102,7 @@ impl NativePage {
 impl NativeReader {
     /// Returns the next page. It is empty after the last record.
     pub fn next_page(&self) -> Result<Vec<NativeRecord>> {
-        Ok(self.0.lock().page()?.0)
+        Ok(self.0.lock().next_page()?.0)
     }
 }
 
@@ -155,10 +155,10 @@ pub struct NativeRange {
 
 impl NativeRange {
     /// Converts the bounds to a key range. Also returns the limit.
-    pub fn read(self) -> Result<(KeyRange, Option<u64>)> {
+    pub fn into_range_and_limit(self) -> Result<(KeyRange, Option<u64>)> {
         let prefix = self.prefix.unwrap_or_default();
         let range = KeyRange::between(&prefix, self.start, self.end, self.reverse);
-        Ok((range, self.limit.map(|limit| natural("limit", limit)).transpose()?))
+        Ok((range, self.limit.map(|limit| non_negative("limit", limit)).transpose()?))
     }
 }
 
@@ -183,10 +183,11 @@ pub struct NativeQuery {
 
 impl NativeQuery {
     /// Converts the query to the engine's type.
-    pub fn read(&self) -> Result<FindQuery> {
-        let as_of = place(self.as_of.as_deref())?;
-        let query = FindQuery::new(filter(self.filter.as_deref())?)?.as_of(as_of);
-        let mut query = query.all_revisions(self.all_revisions).skip(natural("skip", self.skip)?);
+    pub fn to_find_query(&self) -> Result<FindQuery> {
+        let as_of = parse_position(self.as_of.as_deref())?;
+        let query = FindQuery::new(parse_filter(self.filter.as_deref())?)?.as_of(as_of);
+        let mut query =
+            query.all_revisions(self.all_revisions).skip(non_negative("skip", self.skip)?);
         if !self.sort.is_empty() {
             query = query.sort_by(&self.sort)?;
         }
@@ -194,24 +195,24 @@ impl NativeQuery {
             query = query.fields(&self.fields)?;
         }
         match self.limit {
-            Some(limit) => Ok(query.limit(natural("limit", limit)?)),
+            Some(limit) => Ok(query.limit(non_negative("limit", limit)?)),
             None => Ok(query),
         }
     }
 }
 
 /// Parses a filter in JSON. Without a filter, all records match.
-pub fn filter(text: Option<&str>) -> Result<Object> {
+pub fn parse_filter(text: Option<&str>) -> Result<Object> {
     Ok(text.map(|text| Document::from_json(text)?.try_to_object()).transpose()?.unwrap_or_default())
 }
 
 /// Parses a position in a log.
-pub fn place(word: Option<&str>) -> Result<LogBound> {
-    Ok(LogBound::parse_given(word)?)
+pub fn parse_position(text: Option<&str>) -> Result<LogBound> {
+    Ok(LogBound::parse_given(text)?)
 }
 
 /// Converts a number that must not be negative. Kotlin and Swift pass signed numbers.
-pub fn natural(name: &str, number: i64) -> Result<u64> {
-    let refused = |_| Error::invalid(format!("{name} cannot be negative, found {number}"));
-    Ok(u64::try_from(number).map_err(refused)?)
+pub fn non_negative(name: &str, number: i64) -> Result<u64> {
+    let negative_error = |_| Error::invalid(format!("{name} cannot be negative, found {number}"));
+    Ok(u64::try_from(number).map_err(negative_error)?)
 }

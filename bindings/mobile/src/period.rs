@@ -51,7 +51,7 @@ mod files {
         path: &str,
         period: NativePeriod,
     ) -> Result<String> {
-        reported(&blockdb_evidence::prove_period(collection, path, &options(period))?)
+        warn_and_encode(&blockdb_evidence::prove_period(collection, path, &period_options(period))?)
     }
 
     pub fn check(
@@ -61,21 +61,21 @@ mod files {
         export: Option<String>,
     ) -> Result<String> {
         let options = CheckPeriodOptions {
-            period: options(period),
+            period: period_options(period),
             collection,
             export: export.map(Into::into),
         };
-        reported(&blockdb_evidence::check_period(path, &options)?)
+        warn_and_encode(&blockdb_evidence::check_period(path, &options)?)
     }
 
-    fn options(period: NativePeriod) -> PeriodOptions {
+    fn period_options(period: NativePeriod) -> PeriodOptions {
         let NativePeriod { since, until, time_zone, verifier_key } = period;
         PeriodOptions { since, until, time_zone, verifier_key }
     }
 
-    fn reported(report: &PeriodReport) -> Result<String> {
+    fn warn_and_encode(report: &PeriodReport) -> Result<String> {
         report.warnings.iter().cloned().for_each(crate::warning::warn);
-        crate::database::json(report)
+        crate::database::to_json(report)
     }
 }
 

@@ -7,9 +7,9 @@ use blockdb::proof::assessment::require_collection;
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{Trust, check_with};
 
-use crate::database::json;
+use crate::database::to_json;
 use crate::error::Result;
-use crate::page::natural;
+use crate::page::non_negative;
 use crate::record::NativeRecord;
 
 /// Requirements of the caller for a receipt, or for the checkpoint of an answer.
@@ -32,19 +32,19 @@ pub struct ReceiptOptions {
 impl ReceiptOptions {
     /// The trusted keys. By default, they are those of the environment.
     pub fn keys(&self) -> Result<VerifierKeys> {
-        let of_environment =
+        let from_env =
             || std::env::var("BLOCKDB_VERIFIER_KEY").ok().filter(|text| !text.is_empty());
-        let key = self.verifier_key.clone().or_else(of_environment);
-        Ok(key.as_deref().map(verifier_keys).transpose()?.unwrap_or_default())
+        let key = self.verifier_key.clone().or_else(from_env);
+        Ok(key.as_deref().map(load_verifier_keys).transpose()?.unwrap_or_default())
     }
 
     /// Converts the other options to the engine's type.
-    pub fn requirements(&self) -> Result<CheckOptions<'_>> {
+    pub fn check_options(&self) -> Result<CheckOptions<'_>> {
         Ok(CheckOptions {
             since: self.since.as_deref(),
             origin: self.origin.as_deref(),
             key: self.key.as_deref(),
-            witnesses_min: natural("witnesses", self.witnesses)? as usize,
+            witnesses_min: non_negative("witnesses", self.witnesses)? as usize,
             known: None,
         })
     }
@@ -80,10 +80,10 @@ pub struct NativeChecked {
 /// Checks a receipt.
 #[uniffi::export]
 pub fn check_receipt(receipt: Vec<u8>, options: ReceiptOptions) -> Result<NativeChecked> {
-    let checked = check_with(&receipt, &options.keys()?, options.requirements()?)?;
+    let checked = check_with(&receipt, &options.keys()?, options.check_options()?)?;
     require_collection(options.collection.as_deref(), &checked.collection)?;
     Ok(NativeChecked {
-        assessment: json(&checked.assessment)?,
+        assessment: to_json(&checked.assessment)?,
         origin: checked.origin,
         collection: checked.collection,
         record: checked.record.into(),
@@ -93,7 +93,7 @@ pub fn check_receipt(receipt: Vec<u8>, options: ReceiptOptions) -> Result<Native
         cose: checked.cose.to_owned(),
         block: checked.block.map(|id| id as i64),
         since: checked.since.map(str::to_owned),
-        replaces: checked.replaces.map(|began| began.to_string()),
+        replaces: checked.replaces.map(|predecessor| predecessor.to_string()),
     })
 }
 
@@ -105,6 +105,6 @@ pub fn unpack_receipt(receipt: Vec<u8>) -> Result<HashMap<String, Vec<u8>>> {
 }
 
 /// Parses verifier keys from a single key or a file.
-pub fn verifier_keys(text: &str) -> Result<VerifierKeys> {
+pub fn load_verifier_keys(text: &str) -> Result<VerifierKeys> {
     Ok(Trust::from_config(&Host::real().vfs, Some(text), None)?.keys().clone())
 }

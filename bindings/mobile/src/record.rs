@@ -63,12 +63,12 @@ pub struct NativeItem {
 
 impl NativeItem {
     /// Converts the item to the engine's type.
-    pub fn read(self) -> Result<Keyed> {
+    pub fn parse(self) -> Result<Keyed> {
         Ok(Keyed { key: self.key, document: Document::from_json(&self.document)? })
     }
 
-    /// Like [`NativeItem::read`], for one of many items. The error for an invalid document contains its index.
-    pub fn read_as(self, index: usize) -> Result<Keyed> {
+    /// Like [`NativeItem::parse`], for one of many items. The error for an invalid document contains its index.
+    pub fn parse_at_index(self, index: usize) -> Result<Keyed> {
         let document = Document::from_json(&self.document)
             .map_err(|error| error.note(format!("in item {index}")))?;
         Ok(Keyed { key: self.key, document })

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use blockdb::{Code, Document, Transaction};
 
-use crate::database::json;
+use crate::database::to_json;
 use crate::error::Result;
-use crate::page::{NativePage, NativeQuery, NativeRange, filter, natural};
+use crate::page::{NativePage, NativeQuery, NativeRange, non_negative, parse_filter};
 use crate::record::{NativeItem, NativeRecord};
 
 /// An open transaction.
@@ -17,7 +17,7 @@ pub struct NativeTransaction(pub(crate) Transaction);
 impl NativeTransaction {
     /// Inserts a document under a new key. Returns the key.
     pub fn insert(&self, collection: &str, item: NativeItem) -> Result<String> {
-        Ok(self.0.collection(collection).insert(item.read()?)?)
+        Ok(self.0.collection(collection).insert(item.parse()?)?)
     }
 
     /// Appends the next revision of a key. Returns the key.
@@ -28,7 +28,7 @@ impl NativeTransaction {
         document: &str,
         expect: Option<i64>,
     ) -> Result<String> {
-        let expect = expect.map(|revision| natural("expect", revision)).transpose()?;
+        let expect = expect.map(|revision| non_negative("expect", revision)).transpose()?;
         Ok(self.0.collection(collection).put(key, Document::from_json(document)?, expect)?)
     }
 
@@ -41,25 +41,27 @@ impl NativeTransaction {
         for_update: bool,
     ) -> Result<Option<NativeRecord>> {
         let collection = self.0.collection(collection);
-        let found =
+        let record =
             if for_update { collection.get_for_update(key)? } else { collection.get(key)? };
-        Ok(found.map(NativeRecord::from))
+        Ok(record.map(NativeRecord::from))
     }
 
     /// Returns records sorted by key.
     pub fn scan(&self, collection: &str, range: NativeRange) -> Result<NativePage> {
-        let (range, limit) = range.read()?;
-        NativePage::of_records(self.0.collection(collection).scan_range(range, limit)?)
+        let (range, limit) = range.into_range_and_limit()?;
+        NativePage::from_records(self.0.collection(collection).scan_range(range, limit)?)
     }
 
     /// Returns the records that match a query.
     pub fn find(&self, collection: &str, query: NativeQuery) -> Result<NativePage> {
-        NativePage::of_records(self.0.collection(collection).find_as(query.read()?).iter()?)
+        NativePage::from_records(
+            self.0.collection(collection).find_as(query.to_find_query()?).iter()?,
+        )
     }
 
     /// Returns the number of records that match a filter, or of all keys.
     pub fn count(&self, collection: &str, matching: Option<String>) -> Result<i64> {
-        let find = self.0.collection(collection).find(filter(matching.as_deref())?)?;
+        let find = self.0.collection(collection).find(parse_filter(matching.as_deref())?)?;
         Ok(find.count()? as i64)
     }
 
@@ -72,7 +74,7 @@ impl NativeTransaction {
 
     /// Commits all writes atomically.
     pub fn commit(&self) -> Result<String> {
-        json(&self.0.commit_now()?)
+        to_json(&self.0.commit_now()?)
     }
 
     /// Commits all writes atomically. Returns the record that the transaction has written last under `key`.

@@ -1,11 +1,11 @@
 //! Resumable calls, which need no thread while they wait for a lock or for new records. `NativeTurn` is one such call.
 
-use blockdb::api::calls::Turn;
+use blockdb::api::calls::CallerDrivenCall;
 
 /// A call that the Kotlin and Swift layers run on their own threads. It runs between `enter` and `leave_turn`. If it has
 /// to wait, they await `ready` and run it again.
 #[derive(Debug, Default, uniffi::Object)]
-pub struct NativeTurn(Turn);
+pub struct NativeTurn(CallerDrivenCall);
 
 #[uniffi::export]
 impl NativeTurn {
@@ -35,5 +35,5 @@ impl NativeTurn {
 /// needs no object, because a cancelled caller may already have released it.
 #[uniffi::export]
 pub fn leave_turn() -> bool {
-    Turn::leave()
+    CallerDrivenCall::leave()
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
-use blockdb::{Collection, Records, Tally};
+use blockdb::{Collection, QueryWarnings, Records};
 use parking_lot::Mutex;
 
 /// Maximum number of fields whose warnings are remembered. When there are more, all are reported again.
@@ -32,20 +32,20 @@ pub fn warn(message: String) {
 }
 
 /// Passes the warnings about the coverage of a history to the app.
-pub fn report(warnings: Vec<blockdb::Warning>) {
+pub fn warn_all(warnings: Vec<blockdb::Warning>) {
     warnings.into_iter().for_each(|it| warn(it.message));
 }
 
 /// A collection during a verified read. It reports what the read has not proven, at the latest when it is dropped.
-pub struct Verified(pub Collection);
+pub struct ProofWarningGuard(pub Collection);
 
-impl Verified {
+impl ProofWarningGuard {
     fn report(&self) {
         self.0.take_proof_warnings().into_iter().for_each(warn);
     }
 
     /// Reports new warnings while `records` is read, because each page can add some.
-    pub fn during(self, mut records: Records) -> Records {
+    pub fn attach_to(self, mut records: Records) -> Records {
         Box::new(std::iter::from_fn(move || {
             let next = records.next();
             self.report();
@@ -54,7 +54,7 @@ impl Verified {
     }
 }
 
-impl Drop for Verified {
+impl Drop for ProofWarningGuard {
     fn drop(&mut self) {
         self.report();
     }
@@ -62,16 +62,16 @@ impl Drop for Verified {
 
 /// Collects the values that a query skips, and reports them as warnings when it is dropped.
 #[derive(Default)]
-pub struct Warnings(pub Tally);
+pub struct QueryWarningGuard(pub QueryWarnings);
 
-impl Warnings {
+impl QueryWarningGuard {
     /// Reports the entries when the records are dropped.
-    pub fn after(self, records: Records) -> Records {
+    pub fn attach_to(self, records: Records) -> Records {
         Box::new(records.inspect(move |_| _ = &self))
     }
 }
 
-impl Drop for Warnings {
+impl Drop for QueryWarningGuard {
     fn drop(&mut self) {
         static REPORTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
         for entry in self.0.take() {

@@ -34,27 +34,32 @@ fn key(n: u64) -> String {
     format!("k{:07}", n * 7919 % RECORDS)
 }
 
-fn measure(name: &str, count: u64, act: impl FnMut() -> Result<()>) -> Result<()> {
-    median(name, 1, count, act)
+fn measure(name: &str, count: u64, operation: impl FnMut() -> Result<()>) -> Result<()> {
+    measure_median(name, 1, count, operation)
 }
 
 /// The median of several runs. The first runs are slower because of pending work from earlier writes.
-fn median(name: &str, turns: usize, count: u64, mut act: impl FnMut() -> Result<()>) -> Result<()> {
-    let mut taken = Vec::new();
-    for _ in 0..turns {
-        let begun = Instant::now();
-        act()?;
-        taken.push(begun.elapsed().as_nanos() as f64 / count as f64 / 1000.0);
+fn measure_median(
+    name: &str,
+    runs: usize,
+    count: u64,
+    mut operation: impl FnMut() -> Result<()>,
+) -> Result<()> {
+    let mut durations_us = Vec::new();
+    for _ in 0..runs {
+        let started = Instant::now();
+        operation()?;
+        durations_us.push(started.elapsed().as_nanos() as f64 / count as f64 / 1000.0);
     }
-    taken.sort_by(f64::total_cmp);
-    println!("{name:<24} {:>8.2} us", taken[turns / 2]);
+    durations_us.sort_by(f64::total_cmp);
+    println!("{name:<24} {:>8.2} us", durations_us[runs / 2]);
     Ok(())
 }
 
 fn main() -> Result<()> {
     let folder = std::env::temp_dir().join(format!("blockdb-facade-{}", std::process::id()));
     let db = open(&folder)?;
-    let outcome = calls(&db);
+    let outcome = measure_calls(&db);
     db.close()?;
     std::fs::remove_dir_all(&folder)
         .map_err(|error| blockdb::Error::storage("remove folder", &folder, error))?;
@@ -65,37 +70,38 @@ fn open(folder: &std::path::Path) -> Result<Db> {
     Options::new().durability(Durability::None).open(folder)
 }
 
-fn calls(db: &Db) -> Result<()> {
-    let one = db.create_collection("one", CollectionOptions::new())?;
-    let many = db.create_collection("many", CollectionOptions::new())?;
+fn measure_calls(db: &Db) -> Result<()> {
+    let single = db.create_collection("one", CollectionOptions::new())?;
+    let bulk = db.create_collection("many", CollectionOptions::new())?;
     measure("insert", RECORDS, || {
-        (0..RECORDS).try_for_each(|n| one.insert((key(n), document(n))).map(drop))
+        (0..RECORDS).try_for_each(|n| single.insert((key(n), document(n))).map(drop))
     })?;
     measure("get", RECORDS, || {
-        (0..RECORDS).try_for_each(|n| one.get(&key(n)).map(|record| drop(black_box(record))))
+        (0..RECORDS).try_for_each(|n| single.get(&key(n)).map(|record| drop(black_box(record))))
     })?;
     // These records fit into the processor's cache, so other programs that use memory have little influence.
     measure("get, 1,000 records", RECORDS, || {
-        (0..RECORDS).try_for_each(|n| one.get(&key(n % 1000)).map(|record| drop(black_box(record))))
+        (0..RECORDS)
+            .try_for_each(|n| single.get(&key(n % 1000)).map(|record| drop(black_box(record))))
     })?;
-    one.insert(("small", doc! { "n": 1 }))?;
+    single.insert(("small", doc! { "n": 1 }))?;
     measure("get, one field", RECORDS, || {
-        (0..RECORDS).try_for_each(|_| one.get("small").map(|record| drop(black_box(record))))
+        (0..RECORDS).try_for_each(|_| single.get("small").map(|record| drop(black_box(record))))
     })?;
-    one.create_index("by_user", &["user"], Default::default())?;
+    single.create_index("by_user", &["user"], Default::default())?;
     measure("find, first", RECORDS / 10, || {
-        let find = |n| one.find(doc! { "user": user(n) })?.first();
+        let find = |n| single.find(doc! { "user": user(n) })?.first();
         (0..RECORDS / 10).try_for_each(|n| find(n).map(|record| drop(black_box(record))))
     })?;
     measure("insert_many", RECORDS, || {
-        many.insert_many((0..RECORDS).map(|n| (key(n), document(n)))).map(drop)
+        bulk.insert_many((0..RECORDS).map(|n| (key(n), document(n)))).map(drop)
     })?;
-    median("scan", SCANS, RECORDS, || {
-        many.scan(..).into_iter().try_for_each(|record| record.map(|r| drop(black_box(r))))
+    measure_median("scan", SCANS, RECORDS, || {
+        bulk.scan(..).into_iter().try_for_each(|record| record.map(|r| drop(black_box(r))))
     })?;
     // JavaScript always decodes documents, so compare its scan with this one.
-    median("scan, as objects", SCANS, RECORDS, || {
+    measure_median("scan, as objects", SCANS, RECORDS, || {
         let read = |record: Record| drop(black_box(record.document.to_object()));
-        many.scan(..).into_iter().try_for_each(|record| record.map(read))
+        bulk.scan(..).into_iter().try_for_each(|record| record.map(read))
     })
 }

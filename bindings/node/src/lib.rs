@@ -12,51 +12,51 @@
 //! that the event loop is not blocked. It needs no thread while it waits for a lock or for new records. A short call
 //! to a server needs no thread at all. All run the same operations, each of which is one call of the engine's API.
 
-mod answer;
 mod operations;
 mod port;
 mod records;
 mod request;
+mod response;
 mod shapes;
 mod texts;
 
 use std::sync::Arc;
 
 use blockdb::api::calls::{Calls, start_inline};
-use blockdb::api::transaction::Running;
+use blockdb::api::transaction::EnclosingTransactions;
 use blockdb::hosting::supervision::attempt;
 use napi::bindgen_prelude::{
     Buffer, BufferSlice, Either3, retain_current_module_for_unload_safety,
 };
 use napi_derive::napi;
 
-use crate::answer::Answer;
-use crate::operations::Resource;
+use crate::operations::NativeObject;
 use crate::port::Port;
+use crate::response::NativeResponse;
 
 /// Calls make many small allocations that other threads free, which is slow with the allocator of the C library.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A response as passed to JavaScript, or the length of one that was written into the request's buffer.
-type Returned = Either3<u32, Buffer, Handle>;
+type SyncResponse = Either3<u32, Buffer, Handle>;
 
 /// A native object held by JavaScript: the module itself, a database, a transaction or a cursor.
 #[napi]
-pub struct Handle(Arc<Resource>);
+pub struct Handle(Arc<NativeObject>);
 
-fn first(bytes: &[u8], length: u32) -> &[u8] {
+fn request_bytes(bytes: &[u8], length: u32) -> &[u8] {
     bytes.get(..length as usize).unwrap_or_default()
 }
 
-fn returned(answer: Answer, mut bytes: BufferSlice<'_>) -> Returned {
-    match answer {
-        Answer::Bytes(answer) if answer.len() <= bytes.len() => {
-            bytes[..answer.len()].copy_from_slice(&answer);
-            Either3::A(answer.len() as u32)
+fn to_sync_response(response: NativeResponse, mut bytes: BufferSlice<'_>) -> SyncResponse {
+    match response {
+        NativeResponse::Bytes(response) if response.len() <= bytes.len() => {
+            bytes[..response.len()].copy_from_slice(&response);
+            Either3::A(response.len() as u32)
         }
-        Answer::Bytes(answer) => Either3::B(answer.into()),
-        Answer::Resource(resource) => Either3::C(Handle(Arc::new(resource))),
+        NativeResponse::Bytes(response) => Either3::B(response.into()),
+        NativeResponse::Resource(resource) => Either3::C(Handle(Arc::new(resource))),
     }
 }
 
@@ -67,25 +67,25 @@ impl Handle {
     pub fn module() -> Handle {
         // Node unloads the library when the last worker that has loaded it ends, but threads of the engine can still run.
         retain_current_module_for_unload_safety();
-        Handle(Arc::new(Resource::Module))
+        Handle(Arc::new(NativeObject::Module))
     }
 
     /// Runs the request in the first `length` of `bytes` on this thread. If the response fits, it is written into
     /// `bytes` and its length is returned, so that small calls allocate nothing in JavaScript.
     #[napi]
-    pub fn call(&self, bytes: BufferSlice<'_>, length: u32) -> Returned {
-        returned(operations::carry_out(&self.0, first(&bytes, length)), bytes)
+    pub fn call(&self, bytes: BufferSlice<'_>, length: u32) -> SyncResponse {
+        to_sync_response(operations::execute(&self.0, request_bytes(&bytes, length)), bytes)
     }
 
     /// Like `call`, for a read. Returns `null` unless it is short and its data is in memory, which only Linux reports.
     #[napi]
-    pub fn attempt(&self, bytes: BufferSlice<'_>, length: u32) -> Option<Returned> {
-        let is_embedded = matches!(&*self.0, Resource::Database(db) if db.is_embedded());
+    pub fn attempt(&self, bytes: BufferSlice<'_>, length: u32) -> Option<SyncResponse> {
+        let is_embedded = matches!(&*self.0, NativeObject::Database(db) if db.is_embedded());
         if !is_embedded || !cfg!(target_os = "linux") {
             return None;
         }
-        let answer = attempt(|| operations::carry_out(&self.0, first(&bytes, length)))?;
-        Some(returned(answer, bytes))
+        let response = attempt(|| operations::execute(&self.0, request_bytes(&bytes, length)))?;
+        Some(to_sync_response(response, bytes))
     }
 
     /// Runs such a request without blocking this thread. The response is sent to `port` with the same `id`. `inside`
@@ -93,22 +93,24 @@ impl Handle {
     #[napi]
     pub fn send(&self, port: &Port, id: u32, bytes: BufferSlice<'_>, length: u32, inside: &Inside) {
         let resource = self.0.clone();
-        let request = first(&bytes, length).to_vec();
+        let request = request_bytes(&bytes, length).to_vec();
         let is_inline = operations::is_short_remote_call(&resource, &request);
-        let act = move || operations::try_carry_out(&resource, &request);
-        let done = port.responder(id);
+        let operation = move || operations::try_execute(&resource, &request);
+        let respond = port.responder(id);
         let call = inside.0.clone().within(|| match is_inline {
-            true => start_inline(act, done),
-            false => Calls::shared().start(act, done),
+            true => start_inline(operation, respond),
+            false => Calls::shared().start(operation, respond),
         });
-        port.keep(id, call);
+        port.register_call(id, call);
     }
 
     /// Whether both are handles of one database.
     #[napi]
     pub fn is_same_database(&self, other: &Handle) -> bool {
         match (&*self.0, &*other.0) {
-            (Resource::Database(own), Resource::Database(its)) => own.is_same_database(its),
+            (NativeObject::Database(db), NativeObject::Database(other_db)) => {
+                db.is_same_database(other_db)
+            }
             _ => false,
         }
     }
@@ -116,9 +118,9 @@ impl Handle {
     /// Releases the native object without waiting for JavaScript's garbage collector.
     #[napi]
     pub fn release(&mut self) {
-        let resource = std::mem::replace(&mut self.0, Arc::new(Resource::Released));
+        let resource = std::mem::replace(&mut self.0, Arc::new(NativeObject::Released));
         // This is a JavaScript thread, and dropping the resource may block.
-        if resource.waits_at_end() {
+        if resource.drop_may_block() {
             let mut resource = Some(resource);
             // If no thread can be started, the resource is dropped on this one.
             let release = move || {
@@ -140,21 +142,21 @@ impl Drop for Handle {
 /// tell them apart, and JavaScript passes this object with each request. The engine refuses requests that would wait
 /// for the locks of these transactions.
 #[napi]
-pub struct Inside(Running);
+pub struct Inside(EnclosingTransactions);
 
 #[napi]
 impl Inside {
     /// Returns the object for requests that no such function makes.
     #[napi(factory)]
     pub fn none() -> Inside {
-        Inside(Running::default())
+        Inside(EnclosingTransactions::default())
     }
 
     /// Returns the object for the function of `transaction`, which these functions call.
     #[napi]
     pub fn with(&self, transaction: &Handle) -> napi::Result<Inside> {
         match &*transaction.0 {
-            Resource::Transaction(tx) => Ok(Inside(self.0.clone().within(|| tx.inside()))),
+            NativeObject::Transaction(tx) => Ok(Inside(self.0.clone().within(|| tx.inside()))),
             _ => Err(napi::Error::from_reason("the object is not an open transaction")),
         }
     }

@@ -11,23 +11,29 @@ use napi_derive::napi;
 use parking_lot::Mutex;
 
 use crate::Handle;
-use crate::answer::Answer;
+use crate::response::NativeResponse;
 
 /// Shorter responses are copied. A buffer with native memory needs a finalizer, which costs more than such a copy.
 const COPIED_BYTES_MAX: usize = 16 << 10;
 
 /// A response as passed to JavaScript.
-type Given = Either3<BufferSlice<'static>, Buffer, Handle>;
+type AsyncResponse = Either3<BufferSlice<'static>, Buffer, Handle>;
 
 /// Sends responses to the event loop. It does not keep the event loop alive.
-type Answers =
-    ThreadsafeFunction<(u32, Answer), (), FnArgs<(u32, Given)>, napi::Status, false, true>;
+type ResponseCallback = ThreadsafeFunction<
+    (u32, NativeResponse),
+    (),
+    FnArgs<(u32, AsyncResponse)>,
+    napi::Status,
+    false,
+    true,
+>;
 
 /// Receives the responses for one JavaScript thread. Dropping it stops all requests, because a worker thread can be terminated.
 #[napi]
 pub struct Port {
     // The JavaScript callback that receives the responses.
-    answers: Arc<Answers>,
+    answers: Arc<ResponseCallback>,
     /// The requests without a response, by their id.
     calls: Arc<Mutex<HashMap<u32, Call>>>,
 }
@@ -36,18 +42,18 @@ pub struct Port {
 impl Port {
     /// `answered` is called with the id of each request and its response.
     #[napi(constructor)]
-    pub fn new(answered: Function<'_, FnArgs<(u32, Given)>, ()>) -> napi::Result<Port> {
+    pub fn new(answered: Function<'_, FnArgs<(u32, AsyncResponse)>, ()>) -> napi::Result<Port> {
         let calls = Arc::<Mutex<HashMap<u32, Call>>>::default();
         let pending = calls.clone();
-        let answers = answered
-            .build_threadsafe_function::<(u32, Answer)>()
+        let callback = answered
+            .build_threadsafe_function::<(u32, NativeResponse)>()
             .weak::<true>()
             .build_callback(move |context| {
-                let (id, answer) = context.value;
+                let (id, response) = context.value;
                 pending.lock().remove(&id);
-                Ok((id, given(&context.env, answer)?).into())
+                Ok((id, to_async_response(&context.env, response)?).into())
             })?;
-        Ok(Port { answers: Arc::new(answers), calls })
+        Ok(Port { answers: Arc::new(callback), calls })
     }
 
     /// Asks a request to end early. A request that waits for a lock or for news ends, and so do long verifications, imports
@@ -61,17 +67,20 @@ impl Port {
 
 impl Port {
     /// Returns the function that sends the response to the request `id`, from any thread.
-    pub fn responder(&self, id: u32) -> impl FnOnce(blockdb::Result<Answer>) + Send + use<> {
-        let answers = self.answers.clone();
-        move |answer| {
-            let answer = answer.unwrap_or_else(Answer::from);
+    pub fn responder(
+        &self,
+        id: u32,
+    ) -> impl FnOnce(blockdb::Result<NativeResponse>) + Send + use<> {
+        let callback = self.answers.clone();
+        move |response| {
+            let response = response.unwrap_or_else(NativeResponse::from);
             // The JavaScript thread may have ended. Nothing waits for the response in this case.
-            answers.call((id, answer), ThreadsafeFunctionCallMode::NonBlocking);
+            callback.call((id, response), ThreadsafeFunctionCallMode::NonBlocking);
         }
     }
 
     /// Keeps the call of the request `id` until its response is delivered. That happens in a later turn of the event loop.
-    pub fn keep(&self, id: u32, call: Call) {
+    pub fn register_call(&self, id: u32, call: Call) {
         self.calls.lock().insert(id, call);
     }
 }
@@ -83,12 +92,12 @@ impl Drop for Port {
     }
 }
 
-fn given(env: &Env, answer: Answer) -> napi::Result<Given> {
-    Ok(match answer {
-        Answer::Bytes(bytes) if bytes.len() <= COPIED_BYTES_MAX => {
+fn to_async_response(env: &Env, response: NativeResponse) -> napi::Result<AsyncResponse> {
+    Ok(match response {
+        NativeResponse::Bytes(bytes) if bytes.len() <= COPIED_BYTES_MAX => {
             Either3::A(BufferSlice::copy_from(env, bytes)?)
         }
-        Answer::Bytes(bytes) => Either3::B(bytes.into()),
-        Answer::Resource(resource) => Either3::C(Handle(Arc::new(resource))),
+        NativeResponse::Bytes(bytes) => Either3::B(bytes.into()),
+        NativeResponse::Resource(resource) => Either3::C(Handle(Arc::new(resource))),
     })
 }

@@ -4,30 +4,30 @@
 use std::cell::Cell;
 
 use crate::shapes::{self, NAMES_BYTES_MAX, Shape};
-use crate::texts::{CUT_BYTES_MAX, Texts};
+use crate::texts::{SUBSTRING_BYTES_MAX, TextSegments};
 
 /// An initial byte that is unused in CBOR. It marks a map written with its shape.
-const SHAPE: u8 = 0xfc;
+const SHAPE_MARKER: u8 = 0xfc;
 
 /// Number of shapes that a thread finds without the lock of all shapes.
 const RECENT_SHAPES: usize = 256;
 
 thread_local! {
     /// The state after the last response, because the next one probably has records of the same collection.
-    static LAST: Cell<Records> = Cell::default();
+    static LAST: Cell<RecordEncoder> = Cell::default();
 }
 
 /// State shared by the records of a response.
 #[derive(Default)]
-pub struct Records {
-    pub texts: Texts,
+pub struct RecordEncoder {
+    pub texts: TextSegments,
     /// The encoded names of the maps that are being written, from the outermost one on.
     names: Vec<u8>,
     /// Shapes that were used lately, by the number and the length of their names.
-    recent: Vec<Option<&'static Shape>>,
+    recent_shapes: Vec<Option<&'static Shape>>,
 }
 
-impl Records {
+impl RecordEncoder {
     /// Returns the state for a new response of this thread.
     pub fn begin() -> Self {
         LAST.take()
@@ -37,18 +37,18 @@ impl Records {
     /// copied unchanged.
     pub fn document(&mut self, document: &[u8], out: &mut Vec<u8>) {
         let start = out.len();
-        let texts = self.texts.mark();
-        let mut walk = Walk { document, at: 0, records: self, out };
-        if walk.item().is_none() {
+        let savepoint = self.texts.savepoint();
+        let mut transcoder = Transcoder { document, offset: 0, encoder: self, out };
+        if transcoder.item().is_none() {
             out.truncate(start);
-            self.texts.truncate(texts);
+            self.texts.truncate(savepoint);
             self.names.clear();
             out.extend_from_slice(document);
         }
     }
 
     /// Writes the texts.
-    pub fn end(mut self, out: &mut Vec<u8>) {
+    pub fn finish(mut self, out: &mut Vec<u8>) {
         self.texts.move_to(out);
         LAST.set(self);
     }
@@ -56,10 +56,10 @@ impl Records {
     /// Removes the names from `start` on, and returns their shape. `count` is their number.
     fn take_shape(&mut self, start: usize, count: usize) -> Option<&'static Shape> {
         let names = &self.names[start..];
-        self.recent.resize(RECENT_SHAPES, None);
-        let recent = &mut self.recent[(count * 31 + names.len()) % RECENT_SHAPES];
+        self.recent_shapes.resize(RECENT_SHAPES, None);
+        let recent = &mut self.recent_shapes[(count * 31 + names.len()) % RECENT_SHAPES];
         if recent.is_none_or(|shape| shape.names != names) {
-            *recent = Some(shapes::find(names)?);
+            *recent = Some(shapes::find_or_register(names)?);
         }
         self.names.truncate(start);
         *recent
@@ -68,39 +68,39 @@ impl Records {
 
 /// Traverses a document. The document was already validated, so only lengths are needed. `Decoder::skip` also checks
 /// every character and takes many times as long.
-struct Walk<'a> {
+struct Transcoder<'a> {
     document: &'a [u8],
-    at: usize,
-    records: &'a mut Records,
+    offset: usize,
+    encoder: &'a mut RecordEncoder,
     out: &'a mut Vec<u8>,
 }
 
-impl Walk<'_> {
+impl Transcoder<'_> {
     /// Writes the next item with everything it contains.
     #[inline(always)]
     fn item(&mut self) -> Option<()> {
-        let start = self.at;
-        let first = *self.document.get(start)?;
-        let number = self.head()?;
-        match first >> 5 {
-            0 | 1 | 7 => match self.at - start {
-                1 => self.out.push(first),
+        let start = self.offset;
+        let initial_byte = *self.document.get(start)?;
+        let argument = self.read_head()?;
+        match initial_byte >> 5 {
+            0 | 1 | 7 => match self.offset - start {
+                1 => self.out.push(initial_byte),
                 2 => self.copy::<2>(start),
                 3 => self.copy::<3>(start),
                 5 => self.copy::<5>(start),
                 _ => self.copy::<9>(start),
             },
-            3 if number <= CUT_BYTES_MAX => {
-                let text = self.document.get(self.at..self.at + number)?;
-                self.records.texts.add(text, self.out);
-                self.at += number;
+            3 if argument <= SUBSTRING_BYTES_MAX => {
+                let text = self.document.get(self.offset..self.offset + argument)?;
+                self.encoder.texts.add(text, self.out);
+                self.offset += argument;
             }
-            4 => self.array(start, number)?,
-            5 => self.map(number)?,
+            4 => self.array(start, argument)?,
+            5 => self.map(argument)?,
             _ => {
-                self.at = start;
+                self.offset = start;
                 self.skip()?;
-                self.out.extend_from_slice(&self.document[start..self.at]);
+                self.out.extend_from_slice(&self.document[start..self.offset]);
             }
         }
         Some(())
@@ -113,7 +113,7 @@ impl Walk<'_> {
 
     /// Writes an array whose head was read from `start`.
     fn array(&mut self, start: usize, count: usize) -> Option<()> {
-        self.out.extend_from_slice(&self.document[start..self.at]);
+        self.out.extend_from_slice(&self.document[start..self.offset]);
         for _ in 0..count {
             self.item()?;
         }
@@ -121,22 +121,22 @@ impl Walk<'_> {
     }
 
     fn map(&mut self, count: usize) -> Option<()> {
-        let number_at = self.out.len() + 1;
-        self.out.extend_from_slice(&[SHAPE, 0, 0]);
-        let names_at = self.records.names.len();
+        let shape_offset = self.out.len() + 1;
+        self.out.extend_from_slice(&[SHAPE_MARKER, 0, 0]);
+        let names_offset = self.encoder.names.len();
         for _ in 0..count {
-            let start = self.at;
-            let length = self.head()?;
-            self.at = self.at.checked_add(length)?;
-            let name = self.document.get(start..self.at)?;
-            if self.records.names.len() + name.len() > names_at + NAMES_BYTES_MAX {
+            let start = self.offset;
+            let length = self.read_head()?;
+            self.offset = self.offset.checked_add(length)?;
+            let name = self.document.get(start..self.offset)?;
+            if self.encoder.names.len() + name.len() > names_offset + NAMES_BYTES_MAX {
                 return None;
             }
-            self.records.names.extend_from_slice(name);
+            self.encoder.names.extend_from_slice(name);
             self.item()?;
         }
-        let shape = self.records.take_shape(names_at, count)?;
-        self.out[number_at..number_at + 2].copy_from_slice(&shape.number.to_be_bytes());
+        let shape = self.encoder.take_shape(names_offset, count)?;
+        self.out[shape_offset..shape_offset + 2].copy_from_slice(&shape.number.to_be_bytes());
         Some(())
     }
 
@@ -144,31 +144,31 @@ impl Walk<'_> {
     fn skip(&mut self) -> Option<()> {
         let mut items = 1;
         while items > 0 {
-            let major = self.document.get(self.at)? >> 5;
-            let number = self.head()?;
+            let major = self.document.get(self.offset)? >> 5;
+            let argument = self.read_head()?;
             items -= 1;
             match major {
-                2 | 3 => self.at += number,
-                4 => items += number,
-                5 => items += 2 * number,
+                2 | 3 => self.offset += argument,
+                4 => items += argument,
+                5 => items += 2 * argument,
                 6 => items += 1,
                 _ => {}
             }
         }
-        (self.at <= self.document.len()).then_some(())
+        (self.offset <= self.document.len()).then_some(())
     }
 
     /// Skips the head of an item, and returns its argument (RFC 8949, 3).
     #[inline(always)]
-    fn head(&mut self) -> Option<usize> {
-        let info = self.document.get(self.at)? & 0x1f;
-        self.at += 1;
+    fn read_head(&mut self) -> Option<usize> {
+        let info = self.document.get(self.offset)? & 0x1f;
+        self.offset += 1;
         if info < 24 {
             return Some(info as usize);
         }
-        let end = self.at + (1 << (info - 24));
-        let bytes = self.document.get(self.at..end)?;
-        self.at = end;
-        Some(bytes.iter().fold(0, |number, &byte| number << 8 | byte as usize))
+        let end = self.offset + (1 << (info - 24));
+        let bytes = self.document.get(self.offset..end)?;
+        self.offset = end;
+        Some(bytes.iter().fold(0, |argument, &byte| argument << 8 | byte as usize))
     }
 }

@@ -13,15 +13,15 @@ use minicbor::Decoder;
 use minicbor::data::Type;
 
 /// A request that is being decoded.
-pub struct Request<'a>(Decoder<'a>);
+pub struct RequestDecoder<'a>(Decoder<'a>);
 
 fn malformed(error: minicbor::decode::Error) -> Error {
     Error::invalid(format!("invalid arguments for the operation: {error}"))
 }
 
-impl<'a> Request<'a> {
+impl<'a> RequestDecoder<'a> {
     pub fn new(bytes: &'a [u8]) -> Self {
-        Request(Decoder::new(bytes))
+        RequestDecoder(Decoder::new(bytes))
     }
 
     /// Whether there is another argument.
@@ -47,7 +47,7 @@ impl<'a> Request<'a> {
 
     /// Reads a Boolean. `false` if it was omitted.
     pub fn flag(&mut self) -> Result<bool> {
-        Ok(self.optional(|ask| ask.0.bool().map_err(malformed))?.unwrap_or_default())
+        Ok(self.optional(|request| request.0.bool().map_err(malformed))?.unwrap_or_default())
     }
 
     pub fn bytes(&mut self) -> Result<&'a [u8]> {
@@ -78,8 +78,8 @@ impl<'a> Request<'a> {
 
     /// Reads a list of texts. Empty if it was omitted.
     pub fn texts(&mut self) -> Result<Vec<String>> {
-        let texts = self.optional(|ask| {
-            let texts = ask.0.array_iter::<String>().map_err(malformed)?;
+        let texts = self.optional(|request| {
+            let texts = request.0.array_iter::<String>().map_err(malformed)?;
             texts.collect::<Result<_, _>>().map_err(malformed)
         })?;
         Ok(texts.unwrap_or_default())
@@ -87,7 +87,7 @@ impl<'a> Request<'a> {
 
     /// Reads pairs of name and value to the end of the request, as the arguments of `perform`. Omitted values are left
     /// out, so that they get their defaults.
-    pub fn named(&mut self) -> Result<Document> {
+    pub fn named_arguments(&mut self) -> Result<Document> {
         let mut fields = Vec::new();
         while self.has_more() {
             let name = self.text()?.to_owned();
@@ -118,7 +118,7 @@ impl<'a> Request<'a> {
     }
 
     /// Reads a position in a log, given as text.
-    pub fn place(&mut self) -> Result<LogBound> {
+    pub fn position(&mut self) -> Result<LogBound> {
         LogBound::parse_given(self.optional(Self::text)?)
     }
 
@@ -147,7 +147,7 @@ impl<'a> Request<'a> {
         if let Some(limit) = self.optional(Self::number)? {
             query = query.limit(limit);
         }
-        Ok(query.as_of(self.place()?).all_revisions(self.flag()?))
+        Ok(query.as_of(self.position()?).all_revisions(self.flag()?))
     }
 
     /// Reads the description of groups.
@@ -167,7 +167,7 @@ impl<'a> Request<'a> {
     }
 
     /// Reads the options of a transaction.
-    pub fn transaction(&mut self) -> Result<TransactionOptions> {
+    pub fn transaction_options(&mut self) -> Result<TransactionOptions> {
         let mut options = TransactionOptions { read_only: self.flag()?, ..Default::default() };
         if let Some(timeout_ms) = self.optional(Self::number)? {
             options = options.timeout_ms(timeout_ms);

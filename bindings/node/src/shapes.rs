@@ -36,25 +36,25 @@ static SHAPES: LazyLock<RwLock<Shapes>> = LazyLock::new(RwLock::default);
 
 /// Returns the shape with these encoded names, which have at most [`NAMES_BYTES_MAX`] bytes. Returns `None` if the limit of
 /// shapes is exceeded.
-pub fn find(names: &[u8]) -> Option<&'static Shape> {
+pub fn find_or_register(names: &[u8]) -> Option<&'static Shape> {
     let shapes = SHAPES.read();
-    let known = shapes.by_names.get(names).copied();
+    let existing = shapes.by_names.get(names).copied();
     let is_full = shapes.by_number.len() == SHAPES_MAX;
     drop(shapes);
     // Known shapes need only the read lock, even if the limit is reached.
-    if known.is_some() || is_full { known } else { remember(names) }
+    if existing.is_some() || is_full { existing } else { register(names) }
 }
 
-fn remember(names: &[u8]) -> Option<&'static Shape> {
+fn register(names: &[u8]) -> Option<&'static Shape> {
     let mut shapes = SHAPES.write();
     // Another thread may have added the shape meanwhile.
-    if let Some(known) = shapes.by_names.get(names) {
-        return Some(known);
+    if let Some(existing) = shapes.by_names.get(names) {
+        return Some(existing);
     }
     if shapes.by_number.len() == SHAPES_MAX {
         return None;
     }
-    decoded(names)?;
+    decode_names(names)?;
     let shape = Shape { number: shapes.by_number.len() as u16, names: names.to_vec() };
     let shape: &'static Shape = Box::leak(Box::new(shape));
     shapes.by_number.push(shape);
@@ -66,11 +66,11 @@ fn remember(names: &[u8]) -> Option<&'static Shape> {
 pub fn names(number: u32) -> Vec<String> {
     let shapes = SHAPES.read();
     let shape = shapes.by_number.get(number as usize);
-    shape.and_then(|shape| decoded(&shape.names)).unwrap_or_default()
+    shape.and_then(|shape| decode_names(&shape.names)).unwrap_or_default()
 }
 
 /// Returns `None` if a name is not a text.
-fn decoded(encoded: &[u8]) -> Option<Vec<String>> {
+fn decode_names(encoded: &[u8]) -> Option<Vec<String>> {
     let mut decoder = Decoder::new(encoded);
     let mut names = Vec::new();
     while decoder.position() < encoded.len() {

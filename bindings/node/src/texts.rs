@@ -8,10 +8,10 @@
 //! ```
 
 /// An initial byte that is unused in CBOR. It marks a text that is the next part of a segment.
-const CUT: u8 = 0xfd;
+const SUBSTRING_MARKER: u8 = 0xfd;
 
 /// The longest text in a segment. Its length fits into one byte.
-pub const CUT_BYTES_MAX: usize = u8::MAX as usize;
+pub const SUBSTRING_BYTES_MAX: usize = u8::MAX as usize;
 
 /// V8 copies a part of up to this length. A longer one refers to its segment, and keeps it in memory.
 pub const COPIED_BYTES_MAX: usize = 12;
@@ -20,64 +20,65 @@ pub const COPIED_BYTES_MAX: usize = 12;
 const SEGMENT_BYTES_MAX: usize = 512;
 
 /// Size of the length before a segment.
-const HEAD_BYTES: usize = 2;
+const HEADER_BYTES: usize = 2;
 
 /// Capacity that is kept for the next response.
-const KEPT_BYTES_MAX: usize = 64 << 10;
+const RETAINED_BYTES_MAX: usize = 64 << 10;
 
 /// The segments of a response.
 #[derive(Default)]
-pub struct Texts {
+pub struct TextSegments {
     bytes: Vec<u8>,
     /// Start of the last segment. Its length is written when it ends.
-    segment_at: usize,
+    segment_start: usize,
 }
 
-/// An earlier state of [`Texts`].
+/// An earlier state of [`TextSegments`].
 #[derive(Clone, Copy)]
-pub struct Mark {
+pub struct TextSavepoint {
     len: usize,
-    segment_at: usize,
+    segment_start: usize,
 }
 
-impl Texts {
-    /// Adds a text, and writes its item to `out`. The text must be valid UTF-8, and at most [`CUT_BYTES_MAX`] long.
+impl TextSegments {
+    /// Adds a text, and writes its item to `out`. The text must be valid UTF-8, and at most [`SUBSTRING_BYTES_MAX`] long.
     #[inline]
     pub fn add(&mut self, text: &[u8], out: &mut Vec<u8>) {
-        let is_full = self.bytes.len() + text.len() > self.segment_at + SEGMENT_BYTES_MAX;
+        let is_full = self.bytes.len() + text.len() > self.segment_start + SEGMENT_BYTES_MAX;
         if is_full || self.bytes.is_empty() {
             self.end_segment();
-            self.segment_at = self.bytes.len();
-            self.bytes.extend_from_slice(&[0; HEAD_BYTES]);
+            self.segment_start = self.bytes.len();
+            self.bytes.extend_from_slice(&[0; HEADER_BYTES]);
         }
         self.bytes.extend_from_slice(text);
-        out.extend_from_slice(&[CUT, utf16_len(text) as u8]);
+        out.extend_from_slice(&[SUBSTRING_MARKER, utf16_len(text) as u8]);
     }
 
     fn end_segment(&mut self) {
-        if let Some((head, texts)) = self.bytes[self.segment_at..].split_at_mut_checked(HEAD_BYTES)
+        if let Some((header, texts)) =
+            self.bytes[self.segment_start..].split_at_mut_checked(HEADER_BYTES)
         {
-            head.copy_from_slice(&(texts.len() as u16).to_be_bytes());
+            header.copy_from_slice(&(texts.len() as u16).to_be_bytes());
         }
     }
 
     /// Returns the current state.
-    pub fn mark(&self) -> Mark {
-        Mark { len: self.bytes.len(), segment_at: self.segment_at }
+    pub fn savepoint(&self) -> TextSavepoint {
+        TextSavepoint { len: self.bytes.len(), segment_start: self.segment_start }
     }
 
-    /// Removes the texts that were added after `mark`.
-    pub fn truncate(&mut self, mark: Mark) {
-        self.bytes.truncate(mark.len);
-        self.segment_at = mark.segment_at;
+    /// Removes the texts that were added after `savepoint`.
+    pub fn truncate(&mut self, savepoint: TextSavepoint) {
+        self.bytes.truncate(savepoint.len);
+        self.segment_start = savepoint.segment_start;
     }
 
     /// Moves all segments to the end of `out`.
     pub fn move_to(&mut self, out: &mut Vec<u8>) {
         self.end_segment();
         out.append(&mut self.bytes);
-        self.bytes.shrink_to(KEPT_BYTES_MAX);
-        self.segment_at = 0;
+        self.bytes.shrink_to(RETAINED_BYTES_MAX);
+        self.segment_start = 0;
     }
 
     /// Number of bytes so far.

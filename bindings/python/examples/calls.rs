@@ -20,46 +20,47 @@ fn document(n: usize) -> Document {
     }
 }
 
-/// Returns the microseconds that `act` takes for each of `count` calls or records.
-fn micros(count: usize, act: impl FnOnce()) -> f64 {
-    let begun = Instant::now();
-    act();
-    begun.elapsed().as_secs_f64() * 1e6 / count as f64
+/// Returns the microseconds that `operation` takes for each of `count` calls or records.
+fn measure_us(count: usize, operation: impl FnOnce()) -> f64 {
+    let started = Instant::now();
+    operation();
+    started.elapsed().as_secs_f64() * 1e6 / count as f64
 }
 
 fn main() {
     let folder = std::env::args().nth(1).expect("the folder for a database");
     let db: Db = Options::new().durability(Durability::None).open(folder).unwrap();
-    let many = db.create_collection("many", Default::default()).unwrap();
+    let bulk = db.create_collection("many", Default::default()).unwrap();
     let items = (0..RECORDS).map(|n| (format!("{n:08}"), document(n)));
-    let insert_many = micros(RECORDS, || drop(many.insert_many(items).unwrap()));
-    let scan = micros(RECORDS, || {
-        assert_eq!(many.scan(..).into_iter().map(Result::unwrap).count(), RECORDS);
+    let insert_many = measure_us(RECORDS, || drop(bulk.insert_many(items).unwrap()));
+    let scan = measure_us(RECORDS, || {
+        assert_eq!(bulk.scan(..).into_iter().map(Result::unwrap).count(), RECORDS);
     });
-    let read = micros(RECORDS, || {
-        let values = many.scan(..).into_iter().map(|record| record.unwrap().document.to_object());
+    let read = measure_us(RECORDS, || {
+        let values = bulk.scan(..).into_iter().map(|record| record.unwrap().document.to_object());
         assert_eq!(values.filter(|values| values.len() == 8).count(), RECORDS);
     });
     let keys: Vec<String> = (0..CALLS).map(|n| format!("{n:08}")).collect();
-    let get = micros(CALLS, || keys.iter().for_each(|key| drop(many.get(key).unwrap().unwrap())));
-    let one = db.create_collection("one", Default::default()).unwrap();
+    let get =
+        measure_us(CALLS, || keys.iter().for_each(|key| drop(bulk.get(key).unwrap().unwrap())));
+    let single = db.create_collection("one", Default::default()).unwrap();
     let documents: Vec<Document> = (0..1000).map(document).collect();
-    let insert = micros(CALLS, || {
+    let insert = measure_us(CALLS, || {
         for (key, document) in keys.iter().zip(documents.iter().cycle()) {
-            one.insert((key.as_str(), document.clone())).unwrap();
+            single.insert((key.as_str(), document.clone())).unwrap();
         }
     });
-    many.create_index("by_user", &["user"], Default::default()).unwrap();
-    let find = micros(FINDS, || {
+    bulk.create_index("by_user", &["user"], Default::default()).unwrap();
+    let find = measure_us(FINDS, || {
         for n in 0..FINDS {
-            let found = many.find(doc! { "user": format!("user-{n:08}") }).unwrap().first();
+            let found = bulk.find(doc! { "user": format!("user-{n:08}") }).unwrap().first();
             assert!(found.unwrap().is_some());
         }
     });
-    let took = doc! {
+    let timings = doc! {
         "insert_many, per record": insert_many, "scan, per record": scan,
         "scan and read, per record": read, "get": get, "insert": insert, "find one": find,
     };
-    println!("{}", took.to_json());
+    println!("{}", timings.to_json());
     db.close().unwrap();
 }

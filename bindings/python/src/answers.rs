@@ -6,16 +6,16 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
 use crate::argument::Arg;
-use crate::error::{OrRaise, told};
-use crate::proof::keys;
+use crate::error::{OrRaise, to_json};
+use crate::proof::load_verifier_keys;
 use crate::record::Record;
 use crate::value;
-use crate::wait::quick;
+use crate::wait::run_detached;
 
 /// Converts the filter of a query.
-pub fn filter(given: &Bound<'_, PyAny>) -> PyResult<Document> {
-    let filter = value::filter("filter", given);
-    filter.and_then(|filter| Document::from_value(&filter)).or_raise(given.py())
+pub fn filter(argument: &Bound<'_, PyAny>) -> PyResult<Document> {
+    let filter = value::filter("filter", argument);
+    filter.and_then(|filter| Document::from_value(&filter)).or_raise(argument.py())
 }
 
 /// Implements `blockdb.check_answer`. Returns the fields of `CheckedAnswer`.
@@ -55,26 +55,26 @@ pub fn check_answer<'py>(
         auditor: Auditor::of(auditor.0, audits.0).or_raise(py)?,
         expect: None,
     };
-    let checked = quick(py, || {
-        let keys = verifier_key.0.map_or_else(|| Ok(VerifierKeys::new()), keys)?;
+    let checked = run_detached(py, || {
+        let keys = verifier_key.0.map_or_else(|| Ok(VerifierKeys::new()), load_verifier_keys)?;
         let options = options.with_form(history.0, totals.0)?;
         let until = complete_until.0.map(Timestamp::parse).transpose()?;
         blockdb::check_answer_of(answer.0, &keys, options, collection.0, until)
     })?;
-    fields(py, checked)
+    checked_fields(py, checked)
 }
 
 /// `sum` is decimal text, and `erased_revisions` and `assessment` are JSON.
-fn fields(py: Python<'_>, checked: CheckedAnswer) -> PyResult<Bound<'_, PyDict>> {
+fn checked_fields(py: Python<'_>, checked: CheckedAnswer) -> PyResult<Bound<'_, PyDict>> {
     let fields = PyDict::new(py);
-    fields.set_item("assessment", told(&checked.assessment).or_raise(py)?)?;
+    fields.set_item("assessment", to_json(&checked.assessment).or_raise(py)?)?;
     fields.set_item("origin", checked.origin)?;
     fields.set_item("collection", checked.collection)?;
-    fields.set_item("filter", value::Dict(checked.filter))?;
+    fields.set_item("filter", value::DocumentDict(checked.filter))?;
     fields.set_item("form", checked.form)?;
     fields.set_item("as_of_seq", checked.as_of_seq)?;
     fields.set_item("records", checked.records.into_iter().map(Record::new).collect::<Vec<_>>())?;
-    fields.set_item("erased_revisions", told(&checked.erased_revisions).or_raise(py)?)?;
+    fields.set_item("erased_revisions", to_json(&checked.erased_revisions).or_raise(py)?)?;
     fields.set_item("count", checked.count)?;
     fields.set_item("sum", checked.sum)?;
     fields.set_item("sum_field", checked.sum_field)?;
@@ -86,6 +86,6 @@ fn fields(py: Python<'_>, checked: CheckedAnswer) -> PyResult<Bound<'_, PyDict>>
     fields.set_item("witnesses", checked.witnesses)?;
     fields.set_item("auditor", checked.auditor)?;
     fields.set_item("since", checked.since)?;
-    fields.set_item("replaces", checked.replaces.map(|began| began.to_string()))?;
+    fields.set_item("replaces", checked.replaces.map(|predecessor| predecessor.to_string()))?;
     Ok(fields)
 }

@@ -11,7 +11,7 @@
 use std::path::PathBuf;
 
 use blockdb::hosting::collections::FieldPath;
-use blockdb::{Document, LogBound, Place, Timestamp};
+use blockdb::{Document, LogBound, LogPosition, Timestamp};
 use pyo3::exceptions::PyOverflowError;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
@@ -21,20 +21,20 @@ use crate::error::{OrRaise, raise};
 use crate::value;
 
 /// Maximum number of characters of an invalid value in the message.
-const FOUND_CHARS_MAX: usize = 60;
+const REPR_CHARS_MAX: usize = 60;
 
 /// An argument whose conversion error contains its name.
 pub struct Arg<T>(pub T);
 
 /// Describes the expected type of an argument in error messages.
-pub trait Expected {
+pub trait ExpectedType {
     /// The text after "must be".
     const EXPECTED: &'static str;
 }
 
 macro_rules! expected {
     ($($type:ty: $words:literal,)+) => {
-        $(impl Expected for $type { const EXPECTED: &'static str = $words; })+
+        $(impl ExpectedType for $type { const EXPECTED: &'static str = $words; })+
     };
 }
 
@@ -53,45 +53,45 @@ expected! {
     Vec<(String, u64)>: "a mapping of collection names to block numbers from 0 to 2**64 - 1",
 }
 
-impl<T: Expected> Expected for Option<T> {
+impl<T: ExpectedType> ExpectedType for Option<T> {
     const EXPECTED: &'static str = T::EXPECTED;
 }
 
 impl<'a, 'py, T> FromPyObject<'a, 'py> for Arg<T>
 where
-    T: FromPyObject<'a, 'py> + Expected,
+    T: FromPyObject<'a, 'py> + ExpectedType,
 {
     type Error = PyErr;
 
-    fn extract(given: Borrowed<'a, 'py, PyAny>) -> PyResult<Self> {
-        convert(None, given).map(Arg)
+    fn extract(argument: Borrowed<'a, 'py, PyAny>) -> PyResult<Self> {
+        convert(None, argument).map(Arg)
     }
 }
 
 /// The key of a record. A value that documents store as text, such as a UUID, stands for this text.
-pub struct Key<T>(pub T);
+pub struct KeyArg<T>(pub T);
 
-impl<'a, 'py, T> FromPyObject<'a, 'py> for Key<T>
+impl<'a, 'py, T> FromPyObject<'a, 'py> for KeyArg<T>
 where
-    T: for<'b> FromPyObject<'b, 'py> + Expected,
+    T: for<'b> FromPyObject<'b, 'py> + ExpectedType,
 {
     type Error = PyErr;
 
-    fn extract(given: Borrowed<'a, 'py, PyAny>) -> PyResult<Self> {
-        let key = value::as_text(&given)?;
+    fn extract(argument: Borrowed<'a, 'py, PyAny>) -> PyResult<Self> {
+        let key = value::as_text(&argument)?;
         let converted: T = convert(None, key.as_borrowed())?;
-        Ok(Key(converted))
+        Ok(KeyArg(converted))
     }
 }
 
 /// Converts an argument. If `name` is `None`, PyO3 adds the name to an error.
-fn convert<'a, 'py, T>(name: Option<&str>, given: Borrowed<'a, 'py, PyAny>) -> PyResult<T>
+fn convert<'a, 'py, T>(name: Option<&str>, argument: Borrowed<'a, 'py, PyAny>) -> PyResult<T>
 where
-    T: FromPyObject<'a, 'py> + Expected,
+    T: FromPyObject<'a, 'py> + ExpectedType,
 {
-    given.extract().map_err(|error: T::Error| {
-        let is_beyond = error.into().is_instance_of::<PyOverflowError>(given.py());
-        wrong(&given, name, T::EXPECTED, is_beyond)
+    argument.extract().map_err(|error: T::Error| {
+        let is_overflow = error.into().is_instance_of::<PyOverflowError>(argument.py());
+        argument_error(&argument, name, T::EXPECTED, is_overflow)
     })
 }
 
@@ -137,66 +137,75 @@ pub fn mapping<'py>(name: &str, given: Bound<'py, PyAny>) -> PyResult<Bound<'py,
 
 /// Returns a filter with its operands in the form that the engine takes in a document.
 #[pyfunction]
-pub fn operands(given: &Bound<'_, PyAny>) -> PyResult<value::Dict> {
+pub fn operands(given: &Bound<'_, PyAny>) -> PyResult<value::DocumentDict> {
     let filter = value::filter("filter", given).and_then(|object| Document::from_value(&object));
-    filter.map(value::Dict).or_raise(given.py())
+    filter.map(value::DocumentDict).or_raise(given.py())
 }
 
 /// Creates the exception for an invalid argument. If `name` is `None`, PyO3 adds the name.
-fn wrong(given: &Bound<'_, PyAny>, name: Option<&str>, expected: &str, is_beyond: bool) -> PyErr {
+fn argument_error(
+    argument: &Bound<'_, PyAny>,
+    name: Option<&str>,
+    expected: &str,
+    is_overflow: bool,
+) -> PyErr {
     static MAKE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-    let py = given.py();
+    let py = argument.py();
     let make = || -> PyResult<PyErr> {
-        let text = given.repr()?.to_string();
-        let mut found: String = text.chars().take(FOUND_CHARS_MAX).collect();
+        let text = argument.repr()?.to_string();
+        let mut found: String = text.chars().take(REPR_CHARS_MAX).collect();
         if found.len() < text.len() {
             found.push('…');
         }
         let make = MAKE.import(py, "blockdb.errors", "wrong_argument")?;
-        let what = format!("must be {expected}, got {found}");
-        Ok(PyErr::from_value(make.call1((name, what, is_beyond))?))
+        let detail = format!("must be {expected}, got {found}");
+        Ok(PyErr::from_value(make.call1((name, detail, is_overflow))?))
     };
     make().unwrap_or_else(|failure| failure)
 }
 
 /// Returns the iterator of an argument that must be iterable.
-pub fn items<'py>(name: &str, given: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyIterator>> {
-    match given.hasattr("__iter__")? || given.hasattr("__getitem__")? {
+pub fn iterate<'py>(name: &str, argument: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyIterator>> {
+    match argument.hasattr("__iter__")? || argument.hasattr("__getitem__")? {
         // An exception raised by the program's own `__iter__` is passed on unchanged.
-        true => given.try_iter(),
-        false => Err(wrong(given, Some(name), "an iterable", false)),
+        true => argument.try_iter(),
+        false => Err(argument_error(argument, Some(name), "an iterable", false)),
     }
 }
 
 /// Converts a time: a datetime, or a text in RFC 3339.
-pub fn time(name: &str, given: Option<&Bound<'_, PyAny>>) -> PyResult<Option<Timestamp>> {
-    let Some(given) = given else { return Ok(None) };
-    if let Ok(time) = given.cast::<PyDateTime>() {
-        let refuse = |what| raise(given.py(), &blockdb::Error::invalid(format!("{name}: {what}")));
-        return value::timestamp(time).map(Some).map_err(refuse);
+pub fn time(name: &str, argument: Option<&Bound<'_, PyAny>>) -> PyResult<Option<Timestamp>> {
+    let Some(argument) = argument else { return Ok(None) };
+    if let Ok(time) = argument.cast::<PyDateTime>() {
+        let to_exception =
+            |detail| raise(argument.py(), &blockdb::Error::invalid(format!("{name}: {detail}")));
+        return value::timestamp(time).map(Some).map_err(to_exception);
     }
     let expected = "a datetime with a time zone, or a str like 2026-11-24T05:00:00Z";
-    let text = given.cast::<PyString>().map_err(|_| wrong(given, Some(name), expected, false))?;
+    let text = argument
+        .cast::<PyString>()
+        .map_err(|_| argument_error(argument, Some(name), expected, false))?;
     let time = Timestamp::parse(text.to_str()?);
-    time.map(Some).map_err(|_| wrong(given, Some(name), expected, false))
+    time.map(Some).map_err(|_| argument_error(argument, Some(name), expected, false))
 }
 
 /// Converts a position in a log: a number, a time or a text.
-pub fn place(name: &str, given: Option<&Bound<'_, PyAny>>) -> PyResult<LogBound> {
-    let Some(given) = given else { return Ok(LogBound::Open) };
-    if let Ok(time) = given.cast::<PyDateTime>() {
-        let refuse = |what| raise(given.py(), &blockdb::Error::invalid(format!("{name}: {what}")));
-        let place = value::timestamp(time).map(|time| LogBound::Place(Place::Time(time)));
-        return place.map_err(refuse);
+pub fn position(name: &str, argument: Option<&Bound<'_, PyAny>>) -> PyResult<LogBound> {
+    let Some(argument) = argument else { return Ok(LogBound::Open) };
+    if let Ok(time) = argument.cast::<PyDateTime>() {
+        let to_exception =
+            |detail| raise(argument.py(), &blockdb::Error::invalid(format!("{name}: {detail}")));
+        let bound = value::timestamp(time).map(|time| LogBound::Place(LogPosition::Time(time)));
+        return bound.map_err(to_exception);
     }
-    let wrong = |is_beyond| {
+    let invalid = |is_overflow| {
         let expected = "an int from 0 to 2**64 - 1, a datetime with a time zone, a cursor, or a record's \
                         number and time as seq@timestamp";
-        wrong(given, Some(name), expected, is_beyond)
+        argument_error(argument, Some(name), expected, is_overflow)
     };
-    if let Ok(word) = given.cast::<PyString>() {
-        return LogBound::parse(word.to_str()?).map_err(|_| wrong(false));
+    if let Ok(text) = argument.cast::<PyString>() {
+        return LogBound::parse(text.to_str()?).map_err(|_| invalid(false));
     }
-    let seq = given.extract().map(|seq| LogBound::Place(Place::Seq(seq)));
-    seq.map_err(|error: PyErr| wrong(error.is_instance_of::<PyOverflowError>(given.py())))
+    let seq = argument.extract().map(|seq| LogBound::Place(LogPosition::Seq(seq)));
+    seq.map_err(|error: PyErr| invalid(error.is_instance_of::<PyOverflowError>(argument.py())))
 }

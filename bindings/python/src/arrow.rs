@@ -9,22 +9,22 @@ use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
 
 use crate::argument::Arg;
-use crate::fork::Owned;
+use crate::fork::ProcessLocal;
 use crate::record::Record;
-use crate::wait::quick;
+use crate::wait::run_detached;
 
 /// The types that the caller has chosen: pairs of a field and a type.
-pub type Types = Vec<(String, String)>;
+pub type ColumnTypes = Vec<(String, String)>;
 
 /// Reads the types that the caller has chosen.
-pub fn chosen(types: &Types) -> blockdb::Result<Columns> {
+pub fn parse_column_types(types: &ColumnTypes) -> blockdb::Result<Columns> {
     Columns::chosen(types.iter().map(|(field, kind)| (field.as_str(), kind.as_str())))
 }
 
 /// Batches that become a capsule.
-pub struct Stream(pub Batches);
+pub struct ArrowStream(pub Batches);
 
-impl<'py> IntoPyObject<'py> for Stream {
+impl<'py> IntoPyObject<'py> for ArrowStream {
     type Target = PyCapsule;
     type Output = Bound<'py, PyCapsule>;
     type Error = PyErr;
@@ -33,7 +33,7 @@ impl<'py> IntoPyObject<'py> for Stream {
         let schema = self.0.schema();
         // Some libraries hold the interpreter while they read, and others call from their own threads. Neither matters,
         // because reading never needs the interpreter.
-        let batches = Owned::new(Mutex::new(self.0));
+        let batches = ProcessLocal::new(Mutex::new(self.0));
         let next = move || match batches.get() {
             Ok(batches) => batches.lock().unwrap_or_else(PoisonError::into_inner).next(),
             Err(error) => Some(Err(error)),
@@ -46,10 +46,14 @@ impl<'py> IntoPyObject<'py> for Stream {
 /// Converts records that were already read. Refuses nested values that do not fit into one column, because the types of
 /// other tables for the same file are not known.
 #[pyfunction]
-pub fn arrow_of(py: Python<'_>, records: Vec<Py<Record>>, schema: Arg<Types>) -> PyResult<Stream> {
-    quick(py, || {
-        let columns = chosen(&schema.0)?.strict();
+pub fn arrow_of(
+    py: Python<'_>,
+    records: Vec<Py<Record>>,
+    schema: Arg<ColumnTypes>,
+) -> PyResult<ArrowStream> {
+    run_detached(py, || {
+        let columns = parse_column_types(&schema.0)?.strict();
         let records = records.iter().map(|record| Ok(record.get().inner().clone()));
-        blockdb_arrow::table(records, columns).map(Stream)
+        blockdb_arrow::table(records, columns).map(ArrowStream)
     })
 }

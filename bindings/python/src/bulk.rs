@@ -14,8 +14,8 @@ use std::sync::mpsc::{
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use blockdb::api::bulk_input::{BulkInput, WAIT_US_MAX};
 use blockdb::api::calls::stop_flag;
-use blockdb::api::incoming::{Incoming, WAIT_US_MAX};
 use blockdb::hosting::limits::BATCH_BYTES_MAX;
 use blockdb::{
     BulkError, BulkResult, BulkStop, Code, Collection, Error, InsertMany, Keyed, OnError, Result,
@@ -26,37 +26,37 @@ use pyo3::prelude::*;
 use pyo3::types::{PyIterator, PyString, PyTuple};
 
 use crate::argument;
-use crate::ending;
-use crate::error::{OrRaise, raise, told};
-use crate::port;
-use crate::record::Model;
-use crate::transaction::running;
+use crate::error::{OrRaise, raise, to_json};
+use crate::event_loop;
+use crate::record::DocumentModel;
+use crate::shutdown;
+use crate::transaction::enclosing_transactions;
 use crate::value;
-use crate::wait::{Given, Style, await_answer, begin};
+use crate::wait::{CallMode, CallResult, await_result, spawn_thread};
 
 /// Maximum number of errors with details, as in the engine.
 const ERRORS_MAX: usize = 100;
 /// Capacity of the channel to the writing thread, in batches.
-const BATCHES_AHEAD: usize = 1;
+const QUEUED_BATCHES_MAX: usize = 1;
 /// Interval at which a full channel is checked again.
-const LOOK: Duration = Duration::from_micros(200);
+const POLL_INTERVAL: Duration = Duration::from_micros(200);
 
 /// A bulk insert that has not begun.
-pub struct Bulk {
+pub struct BulkInsertCall {
     collection: Collection,
-    model: Model,
+    model: DocumentModel,
     items: Py<PyIterator>,
-    batch: usize,
+    batch_size: usize,
     /// Whether a batch ends early if its items come slowly.
-    splits: bool,
+    flushes_early: bool,
     /// Whether invalid items are skipped. Otherwise the first one ends the insert.
-    skip: bool,
+    skips_invalid: bool,
 }
 
 /// The result as JSON text, or the exception that ended the insert.
-struct Told(PyResult<String>);
+struct JsonResult(PyResult<String>);
 
-impl<'py> IntoPyObject<'py> for Told {
+impl<'py> IntoPyObject<'py> for JsonResult {
     type Target = PyString;
     type Output = Bound<'py, PyString>;
     type Error = PyErr;
@@ -66,168 +66,188 @@ impl<'py> IntoPyObject<'py> for Told {
     }
 }
 
-impl Bulk {
+impl BulkInsertCall {
     /// `items` are documents, or pairs of key and document.
     pub fn new(
         collection: Collection,
-        model: Model,
+        model: DocumentModel,
         items: &Bound<'_, PyAny>,
-        batch: Option<usize>,
-        skip: bool,
+        batch_size: Option<usize>,
+        skips_invalid: bool,
     ) -> PyResult<Self> {
         // A list has all its items ready, so its batches are not split, even on a busy machine.
-        let splits = batch.is_none() && !items.hasattr("__len__")?;
-        let batch = batch.unwrap_or(InsertMany::default().batch).max(1);
-        let items = argument::items("items", items)?.unbind();
-        Ok(Bulk { collection, model, items, batch, splits, skip })
+        let flushes_early = batch_size.is_none() && !items.hasattr("__len__")?;
+        let batch_size = batch_size.unwrap_or(InsertMany::default().batch).max(1);
+        let items = argument::iterate("items", items)?.unbind();
+        Ok(BulkInsertCall { collection, model, items, batch_size, flushes_early, skips_invalid })
     }
 
     /// Inserts the items. An awaited insert takes them on another thread, because the program's iterator may block.
-    pub fn insert(self, py: Python<'_>, style: Style) -> Given {
-        if style == Style::Blocking {
+    pub fn insert(self, py: Python<'_>, mode: CallMode) -> CallResult {
+        if mode == CallMode::Blocking {
             return self.run(py, &AtomicBool::new(false))?.into_py_any(py);
         }
         let mut bulk = Some(self);
-        port::start(py, false, None, move || {
+        event_loop::start(py, false, None, move || {
             let bulk = bulk.take().expect("it does not run again");
             let is_cancelled = stop_flag();
-            let done = ending::attach(|py| Told(bulk.run(py, &is_cancelled)));
-            done.ok_or_else(|| Error::new(Code::Closed, "the interpreter has ended"))
+            let result = shutdown::attach(|py| JsonResult(bulk.run(py, &is_cancelled)));
+            result.ok_or_else(|| Error::new(Code::Closed, "the interpreter has ended"))
         })
     }
 
     fn run(self, py: Python<'_>, is_cancelled: &AtomicBool) -> PyResult<String> {
-        let Bulk { collection, model, items, batch, splits, skip } = self;
-        let on_error = if skip { OnError::Skip } else { OnError::Stop };
+        let BulkInsertCall {
+            collection,
+            model,
+            items,
+            batch_size: batch,
+            flushes_early,
+            skips_invalid,
+        } = self;
+        let on_error = if skips_invalid { OnError::Skip } else { OnError::Stop };
         let items = items.into_bound(py);
-        let refused = Refused::default();
-        let open = Open::default();
-        let (give, batches) = sync_channel::<Vec<Keyed>>(BATCHES_AHEAD);
-        let mut taker = Taker { batches, open: open.clone(), splits, is_paused: true };
-        let mut source =
-            Source { items, model, batch, open, skip, is_cancelled, taken: 0, refused };
-        let (answer, answers) = channel();
+        let rejected = RejectedItems::default();
+        let partial_batch = PartialBatch::default();
+        let (batch_sender, batches) = sync_channel::<Vec<Keyed>>(QUEUED_BATCHES_MAX);
+        let mut consumer = BatchConsumer {
+            batches,
+            partial_batch: partial_batch.clone(),
+            flushes_early,
+            is_paused: true,
+        };
+        let mut producer = BatchProducer {
+            items,
+            model,
+            batch,
+            partial_batch,
+            skips_invalid,
+            is_cancelled,
+            next_index: 0,
+            rejected,
+        };
+        let (result_sender, result_receiver) = channel();
         // Start the writing thread.
-        let running = running(py)?;
-        begin(move || {
+        let enclosing = enclosing_transactions(py)?;
+        spawn_thread(move || {
             let options = InsertMany { batch, on_error };
-            let items = std::iter::from_fn(|| taker.next()).flatten();
+            let items = std::iter::from_fn(|| consumer.next()).flatten();
             let insert = || collection.insert_incoming(items, options, &mut |_, _| {});
             // The caller may have been interrupted.
-            let _ = answer.send(running.within(insert));
+            let _ = result_sender.send(enclosing.within(insert));
         })
         .or_raise(py)?;
         // Convert the items on this thread, and discard an incomplete batch after an error.
-        let drawn = source.give_all(py, &give);
-        source.open.lock().clear();
-        drop(give);
-        let drawn = match drawn {
+        let producer_result = producer.send_all(py, &batch_sender);
+        producer.partial_batch.lock().clear();
+        drop(batch_sender);
+        let producer_result = match producer_result {
             // After Ctrl-C, return without waiting for the writing thread.
-            Err(Stop::Raised(error)) if !error.is_instance_of::<PyException>(py) => {
+            Err(StopReason::Raised(error)) if !error.is_instance_of::<PyException>(py) => {
                 return Err(error);
             }
-            drawn => drawn,
+            producer_result => producer_result,
         };
         // Wait for the writing thread, and combine the results of both threads.
-        let done = await_answer(py, answers, None)?.expect("waited for without a limit");
-        match (drawn, done) {
+        let result = await_result(py, result_receiver, None)?.expect("waited for without a limit");
+        match (producer_result, result) {
             // The error of the writing thread concerns earlier items.
             (_, Err(error)) => Err(raise(py, &error)),
-            (Err(Stop::Raised(error)), Ok(done)) => {
+            (Err(StopReason::Raised(error)), Ok(result)) => {
                 // Before Python 3.11, exceptions have no notes.
                 if error.value(py).hasattr("add_note")? {
-                    let note = BulkStop { item: None, inserted: done.inserted }.to_string();
+                    let note = BulkStop { item: None, inserted: result.inserted }.to_string();
                     error.value(py).call_method1("add_note", (note,))?;
                 }
                 Err(error)
             }
-            (Err(Stop::Refused(error)), Ok(done)) => {
-                let stop = BulkStop { item: Some(source.taken), inserted: done.inserted };
+            (Err(StopReason::InvalidItem(error)), Ok(result)) => {
+                let stop = BulkStop { item: Some(producer.next_index), inserted: result.inserted };
                 Err(raise(py, &error.ending_bulk(stop)))
             }
-            (Ok(()), Ok(done)) => told(&source.refused.merge(done)).or_raise(py),
+            (Ok(()), Ok(result)) => to_json(&producer.rejected.merge(result)).or_raise(py),
         }
     }
 }
 
 /// The items of the batch that is not complete yet.
 #[derive(Clone, Default)]
-struct Open(Arc<Mutex<Vec<Keyed>>>);
+struct PartialBatch(Arc<Mutex<Vec<Keyed>>>);
 
-impl Open {
+impl PartialBatch {
     fn lock(&self) -> MutexGuard<'_, Vec<Keyed>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Receives batches on the writing thread.
-struct Taker {
+struct BatchConsumer {
     /// Receives the complete batches from the caller's thread.
     batches: Receiver<Vec<Keyed>>,
     /// The incomplete batch, which the caller's thread fills.
-    open: Open,
+    partial_batch: PartialBatch,
     /// Whether this thread may take the incomplete batch after a timeout.
-    splits: bool,
+    flushes_early: bool,
     /// Whether all items so far were followed by a pause.
     is_paused: bool,
 }
 
-impl Taker {
+impl BatchConsumer {
     /// Returns the next batch. It is followed by a pause if the next complete one is late.
-    fn next(&mut self) -> Option<impl Iterator<Item = Incoming> + use<>> {
+    fn next(&mut self) -> Option<impl Iterator<Item = BulkInput> + use<>> {
         let (items, pauses) = match self.batches.recv_timeout(Duration::from_micros(WAIT_US_MAX)) {
             Ok(batch) => (batch, false),
             Err(RecvTimeoutError::Disconnected) => return None,
             Err(RecvTimeoutError::Timeout) => {
                 // This lock keeps a later batch from beginning, so a batch that has just arrived stays in order.
-                let mut open = self.open.lock();
+                let mut partial_batch = self.partial_batch.lock();
                 match self.batches.try_recv() {
                     Ok(batch) => (batch, false),
-                    Err(_) if self.splits => (std::mem::take(&mut *open), true),
+                    Err(_) if self.flushes_early => (std::mem::take(&mut *partial_batch), true),
                     Err(_) => (Vec::new(), true),
                 }
             }
         };
         let is_new_pause = pauses && !(items.is_empty() && self.is_paused);
         self.is_paused = pauses;
-        Some(items.into_iter().map(Incoming::Item).chain(is_new_pause.then_some(Incoming::Pause)))
+        Some(items.into_iter().map(BulkInput::Item).chain(is_new_pause.then_some(BulkInput::Pause)))
     }
 }
 
 /// The reason why no more items are taken.
-enum Stop {
+enum StopReason {
     /// The iterator raised an exception, or the user pressed Ctrl-C.
     Raised(PyErr),
     /// An item is not a valid document.
-    Refused(Error),
+    InvalidItem(Error),
 }
 
 /// Converts the items to batches on the caller's thread.
-struct Source<'py> {
+struct BatchProducer<'py> {
     /// Whether nothing waits for the result. The remaining items are not inserted then.
     is_cancelled: &'py AtomicBool,
     /// The iterator of the program. It can block for any time.
     items: Bound<'py, PyIterator>,
     /// Converts the objects of the program to documents.
-    model: Model,
+    model: DocumentModel,
     /// The maximum number of items in a batch.
     batch: usize,
-    /// The incomplete batch, shared with `Taker`. It is not locked while Python code runs.
-    open: Open,
-    /// Whether an invalid item is added to `refused`. Otherwise it ends the insert.
-    skip: bool,
+    /// The incomplete batch, shared with `BatchConsumer`. It is not locked while Python code runs.
+    partial_batch: PartialBatch,
+    /// Whether an invalid item is added to `rejected`. Otherwise it ends the insert.
+    skips_invalid: bool,
     /// The index of the next item of the iterator.
-    taken: u64,
+    next_index: u64,
     /// The skipped items, which are merged into the result of the engine.
-    refused: Refused,
+    rejected: RejectedItems,
 }
 
-impl Source<'_> {
-    fn give_all(
+impl BatchProducer<'_> {
+    fn send_all(
         &mut self,
         py: Python<'_>,
         batches: &SyncSender<Vec<Keyed>>,
-    ) -> std::result::Result<(), Stop> {
+    ) -> std::result::Result<(), StopReason> {
         loop {
             let mut batch = self.batch()?;
             if batch.is_empty() || self.is_cancelled.load(Ordering::Relaxed) {
@@ -239,73 +259,77 @@ impl Source<'_> {
                     Ok(()) => break,
                     // The writing thread ended with an error, which it reports itself.
                     Err(TrySendError::Disconnected(_)) => return Ok(()),
-                    Err(TrySendError::Full(back)) => batch = back,
+                    Err(TrySendError::Full(unsent)) => batch = unsent,
                 }
                 if self.is_cancelled.load(Ordering::Relaxed) {
                     return Ok(());
                 }
-                py.detach(|| std::thread::sleep(LOOK));
-                py.check_signals().map_err(Stop::Raised)?;
+                py.detach(|| std::thread::sleep(POLL_INTERVAL));
+                py.check_signals().map_err(StopReason::Raised)?;
             }
-            py.check_signals().map_err(Stop::Raised)?;
+            py.check_signals().map_err(StopReason::Raised)?;
         }
     }
 
     /// Takes as many items as the engine commits at once.
-    fn batch(&mut self) -> std::result::Result<Vec<Keyed>, Stop> {
+    fn batch(&mut self) -> std::result::Result<Vec<Keyed>, StopReason> {
         let py = self.items.py();
         let mut count = 0;
         let mut bytes = 0;
-        self.open.lock().reserve(self.batch.min(4096));
+        self.partial_batch.lock().reserve(self.batch.min(4096));
         while count < self.batch && bytes < BATCH_BYTES_MAX / 2 {
-            let Some(next) = ending::call_back(py, || self.items.next()) else { break };
+            let Some(next) = shutdown::call_back(py, || self.items.next()) else { break };
             // If the consumer was dropped, the writing thread has ended with an error.
-            if self.is_cancelled.load(Ordering::Relaxed) || Arc::strong_count(&self.open.0) == 1 {
+            if self.is_cancelled.load(Ordering::Relaxed)
+                || Arc::strong_count(&self.partial_batch.0) == 1
+            {
                 break;
             }
-            let next = next.map_err(Stop::Raised)?;
-            match ending::call_back(py, || item(&self.model, &next)) {
+            let next = next.map_err(StopReason::Raised)?;
+            match shutdown::call_back(py, || convert_item(&self.model, &next)) {
                 Ok(item) => {
-                    let mut open = self.open.lock();
+                    let mut partial_batch = self.partial_batch.lock();
                     // The writing thread may have taken the earlier items.
-                    bytes = item.document.len_bytes() + if open.is_empty() { 0 } else { bytes };
-                    open.push(item);
-                    count = open.len();
+                    bytes = item.document.len_bytes()
+                        + if partial_batch.is_empty() { 0 } else { bytes };
+                    partial_batch.push(item);
+                    count = partial_batch.len();
                 }
-                Err(error) if self.skip => self.refused.add(self.taken, &error),
-                Err(error) => return Err(Stop::Refused(error)),
+                Err(error) if self.skips_invalid => self.rejected.add(self.next_index, &error),
+                Err(error) => return Err(StopReason::InvalidItem(error)),
             }
-            self.taken += 1;
+            self.next_index += 1;
         }
-        Ok(std::mem::take(&mut *self.open.lock()))
+        Ok(std::mem::take(&mut *self.partial_batch.lock()))
     }
 }
 
-fn item(model: &Model, item: &Bound<'_, PyAny>) -> Result<Keyed> {
+fn convert_item(model: &DocumentModel, item: &Bound<'_, PyAny>) -> Result<Keyed> {
     let Ok(pair) = item.cast::<PyTuple>() else {
-        return Ok(Keyed { key: None, document: model.item(item)? });
+        return Ok(Keyed { key: None, document: model.to_bulk_document(item)? });
     };
-    let wrong = || Error::invalid("an item must be a document, or a pair of key and document");
+    let invalid_item =
+        || Error::invalid("an item must be a document, or a pair of key and document");
     let (key, document) =
-        pair.extract::<(Bound<'_, PyAny>, Bound<'_, PyAny>)>().map_err(|_| wrong())?;
+        pair.extract::<(Bound<'_, PyAny>, Bound<'_, PyAny>)>().map_err(|_| invalid_item())?;
     let key = value::as_text(&key).map_err(|error| Error::invalid(format!("the key: {error}")))?;
     let key = match key.cast::<PyString>() {
         Ok(key) => {
             Some(key.to_str().map_err(|_| Error::invalid("the key is not UTF-8"))?.to_owned())
         }
         Err(_) if key.is_none() => None,
-        Err(_) => return Err(wrong()),
+        Err(_) => return Err(invalid_item()),
     };
-    Ok(Keyed { key, document: model.item(&document)? })
+    Ok(Keyed { key, document: model.to_bulk_document(&document)? })
 }
 
 /// Items rejected before they reached the engine, whose own result does not include them.
 #[derive(Default)]
-struct Refused {
+struct RejectedItems {
     result: BulkResult,
 }
 
-impl Refused {
+impl RejectedItems {
     fn add(&mut self, index: u64, error: &Error) {
         self.result.add_rejected(error.code().as_str(), 1);
         if self.result.errors.len() < ERRORS_MAX {
@@ -314,20 +338,20 @@ impl Refused {
     }
 
     /// Adds these items to the engine's result. All indexes then refer to the caller's sequence of items.
-    fn merge(self, mut done: BulkResult) -> BulkResult {
-        for error in &mut done.errors {
-            for refused in &self.result.errors {
-                if refused.index <= error.index {
+    fn merge(self, mut result: BulkResult) -> BulkResult {
+        for error in &mut result.errors {
+            for rejected in &self.result.errors {
+                if rejected.index <= error.index {
                     error.index += 1;
                 }
             }
         }
-        for counted in &self.result.causes {
-            done.add_rejected(&counted.cause, counted.count);
+        for cause in &self.result.causes {
+            result.add_rejected(&cause.cause, cause.count);
         }
-        done.errors.extend(self.result.errors);
-        done.errors.sort_by_key(|error| error.index);
-        done.errors.truncate(ERRORS_MAX);
-        done
+        result.errors.extend(self.result.errors);
+        result.errors.sort_by_key(|error| error.index);
+        result.errors.truncate(ERRORS_MAX);
+        result
     }
 }

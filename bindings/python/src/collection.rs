@@ -6,38 +6,38 @@ use std::sync::Arc;
 
 use blockdb::{
     Aggregate, Document, EraseOptions, ErasedRevisions, FindQuery, FindVerifiedOptions, KeyRange,
-    Keyed, ProveFindOptions, ProveOptions, Tally,
+    Keyed, ProveFindOptions, ProveOptions, QueryWarnings,
 };
 use blockdb_transfer::files::check_output;
 use pyo3::prelude::*;
 
 use crate::answers;
-use crate::argument::{Arg, Key, place};
-use crate::bulk::Bulk;
-use crate::database::Home;
-use crate::error::{OrRaise, raise, told};
+use crate::argument::{Arg, KeyArg, position};
+use crate::bulk::BulkInsertCall;
+use crate::database::DatabaseHandle;
+use crate::error::{OrRaise, raise, to_json};
 use crate::feed::Feed;
-use crate::fork::Owned;
-use crate::periods::{self, Text};
-use crate::record::Model;
-use crate::scan::{Answer, least};
+use crate::fork::ProcessLocal;
+use crate::periods::{self, OptionalText};
+use crate::record::DocumentModel;
+use crate::scan::{Answer, min_limit};
 use crate::value;
-use crate::wait::{Given, Reply};
-use crate::warning::Warned;
+use crate::wait::{CallOutput, CallResult};
+use crate::warning::WithWarnings;
 
 /// The native part of `blockdb.Collection`.
 #[pyclass(frozen, module = "blockdb._native")]
-pub struct Collection(Owned<Handle>);
+pub struct Collection(ProcessLocal<CollectionHandle>);
 
 /// A collection of one process.
-pub struct Handle {
-    home: Arc<Home>,
+pub struct CollectionHandle {
+    database: Arc<DatabaseHandle>,
     collection: blockdb::Collection,
     /// The type of its documents.
-    model: Model,
+    model: DocumentModel,
 }
 
-impl Deref for Handle {
+impl Deref for CollectionHandle {
     type Target = blockdb::Collection;
 
     fn deref(&self) -> &blockdb::Collection {
@@ -46,35 +46,35 @@ impl Deref for Handle {
 }
 
 impl Collection {
-    pub fn new(home: &Arc<Home>, name: &str, model: Model) -> Self {
-        let collection = home.db.collection(name);
-        let handle = Arc::new(Handle { home: home.clone(), collection, model });
-        Collection(Owned::renewed_by(handle, Handle::renewed))
+    pub fn new(database: &Arc<DatabaseHandle>, name: &str, model: DocumentModel) -> Self {
+        let collection = database.db.collection(name);
+        let handle = Arc::new(CollectionHandle { database: database.clone(), collection, model });
+        Collection(ProcessLocal::with_reopen(handle, CollectionHandle::reopen_after_fork))
     }
 
     /// Makes a call that may block.
-    pub fn call<T: Reply>(
+    pub fn call<T: CallOutput>(
         &self,
         py: Python<'_>,
         timeout_ms: Option<u64>,
-        mut act: impl FnMut(&Handle) -> blockdb::Result<T> + Send + 'static,
-    ) -> Given {
+        mut operation: impl FnMut(&CollectionHandle) -> blockdb::Result<T> + Send + 'static,
+    ) -> CallResult {
         let handle = self.0.get().or_raise(py)?.clone();
-        handle.home.style.call(py, timeout_ms, move || act(&handle))
+        handle.database.mode.call(py, timeout_ms, move || operation(&handle))
     }
 }
 
-impl Handle {
+impl CollectionHandle {
     /// The same handle for a forked process.
-    fn renewed(&self) -> blockdb::Result<Arc<Handle>> {
-        let home = self.home.renewed()?;
-        let collection = home.db.collection(self.collection.name());
-        Ok(Arc::new(Handle { home, collection, model: self.model.clone() }))
+    fn reopen_after_fork(&self) -> blockdb::Result<Arc<CollectionHandle>> {
+        let database = self.database.reopen_after_fork()?;
+        let collection = database.db.collection(self.collection.name());
+        Ok(Arc::new(CollectionHandle { database, collection, model: self.model.clone() }))
     }
 }
 
 /// Builds a query from its Python arguments.
-pub fn query(
+pub fn build_query(
     filter: Option<&Bound<'_, PyAny>>,
     sort: &[String],
     fields: &[String],
@@ -90,7 +90,7 @@ pub fn query(
 }
 
 /// Reads the description of groups. Its names are those of the engine.
-pub fn aggregate(query: &Bound<'_, PyAny>) -> blockdb::Result<Aggregate> {
+pub fn parse_aggregate(query: &Bound<'_, PyAny>) -> blockdb::Result<Aggregate> {
     Document::from_value(&value::filter("query", query)?)?.deserialize()
 }
 
@@ -100,32 +100,32 @@ impl Collection {
         &self,
         py: Python<'_>,
         document: &Bound<'_, PyAny>,
-        key: Key<Option<String>>,
+        key: KeyArg<Option<String>>,
         timeout_ms: Arg<Option<u64>>,
-    ) -> Given {
+    ) -> CallResult {
         let handle = self.0.get().or_raise(py)?.clone();
-        let item = Keyed { key: key.0, document: handle.model.document(document)? };
-        let home = handle.home.clone();
-        let insert = move || Ok(handle.model.record(handle.insert(item.clone())?));
-        home.write(py, timeout_ms.0, insert)
+        let item = Keyed { key: key.0, document: handle.model.to_document(document)? };
+        let database = handle.database.clone();
+        let insert = move || Ok(handle.model.wrap_record(handle.insert(item.clone())?));
+        database.write(py, timeout_ms.0, insert)
     }
 
     fn put(
         &self,
         py: Python<'_>,
-        key: Key<String>,
+        key: KeyArg<String>,
         document: &Bound<'_, PyAny>,
         expect: Arg<Option<u64>>,
         timeout_ms: Arg<Option<u64>>,
-    ) -> Given {
+    ) -> CallResult {
         let handle = self.0.get().or_raise(py)?.clone();
-        let document = handle.model.document(document)?;
-        let home = handle.home.clone();
+        let document = handle.model.to_document(document)?;
+        let database = handle.database.clone();
         let put = move || {
             let record = handle.put(&key.0, document.clone(), expect.0)?;
-            Ok(handle.model.record(record))
+            Ok(handle.model.wrap_record(record))
         };
-        home.write(py, timeout_ms.0, put)
+        database.write(py, timeout_ms.0, put)
     }
 
     fn insert_many(
@@ -134,60 +134,69 @@ impl Collection {
         items: &Bound<'_, PyAny>,
         batch: Arg<Option<usize>>,
         skip: Arg<bool>,
-    ) -> Given {
+    ) -> CallResult {
         let handle = self.0.get().or_raise(py)?;
-        let bulk =
-            Bulk::new(handle.collection.clone(), handle.model.clone(), items, batch.0, skip.0)?;
-        bulk.insert(py, handle.home.style)
+        let bulk = BulkInsertCall::new(
+            handle.collection.clone(),
+            handle.model.clone(),
+            items,
+            batch.0,
+            skip.0,
+        )?;
+        bulk.insert(py, handle.database.mode)
     }
 
     #[pyo3(signature = (key, revision, as_of=None))]
     fn get(
         &self,
         py: Python<'_>,
-        key: Key<String>,
+        key: KeyArg<String>,
         revision: Arg<Option<u64>>,
         as_of: Option<&Bound<'_, PyAny>>,
-    ) -> Given {
-        let as_of = place("as_of", as_of)?;
+    ) -> CallResult {
+        let as_of = position("as_of", as_of)?;
         if as_of != blockdb::LogBound::Open {
             return self.call(py, None, move |collection| {
                 let warnings = collection.warnings_at(as_of)?;
                 let found = collection.get_given(&key.0, revision.0, as_of)?;
-                Ok(Warned(found.map(|record| collection.model.record(record)), warnings.into()))
+                Ok(WithWarnings(
+                    found.map(|record| collection.model.wrap_record(record)),
+                    warnings.into(),
+                ))
             });
         }
         let handle = self.0.get().or_raise(py)?;
-        if handle.home.reads_in_place() {
+        if handle.database.reads_inline() {
             // This is the most frequent call, so it borrows the handle.
             return match py.detach(|| handle.get_given(&key.0, revision.0, as_of)) {
-                Ok(Some(record)) => Ok(Py::new(py, handle.model.record(record))?.into_any()),
+                Ok(Some(record)) => Ok(Py::new(py, handle.model.wrap_record(record))?.into_any()),
                 Ok(None) => Ok(py.None()),
                 Err(error) => Err(raise(py, &error)),
             };
         }
-        let home = &handle.home;
+        let database = &handle.database;
         let handle = handle.clone();
         let key = key.0;
-        home.read(py, move || {
+        database.read(py, move || {
             let found = handle.collection.get_given(&key, revision.0, as_of)?;
-            Ok(found.map(|record| handle.model.record(record)))
+            Ok(found.map(|record| handle.model.wrap_record(record)))
         })
     }
 
-    fn get_many(&self, py: Python<'_>, keys: Arg<Vec<String>>) -> Given {
+    fn get_many(&self, py: Python<'_>, keys: Arg<Vec<String>>) -> CallResult {
         self.call(py, None, move |collection| {
             let keys: Vec<&str> = keys.0.iter().map(String::as_str).collect();
             let found = collection.get_many(&keys)?.into_iter();
-            let found = found.map(|record| record.map(|record| collection.model.record(record)));
+            let found =
+                found.map(|record| record.map(|record| collection.model.wrap_record(record)));
             Ok(found.collect::<Vec<_>>())
         })
     }
 
-    fn history(&self, py: Python<'_>, key: Key<String>) -> Given {
+    fn history(&self, py: Python<'_>, key: KeyArg<String>) -> CallResult {
         self.call(py, None, move |collection| {
             let found = collection.history(&key.0)?.into_iter();
-            Ok(found.map(|record| collection.model.record(record)).collect::<Vec<_>>())
+            Ok(found.map(|record| collection.model.wrap_record(record)).collect::<Vec<_>>())
         })
     }
 
@@ -203,7 +212,7 @@ impl Collection {
         reverse: Arg<bool>,
         as_of: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Answer> {
-        let as_of = place("as_of", as_of)?;
+        let as_of = position("as_of", as_of)?;
         let handle = self.0.get().or_raise(py)?;
         let scan = handle.collection.scan_range(KeyRange::between(
             prefix.0.unwrap_or_default(),
@@ -212,22 +221,22 @@ impl Collection {
             reverse.0,
         ));
         let scan = scan.as_of(as_of);
-        let style = handle.home.style;
+        let mode = handle.database.mode;
         let model = &handle.model;
-        let tally = Tally::default();
-        let warnings = tally.clone();
+        let warning_sink = QueryWarnings::default();
+        let warnings = warning_sink.clone();
         let collection = handle.collection.clone();
-        let answer = Answer::of_records(style, model, move |first| {
+        let result = Answer::from_records(mode, model, move |read_limit| {
             warnings.add(collection.warnings_at(as_of)?);
-            match least(limit.0, first) {
+            match min_limit(limit.0, read_limit) {
                 Some(limit) => scan.clone().limit(limit).iter(),
                 None => scan.iter(),
             }
         });
-        Ok(answer
-            .warning_of(tally)
-            .limited_to(limit.0)
-            .of_collection(&handle.collection, Vec::new()))
+        Ok(result
+            .with_warnings(warning_sink)
+            .with_limit(limit.0)
+            .with_collection(&handle.collection, Vec::new()))
     }
 
     #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
@@ -244,20 +253,24 @@ impl Collection {
         skip: Arg<u64>,
     ) -> PyResult<Answer> {
         let handle = self.0.get().or_raise(py)?;
-        let tally = Tally::default();
-        let query =
-            query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0).tallying(&tally);
+        let warning_sink = QueryWarnings::default();
+        let query = build_query(filter, &sort.0, &fields.0, None)
+            .or_raise(py)?
+            .skip(skip.0)
+            .tallying(&warning_sink);
         let find = handle
             .collection
-            .find_as(query.as_of(place("as_of", as_of)?).all_revisions(all_revisions.0));
-        let style = handle.home.style;
-        let model = handle.model.of_fields(&fields.0);
-        let answer = Answer::of_records(style, &model, move |first| match least(limit.0, first) {
-            Some(limit) => find.clone().limit(limit).iter(),
-            None => find.iter(),
+            .find_as(query.as_of(position("as_of", as_of)?).all_revisions(all_revisions.0));
+        let mode = handle.database.mode;
+        let model = handle.model.for_fields(&fields.0);
+        let result = Answer::from_records(mode, &model, move |read_limit| {
+            match min_limit(limit.0, read_limit) {
+                Some(limit) => find.clone().limit(limit).iter(),
+                None => find.iter(),
+            }
         });
-        let answer = answer.of_query(handle.home.reads_in_place(), tally);
-        Ok(answer.limited_to(limit.0).of_collection(&handle.collection, fields.0))
+        let result = result.for_query(handle.database.reads_inline(), warning_sink);
+        Ok(result.with_limit(limit.0).with_collection(&handle.collection, fields.0))
     }
 
     #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
@@ -273,18 +286,18 @@ impl Collection {
         as_of: Option<&Bound<'_, PyAny>>,
         all_revisions: Arg<bool>,
         skip: Arg<u64>,
-    ) -> Given {
-        let query = query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0);
-        let query = query.as_of(place("as_of", as_of)?).all_revisions(all_revisions.0);
+    ) -> CallResult {
+        let query = build_query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0);
+        let query = query.as_of(position("as_of", as_of)?).all_revisions(all_revisions.0);
         self.call(py, None, move |collection| {
-            let tally = Tally::default();
+            let warning_sink = QueryWarnings::default();
             let page = collection
                 .find_as(query.clone())
-                .tallying(&tally)
+                .tallying(&warning_sink)
                 .page(limit.0, cursor.0.as_deref())?;
-            let model = collection.model.of_fields(&fields.0);
-            let records = page.records.into_iter().map(|record| model.record(record));
-            Ok(Warned((records.collect::<Vec<_>>(), page.next_cursor), tally))
+            let model = collection.model.for_fields(&fields.0);
+            let records = page.records.into_iter().map(|record| model.wrap_record(record));
+            Ok(WithWarnings((records.collect::<Vec<_>>(), page.next_cursor), warning_sink))
         })
     }
 
@@ -300,10 +313,12 @@ impl Collection {
         as_of: Option<&Bound<'_, PyAny>>,
         all_revisions: Arg<bool>,
         skip: Arg<u64>,
-    ) -> Given {
-        let query = query(filter, &sort.0, &fields.0, limit.0).or_raise(py)?.skip(skip.0);
-        let query = query.as_of(place("as_of", as_of)?).all_revisions(all_revisions.0);
-        self.call(py, None, move |events| told(&events.find_as(query.clone()).explain()?))
+    ) -> CallResult {
+        let query = build_query(filter, &sort.0, &fields.0, limit.0).or_raise(py)?.skip(skip.0);
+        let query = query.as_of(position("as_of", as_of)?).all_revisions(all_revisions.0);
+        self.call(py, None, move |collection| {
+            to_json(&collection.find_as(query.clone()).explain()?)
+        })
     }
 
     #[pyo3(signature = (filter, as_of=None, all_revisions=Arg(false)))]
@@ -313,23 +328,26 @@ impl Collection {
         filter: Option<&Bound<'_, PyAny>>,
         as_of: Option<&Bound<'_, PyAny>>,
         all_revisions: Arg<bool>,
-    ) -> Given {
-        let query = query(filter, &[], &[], None)
+    ) -> CallResult {
+        let query = build_query(filter, &[], &[], None)
             .or_raise(py)?
-            .as_of(place("as_of", as_of)?)
+            .as_of(position("as_of", as_of)?)
             .all_revisions(all_revisions.0);
         self.call(py, None, move |collection| {
-            let tally = Tally::default();
-            Ok(Warned(collection.find_as(query.clone()).tallying(&tally).count()?, tally))
+            let warning_sink = QueryWarnings::default();
+            Ok(WithWarnings(
+                collection.find_as(query.clone()).tallying(&warning_sink).count()?,
+                warning_sink,
+            ))
         })
     }
 
-    fn aggregate(&self, py: Python<'_>, query: &Bound<'_, PyAny>) -> Given {
-        let query = aggregate(query).or_raise(py)?;
+    fn aggregate(&self, py: Python<'_>, query: &Bound<'_, PyAny>) -> CallResult {
+        let query = parse_aggregate(query).or_raise(py)?;
         self.call(py, None, move |collection| {
-            let tally = Tally::default();
-            let groups = collection.aggregate_tallying(&query, &tally)?.into_iter();
-            Ok(Warned(groups.map(value::Dict).collect::<Vec<_>>(), tally))
+            let warning_sink = QueryWarnings::default();
+            let groups = collection.aggregate_tallying(&query, &warning_sink)?.into_iter();
+            Ok(WithWarnings(groups.map(value::DocumentDict).collect::<Vec<_>>(), warning_sink))
         })
     }
 
@@ -341,12 +359,12 @@ impl Collection {
         limit: Arg<Option<u64>>,
     ) -> PyResult<Answer> {
         let handle = self.0.get().or_raise(py)?.clone();
-        let after = place("after", after)?;
-        let until = place("until", until)?;
+        let after = position("after", after)?;
+        let until = position("until", until)?;
         let limit = limit.0.map_or(usize::MAX, |limit| limit.try_into().unwrap_or(usize::MAX));
-        let style = handle.home.style;
+        let mode = handle.database.mode;
         let model = handle.model.clone();
-        Ok(Answer::of_records(style, &model, move |_| {
+        Ok(Answer::from_records(mode, &model, move |_| {
             let records = handle.changes(after, until)?;
             Ok(Box::new(records.take(limit)))
         }))
@@ -357,9 +375,9 @@ impl Collection {
         py: Python<'_>,
         after: Option<&Bound<'_, PyAny>>,
         filter: Option<&Bound<'_, PyAny>>,
-    ) -> Given {
-        let style = self.0.get().or_raise(py)?.home.style;
-        let after = place("after", after)?;
+    ) -> CallResult {
+        let mode = self.0.get().or_raise(py)?.database.mode;
+        let after = position("after", after)?;
         let filter =
             filter.map(|filter| value::filter("filter", filter)).transpose().or_raise(py)?;
         self.call(py, None, move |collection| {
@@ -367,7 +385,7 @@ impl Collection {
                 Some(filter) => collection.watch_matching(after, filter.clone())?,
                 None => collection.watch(after)?,
             };
-            Ok(Feed::new(style, collection.model.clone(), watch))
+            Ok(Feed::new(mode, collection.model.clone(), watch))
         })
     }
 
@@ -375,13 +393,13 @@ impl Collection {
     fn prove(
         &self,
         py: Python<'_>,
-        key: Key<String>,
+        key: KeyArg<String>,
         revision: Arg<Option<u64>>,
         since: Arg<Option<String>>,
         block: Arg<bool>,
         cose: Arg<bool>,
         timeout_ms: Arg<Option<u64>>,
-    ) -> Given {
+    ) -> CallResult {
         let options =
             ProveOptions { revision: revision.0, since: since.0, block: block.0, cose: cose.0 };
         self.call(py, timeout_ms.0, move |collection| collection.prove_with(&key.0, &options))
@@ -393,9 +411,9 @@ impl Collection {
         witnesses: Arg<Vec<String>>,
         policy: Arg<String>,
         timeout_ms: Arg<Option<u64>>,
-    ) -> Given {
+    ) -> CallResult {
         self.call(py, timeout_ms.0, move |collection| {
-            told(&blockdb_audit::cosigning::ask_now(collection, &witnesses.0, &policy.0)?)
+            to_json(&blockdb_audit::cosigning::ask_now(collection, &witnesses.0, &policy.0)?)
         })
     }
 
@@ -404,18 +422,18 @@ impl Collection {
         py: Python<'_>,
         note: Arg<String>,
         timeout_ms: Arg<Option<u64>>,
-    ) -> Given {
-        self.call(py, timeout_ms.0, move |collection| told(&collection.verify_against(&note.0)?))
+    ) -> CallResult {
+        self.call(py, timeout_ms.0, move |collection| to_json(&collection.verify_against(&note.0)?))
     }
 
     fn get_verified(
         &self,
         py: Python<'_>,
-        key: Key<String>,
+        key: KeyArg<String>,
         timeout_ms: Arg<Option<u64>>,
-    ) -> Given {
+    ) -> CallResult {
         self.call(py, timeout_ms.0, move |collection| {
-            Ok(collection.model.record(collection.get_verified(&key.0)?))
+            Ok(collection.model.wrap_record(collection.get_verified(&key.0)?))
         })
     }
 
@@ -430,10 +448,10 @@ impl Collection {
         until: Arg<Option<u64>>,
     ) -> PyResult<Answer> {
         let handle = self.0.get().or_raise(py)?.clone();
-        let style = handle.home.style;
+        let mode = handle.database.mode;
         let model = handle.model.clone();
         let scan = move |_| handle.scan_verified(after.0, until.0);
-        Ok(Answer::of_records(style, &model, scan))
+        Ok(Answer::from_records(mode, &model, scan))
     }
 
     #[allow(clippy::too_many_arguments, reason = "one per Python argument")]
@@ -448,7 +466,7 @@ impl Collection {
         since: Arg<Option<String>>,
         last: Arg<bool>,
         timeout_ms: Arg<Option<u64>>,
-    ) -> Given {
+    ) -> CallResult {
         let filter = answers::filter(filter)?;
         let options = ProveFindOptions {
             history: history.0,
@@ -473,10 +491,10 @@ impl Collection {
         let filter = answers::filter(filter)?;
         let options = FindVerifiedOptions { history: history.0, as_of_seq: as_of_seq.0 };
         let handle = self.0.get().or_raise(py)?.clone();
-        let style = handle.home.style;
+        let mode = handle.database.mode;
         let model = handle.model.clone();
         let find = move |_| handle.find_verified(filter.clone(), options);
-        Ok(Answer::of_records(style, &model, find))
+        Ok(Answer::from_records(mode, &model, find))
     }
 
     fn count_verified(
@@ -485,10 +503,10 @@ impl Collection {
         filter: &Bound<'_, PyAny>,
         sum: Arg<Option<String>>,
         timeout_ms: Arg<Option<u64>>,
-    ) -> Given {
+    ) -> CallResult {
         let filter = answers::filter(filter)?;
         self.call(py, timeout_ms.0, move |collection| {
-            told(&collection.count_verified(filter.clone(), sum.0.as_deref())?)
+            to_json(&collection.count_verified(filter.clone(), sum.0.as_deref())?)
         })
     }
 
@@ -500,7 +518,7 @@ impl Collection {
         revision: Arg<Option<u64>>,
         all_revisions: Arg<bool>,
         background: Arg<bool>,
-    ) -> Given {
+    ) -> CallResult {
         let options = EraseOptions {
             revisions: ErasedRevisions::of(revision.0, all_revisions.0),
             reason: reason.0,
@@ -508,7 +526,7 @@ impl Collection {
         };
         self.call(py, None, move |collection| {
             let keys: Vec<&str> = keys.0.iter().map(String::as_str).collect();
-            told(&collection.erase(&keys, &options)?)
+            to_json(&collection.erase(&keys, &options)?)
         })
     }
 
@@ -516,21 +534,21 @@ impl Collection {
         &self,
         py: Python<'_>,
         path: Arg<PathBuf>,
-        since: Text,
-        until: Text,
-        time_zone: Text,
-        verifier_key: Text,
-    ) -> Given {
+        since: OptionalText,
+        until: OptionalText,
+        time_zone: OptionalText,
+        verifier_key: OptionalText,
+    ) -> CallResult {
         let options = periods::options(since, until, time_zone, verifier_key);
-        self.call(py, None, move |events| {
-            told(&blockdb_evidence::prove_period(events, &path.0, &options)?)
+        self.call(py, None, move |collection| {
+            to_json(&blockdb_evidence::prove_period(collection, &path.0, &options)?)
         })
     }
 
-    fn export_tlog(&self, py: Python<'_>, path: Arg<PathBuf>) -> Given {
-        self.call(py, None, move |events| {
+    fn export_tlog(&self, py: Python<'_>, path: Arg<PathBuf>) -> CallResult {
+        self.call(py, None, move |collection| {
             check_output(&path.0)?;
-            told(&events.export_tlog(&path.0, &|_, _| {})?)
+            to_json(&collection.export_tlog(&path.0, &|_, _| {})?)
         })
     }
 }

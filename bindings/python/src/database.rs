@@ -14,80 +14,88 @@ use blockdb_transfer::files::check_output;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-use crate::argument::{Arg, items, time};
+use crate::argument::{Arg, iterate, time};
 use crate::collection::Collection;
-use crate::error::{OrRaise, told};
+use crate::error::{OrRaise, to_json};
 use crate::feed::Feed;
-use crate::fork::Owned;
-use crate::origin::{Origin, absolute, absolute_if_file};
-use crate::record::{Model, Record};
+use crate::fork::ProcessLocal;
+use crate::record::{DocumentModel, Record};
+use crate::reopen::{Reopener, absolute, absolute_if_file};
 use crate::scan::Answer;
 use crate::transaction::Transaction;
-use crate::wait::{Given, Nothing, Reply, Style};
+use crate::wait::{CallMode, CallOutput, CallResult, NoneResult};
 use crate::{transfer, value};
 
 /// The native part of `blockdb.Database`.
 #[pyclass(frozen, module = "blockdb._native")]
-pub struct Database(pub Owned<Home>);
+pub struct Database(pub ProcessLocal<DatabaseHandle>);
 
 /// A database, with the state that decides whether a call may block.
-pub struct Home {
+pub struct DatabaseHandle {
     /// The handle that the collections and transactions of this database share.
     pub db: Db,
     /// How the calls of its handles return their results.
-    pub style: Style,
+    pub mode: CallMode,
     /// The database is on a server or in another process, so every call may block.
     is_remote: bool,
     /// Writes wait until the disk is synced.
-    syncs: bool,
+    syncs_writes: bool,
     /// Number of open transactions. A write may have to wait for their locks.
-    pub transactions: AtomicUsize,
+    pub open_transactions: AtomicUsize,
     /// Opens the database again in a forked process.
-    origin: Arc<Origin>,
+    reopener: Arc<Reopener>,
 }
 
-impl Home {
-    fn new(db: Db, style: Style, syncs: bool, origin: Arc<Origin>) -> Home {
+impl DatabaseHandle {
+    fn new(db: Db, mode: CallMode, syncs_writes: bool, reopener: Arc<Reopener>) -> DatabaseHandle {
         let is_remote = !db.is_embedded();
-        let transactions = AtomicUsize::new(0);
-        Home { db, style, is_remote, syncs, transactions, origin }
+        let open_transactions = AtomicUsize::new(0);
+        DatabaseHandle { db, mode, is_remote, syncs_writes, open_transactions, reopener }
     }
 
     fn into_database(self) -> Database {
-        Database(Owned::renewed_by(Arc::new(self), Home::renewed))
+        Database(ProcessLocal::with_reopen(Arc::new(self), DatabaseHandle::reopen_after_fork))
     }
 
     /// The same database for a forked process.
-    pub fn renewed(&self) -> blockdb::Result<Arc<Home>> {
-        self.origin.home(|db| Home::new(db, self.style, self.syncs, self.origin.clone()))
+    pub fn reopen_after_fork(&self) -> blockdb::Result<Arc<DatabaseHandle>> {
+        self.reopener.get_or_open(|db| {
+            DatabaseHandle::new(db, self.mode, self.syncs_writes, self.reopener.clone())
+        })
     }
 
     /// Whether the calling thread reads a record itself.
-    pub fn reads_in_place(&self) -> bool {
-        !self.is_remote && self.style == Style::Blocking
+    pub fn reads_inline(&self) -> bool {
+        !self.is_remote && self.mode == CallMode::Blocking
     }
 
     /// Reads one record. This blocks only if the database is on a server.
-    pub fn read<T: Reply>(
+    pub fn read<T: CallOutput>(
         &self,
         py: Python<'_>,
-        act: impl FnMut() -> blockdb::Result<T> + Send + 'static,
-    ) -> Given {
-        if self.is_remote { self.style.brief(py, act) } else { self.style.quick(py, act) }
+        operation: impl FnMut() -> blockdb::Result<T> + Send + 'static,
+    ) -> CallResult {
+        if self.is_remote {
+            self.mode.call_brief(py, operation)
+        } else {
+            self.mode.call_non_blocking(py, operation)
+        }
     }
 
     /// Writes one record.
-    pub fn write<T: Reply>(
+    pub fn write<T: CallOutput>(
         &self,
         py: Python<'_>,
         timeout_ms: Option<u64>,
-        act: impl FnMut() -> blockdb::Result<T> + Send + 'static,
-    ) -> Given {
-        let waits = self.is_remote || self.syncs || self.transactions.load(Ordering::Relaxed) > 0;
+        operation: impl FnMut() -> blockdb::Result<T> + Send + 'static,
+    ) -> CallResult {
+        let may_wait = self.is_remote
+            || self.syncs_writes
+            || self.open_transactions.load(Ordering::Relaxed) > 0;
         match timeout_ms {
-            Some(_) => self.style.call(py, timeout_ms, act),
-            None if waits => self.style.brief(py, act),
-            None => self.style.quick(py, act),
+            Some(_) => self.mode.call(py, timeout_ms, operation),
+            None if may_wait => self.mode.call_brief(py, operation),
+            None => self.mode.call_non_blocking(py, operation),
         }
     }
 }
@@ -108,7 +116,7 @@ pub fn open(
     master_key: Arg<Option<&str>>,
     shared: Arg<bool>,
     awaited: Arg<bool>,
-) -> Given {
+) -> CallResult {
     let durability = Durability::parse(durability.0).or_raise(py)?;
     let verifier_key = verifier_key.0.map(absolute_if_file);
     let master_key = master_key.0.map(absolute_if_file);
@@ -128,17 +136,23 @@ pub fn open(
         }
         if shared.0 { blockdb_server::shared(options) } else { Ok(options) }
     };
-    let first = options().or_raise(py)?;
+    let initial_options = options().or_raise(py)?;
     let dir = absolute(path.0.clone());
-    let origin = match (shared.0, read_only.0) {
-        (true, _) => Origin::new(move || options()?.join_later(&dir)),
-        (false, true) => Origin::new(move || options()?.open(&dir)),
-        (false, false) => Origin::of_parent(&path.0),
+    let reopener = match (shared.0, read_only.0) {
+        (true, _) => Reopener::new(move || options()?.join_later(&dir)),
+        (false, true) => Reopener::new(move || options()?.open(&dir)),
+        (false, false) => Reopener::parent_only(&path.0),
     };
-    let style = Style::of(awaited.0);
-    let syncs = matches!(durability, Durability::Sync);
-    style.call(py, None, move || {
-        Ok(Home::new(first.open(&path.0)?, style, syncs, origin.clone()).into_database())
+    let mode = CallMode::from_awaited(awaited.0);
+    let syncs_writes = matches!(durability, Durability::Sync);
+    mode.call(py, None, move || {
+        Ok(DatabaseHandle::new(
+            initial_options.open(&path.0)?,
+            mode,
+            syncs_writes,
+            reopener.clone(),
+        )
+        .into_database())
     })
 }
 
@@ -155,7 +169,7 @@ pub fn connect(
     ca: Arg<Option<PathBuf>>,
     reads: Arg<Option<&str>>,
     awaited: Arg<bool>,
-) -> Given {
+) -> CallResult {
     let reads = reads.0.map(str::parse).transpose().or_raise(py)?;
     state.0.as_deref().map(check_output).transpose().or_raise(py)?;
     let verifier_key = verifier_key.0.map(absolute_if_file);
@@ -173,21 +187,21 @@ pub fn connect(
         }
         options
     };
-    let mut first = options();
+    let mut initial_options = options();
     if let Some(token) = token.0 {
-        first = first.token(token);
+        initial_options = initial_options.token(token);
     }
     if let Some(ca) = ca.0 {
-        first = first.ca(&ca.to_string_lossy());
+        initial_options = initial_options.ca(&ca.to_string_lossy());
     }
-    let style = Style::of(awaited.0);
-    style.call(py, None, move || {
-        let db = first.connect(&urls.0)?;
+    let mode = CallMode::from_awaited(awaited.0);
+    mode.call(py, None, move || {
+        let db = initial_options.connect(&urls.0)?;
         let options = options.clone();
         let urls = urls.0.clone();
-        let security = first.security()?;
-        let origin = Origin::new(move || options().connect_later(&urls, &security));
-        Ok(Home::new(db, style, true, origin).into_database())
+        let security = initial_options.security()?;
+        let reopener = Reopener::new(move || options().connect_later(&urls, &security));
+        Ok(DatabaseHandle::new(db, mode, true, reopener).into_database())
     })
 }
 
@@ -201,24 +215,24 @@ pub fn restore(
     at: Option<&Bound<'_, PyAny>>,
     erasures: Arg<Option<String>>,
     awaited: Arg<bool>,
-) -> Given {
+) -> CallResult {
     let time = time("at", at)?;
-    Style::of(awaited.0).call(py, None, move || {
+    CallMode::from_awaited(awaited.0).call(py, None, move || {
         check_output(&path.0)?;
         let blocks: Vec<(&str, u64)> = blocks.0.iter().map(|(name, id)| (&**name, *id)).collect();
         let options = Options::new().apply_erasures(erasures.0.as_deref());
-        let chosen =
+        let restore_options =
             blockdb_storage::RestoreOptions { blocks: &blocks, at: time, ..Default::default() };
-        told(&blockdb_storage::restore(&options, &backup.0, &path.0, &chosen)?)
+        to_json(&blockdb_storage::restore(&options, &backup.0, &path.0, &restore_options)?)
     })
 }
 
 /// `blockdb.verify_backup`
 #[pyfunction]
-pub fn verify_backup(py: Python<'_>, backup: Arg<PathBuf>, awaited: Arg<bool>) -> Given {
-    Style::of(awaited.0).call(py, None, move || {
+pub fn verify_backup(py: Python<'_>, backup: Arg<PathBuf>, awaited: Arg<bool>) -> CallResult {
+    CallMode::from_awaited(awaited.0).call(py, None, move || {
         let options = blockdb_storage::options();
-        told(&blockdb_storage::verify_backup(&options, &backup.0, &Default::default())?)
+        to_json(&blockdb_storage::verify_backup(&options, &backup.0, &Default::default())?)
     })
 }
 
@@ -229,10 +243,10 @@ pub fn repair(
     path: Arg<PathBuf>,
     collection: Arg<Option<String>>,
     awaited: Arg<bool>,
-) -> Given {
+) -> CallResult {
     let repair =
-        move || told(&blockdb_storage::options().repair(&path.0, collection.0.as_deref())?);
-    Style::of(awaited.0).call(py, None, repair)
+        move || to_json(&blockdb_storage::options().repair(&path.0, collection.0.as_deref())?);
+    CallMode::from_awaited(awaited.0).call(py, None, repair)
 }
 
 /// Converts a list of operations to JSON text. The document of each operation is converted separately, so that the
@@ -240,16 +254,16 @@ pub fn repair(
 fn operation_list(operations: &Bound<'_, PyAny>) -> PyResult<String> {
     let py = operations.py();
     let mut list = Vec::new();
-    for (index, operation) in items("operations", operations)?.enumerate() {
-        let in_place = |error: blockdb::Error| error.note(format!("in operation {index}"));
+    for (index, operation) in iterate("operations", operations)?.enumerate() {
+        let add_index = |error: blockdb::Error| error.note(format!("in operation {index}"));
         let fields = operation?.cast_into::<PyDict>()?.copy()?;
         let document = fields.get_item("document")?;
         if document.is_some() {
             fields.del_item("document")?;
         }
-        let mut text = value::document(&fields).map_err(in_place).or_raise(py)?.to_json();
+        let mut text = value::document(&fields).map_err(add_index).or_raise(py)?.to_json();
         if let Some(document) = document {
-            let document = value::document(&document).map_err(in_place).or_raise(py)?.to_json();
+            let document = value::document(&document).map_err(add_index).or_raise(py)?.to_json();
             text.pop();
             text.push_str(if text.len() > 1 { "," } else { "" });
             text.push_str(&format!("\"document\":{document}}}"));
@@ -270,13 +284,13 @@ enum Listed {
 
 impl Database {
     /// Makes a call that may block.
-    fn call<T: Reply>(
+    fn call<T: CallOutput>(
         &self,
         py: Python<'_>,
-        mut act: impl FnMut(&Db) -> blockdb::Result<T> + Send + 'static,
-    ) -> Given {
-        let home = self.0.get().or_raise(py)?.clone();
-        home.style.call(py, None, move || act(&home.db))
+        mut operation: impl FnMut(&Db) -> blockdb::Result<T> + Send + 'static,
+    ) -> CallResult {
+        let database = self.0.get().or_raise(py)?.clone();
+        database.mode.call(py, None, move || operation(&database.db))
     }
 }
 
@@ -289,12 +303,12 @@ impl Database {
         name: Arg<&str>,
         model: Option<Py<PyAny>>,
     ) -> PyResult<Collection> {
-        Ok(Collection::new(self.0.get().or_raise(py)?, name.0, Model::new(model)))
+        Ok(Collection::new(self.0.get().or_raise(py)?, name.0, DocumentModel::new(model)))
     }
 
     /// A forked process compares the handles of its parent, because its own may not have connected yet.
     fn is_same(&self, other: &Bound<'_, Database>) -> bool {
-        self.0.first().db.is_same_database(&other.get().0.first().db)
+        self.0.original().db.is_same_database(&other.get().0.original().db)
     }
 
     /// Executes an operation by its name, such as `collection.due`. Returns the answer as JSON text.
@@ -304,10 +318,12 @@ impl Database {
         operation: String,
         arguments: &Bound<'_, PyAny>,
         timeout_ms: Arg<Option<u64>>,
-    ) -> Given {
-        let home = self.0.get().or_raise(py)?.clone();
+    ) -> CallResult {
+        let database = self.0.get().or_raise(py)?.clone();
         let arguments = value::document(arguments).or_raise(py)?;
-        home.style.call(py, timeout_ms.0, move || home.db.perform_named(&operation, &arguments))
+        database
+            .mode
+            .call(py, timeout_ms.0, move || database.db.perform_named(&operation, &arguments))
     }
 
     fn import_files(
@@ -316,9 +332,11 @@ impl Database {
         name: Arg<String>,
         files: Arg<Vec<PathBuf>>,
         options: &Bound<'_, PyAny>,
-    ) -> Given {
-        let home = self.0.get().or_raise(py)?.clone();
-        transfer::run(py, home, name.0, options, move |call, db| call.import_files(db, &files.0))
+    ) -> CallResult {
+        let database = self.0.get().or_raise(py)?.clone();
+        transfer::run(py, database, name.0, options, move |call, db| {
+            call.import_files(db, &files.0)
+        })
     }
 
     fn preview_import(
@@ -327,9 +345,11 @@ impl Database {
         name: Arg<String>,
         files: Arg<Vec<PathBuf>>,
         options: &Bound<'_, PyAny>,
-    ) -> Given {
-        let home = self.0.get().or_raise(py)?.clone();
-        transfer::run(py, home, name.0, options, move |call, db| call.preview_import(db, &files.0))
+    ) -> CallResult {
+        let database = self.0.get().or_raise(py)?.clone();
+        transfer::run(py, database, name.0, options, move |call, db| {
+            call.preview_import(db, &files.0)
+        })
     }
 
     fn export_file(
@@ -338,13 +358,13 @@ impl Database {
         name: Arg<String>,
         path: Arg<PathBuf>,
         options: &Bound<'_, PyAny>,
-    ) -> Given {
-        let home = self.0.get().or_raise(py)?.clone();
-        transfer::run(py, home, name.0, options, move |call, db| call.export_file(db, &path.0))
+    ) -> CallResult {
+        let database = self.0.get().or_raise(py)?.clone();
+        transfer::run(py, database, name.0, options, move |call, db| call.export_file(db, &path.0))
     }
 
-    fn collections(&self, py: Python<'_>, prefix: Arg<String>) -> Given {
-        self.call(py, move |db| told(&db.collections(&prefix.0)?))
+    fn collections(&self, py: Python<'_>, prefix: Arg<String>) -> CallResult {
+        self.call(py, move |db| to_json(&db.collections(&prefix.0)?))
     }
 
     fn begin(
@@ -353,15 +373,15 @@ impl Database {
         read_only: Arg<bool>,
         timeout_ms: Arg<u64>,
         lock_timeout_ms: Arg<u64>,
-    ) -> Given {
-        let home = self.0.get().or_raise(py)?;
+    ) -> CallResult {
+        let database = self.0.get().or_raise(py)?;
         let options = TransactionOptions {
             read_only: read_only.0,
             timeout_ms: timeout_ms.0,
             lock_timeout_ms: lock_timeout_ms.0,
         };
-        let of = home.clone();
-        home.read(py, move || Ok(Transaction::new(of.clone(), of.db.begin(options)?)))
+        let owner = database.clone();
+        database.read(py, move || Ok(Transaction::new(owner.clone(), owner.db.begin(options)?)))
     }
 
     fn run(
@@ -370,18 +390,18 @@ impl Database {
         operations: &Bound<'_, PyAny>,
         read_only: Arg<bool>,
         timeout_ms: Arg<u64>,
-    ) -> Given {
+    ) -> CallResult {
         let list = operation_list(operations)?;
         let options = TransactionOptions { read_only: read_only.0, ..Default::default() }
             .timeout_ms(timeout_ms.0);
         self.call(py, move |db| {
-            let done = db.run(&OperationList::from_json(&list)?, options)?;
-            let results = done.results.into_iter().map(|result| match result {
-                OperationResult::Written(written) => told(&written).map(Listed::Written),
+            let outcome = db.run(&OperationList::from_json(&list)?, options)?;
+            let results = outcome.results.into_iter().map(|result| match result {
+                OperationResult::Written(written) => to_json(&written).map(Listed::Written),
                 OperationResult::Read(record) => Ok(Listed::Read(record.map(Record::new))),
             });
             let results: Vec<Listed> = results.collect::<blockdb::Result<_>>()?;
-            Ok((done.transaction, done.timestamp, results))
+            Ok((outcome.transaction, outcome.timestamp, results))
         })
     }
 
@@ -391,15 +411,15 @@ impl Database {
         prefix: Arg<String>,
         after: Arg<Option<String>>,
     ) -> PyResult<Answer> {
-        let home = self.0.get().or_raise(py)?.clone();
-        let style = home.style;
-        Ok(Answer::of_events(style, move || home.db.changes(&prefix.0, after.0.as_deref())))
+        let database = self.0.get().or_raise(py)?.clone();
+        let mode = database.mode;
+        Ok(Answer::from_events(mode, move || database.db.changes(&prefix.0, after.0.as_deref())))
     }
 
-    fn watch(&self, py: Python<'_>, prefix: Arg<String>, after: Arg<Option<String>>) -> Given {
-        let style = self.0.get().or_raise(py)?.style;
+    fn watch(&self, py: Python<'_>, prefix: Arg<String>, after: Arg<Option<String>>) -> CallResult {
+        let mode = self.0.get().or_raise(py)?.mode;
         let watch = move |db: &Db| db.watch(&prefix.0, after.0.as_deref());
-        self.call(py, move |db| Ok(Feed::new(style, Model::default(), watch(db)?)))
+        self.call(py, move |db| Ok(Feed::new(mode, DocumentModel::default(), watch(db)?)))
     }
 
     fn verify(
@@ -410,10 +430,14 @@ impl Database {
         against: Arg<Option<String>>,
         expect: Arg<Option<Vec<u8>>>,
         from_block: Arg<Option<u64>>,
-    ) -> Given {
+    ) -> CallResult {
         let options = VerifyOptions {
             collection: collection.0,
-            verifier_keys: verifier_key.0.map(crate::proof::keys).transpose().or_raise(py)?,
+            verifier_keys: verifier_key
+                .0
+                .map(crate::proof::load_verifier_keys)
+                .transpose()
+                .or_raise(py)?,
             against: against.0,
             expect: expect.0,
             from_block: from_block.0,
@@ -422,7 +446,7 @@ impl Database {
         self.call(py, move |db| {
             // After an interrupt, nothing waits for the result, so end the verification.
             let stop = Some(stop_flag());
-            told(&db.verify(&VerifyOptions { stop, ..options.clone() }, &|_, _| {})?)
+            to_json(&db.verify(&VerifyOptions { stop, ..options.clone() }, &|_, _| {})?)
         })
     }
 
@@ -434,7 +458,7 @@ impl Database {
         verifier_key: Arg<Option<String>>,
         endpoint: Arg<Option<String>>,
         evidence: Arg<Option<PathBuf>>,
-    ) -> Given {
+    ) -> CallResult {
         let not_unicode = |address| blockdb::Error::invalid(format!("{address:?} is not Unicode"));
         let address = address.0.into_os_string().into_string().map_err(not_unicode).or_raise(py)?;
         evidence.0.as_deref().map(check_output).transpose().or_raise(py)?;
@@ -444,30 +468,32 @@ impl Database {
             endpoint: endpoint.0,
             evidence: evidence.0,
         };
-        self.call(py, move |db| told(&blockdb_storage::verify_published(db, &address, &options)?))
-    }
-
-    fn recovery(&self, py: Python<'_>) -> PyResult<Option<String>> {
-        self.0.get().or_raise(py)?.db.recovery().map(told).transpose().or_raise(py)
-    }
-
-    /// Returns the report and its warning.
-    fn backup(&self, py: Python<'_>, path: Arg<PathBuf>) -> Given {
         self.call(py, move |db| {
-            check_output(&path.0)?;
-            let report = db.backup(&path.0)?;
-            Ok((told(&report)?, report.warning()))
+            to_json(&blockdb_storage::verify_published(db, &address, &options)?)
         })
     }
 
-    fn close(&self, py: Python<'_>) -> Given {
-        let first = self.0.first();
+    fn recovery(&self, py: Python<'_>) -> PyResult<Option<String>> {
+        self.0.get().or_raise(py)?.db.recovery().map(to_json).transpose().or_raise(py)
+    }
+
+    /// Returns the report and its warning.
+    fn backup(&self, py: Python<'_>, path: Arg<PathBuf>) -> CallResult {
+        self.call(py, move |db| {
+            check_output(&path.0)?;
+            let report = db.backup(&path.0)?;
+            Ok((to_json(&report)?, report.warning()))
+        })
+    }
+
+    fn close(&self, py: Python<'_>) -> CallResult {
+        let original = self.0.original();
         // A forked process closes only a database of its own. Handlers that run at its exit close all handles.
-        let renewed = first.origin.close();
-        let home = if self.0.is_inherited() { renewed } else { Some(first.clone()) };
-        first.style.call(py, None, move || {
-            home.as_ref().map_or(Ok(()), |home| home.db.close())?;
-            Ok(Nothing)
+        let reopened = original.reopener.close();
+        let database = if self.0.is_inherited() { reopened } else { Some(original.clone()) };
+        original.mode.call(py, None, move || {
+            database.as_ref().map_or(Ok(()), |database| database.db.close())?;
+            Ok(NoneResult)
         })
     }
 }

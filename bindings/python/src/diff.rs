@@ -4,11 +4,11 @@ use blockdb::Document;
 use blockdb::api::calls::blocking;
 use pyo3::prelude::*;
 
-use crate::argument::{Arg, Key, place};
+use crate::argument::{Arg, KeyArg, position};
 use crate::collection::Collection;
 use crate::value;
-use crate::wait::Given;
-use crate::warning::Warned;
+use crate::wait::CallResult;
+use crate::warning::WithWarnings;
 
 /// `Collection.diff`
 #[pyfunction]
@@ -17,11 +17,11 @@ pub fn diff(
     of: &Collection,
     after: Option<&Bound<'_, PyAny>>,
     until: Option<&Bound<'_, PyAny>>,
-    key: Key<Option<String>>,
+    key: KeyArg<Option<String>>,
     limit: Arg<Option<usize>>,
-) -> Given {
-    let after = place("after", after)?;
-    let until = place("until", until)?;
+) -> CallResult {
+    let after = position("after", after)?;
+    let until = position("until", until)?;
     of.call(py, None, move |collection| {
         blocking(|| {
             let warnings = collection.warnings_between(after, until)?;
@@ -31,9 +31,9 @@ pub fn diff(
             };
             let changes = changes.take(limit.0.unwrap_or(usize::MAX));
             changes
-                .map(|change| Document::from_serialize(&change?).map(value::Dict))
+                .map(|change| Document::from_serialize(&change?).map(value::DocumentDict))
                 .collect::<blockdb::Result<Vec<_>>>()
-                .map(|changes| Warned(changes, warnings.into()))
+                .map(|changes| WithWarnings(changes, warnings.into()))
         })
     })
 }
@@ -43,13 +43,13 @@ pub fn diff(
 pub fn diff_revisions(
     py: Python<'_>,
     of: &Collection,
-    key: Key<String>,
+    key: KeyArg<String>,
     from_revision: Arg<Option<u64>>,
     to_revision: Arg<Option<u64>>,
-) -> Given {
+) -> CallResult {
     of.call(py, None, move |collection| {
         let change =
             blocking(|| collection.diff_revisions(&key.0, from_revision.0, to_revision.0))?;
-        Document::from_serialize(&change).map(value::Dict)
+        Document::from_serialize(&change).map(value::DocumentDict)
     })
 }

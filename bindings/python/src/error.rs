@@ -31,6 +31,6 @@ impl<T> OrRaise<T> for blockdb::Result<T> {
 }
 
 /// Serializes a report as JSON text, which `blockdb.results` parses.
-pub fn told<T: serde::Serialize>(report: &T) -> blockdb::Result<String> {
+pub fn to_json<T: serde::Serialize>(report: &T) -> blockdb::Result<String> {
     serde_json::to_string(report).map_err(|error| Error::new(Code::Internal, error.to_string()))
 }

@@ -9,32 +9,32 @@ use pyo3::prelude::*;
 
 use crate::argument::Arg;
 use crate::error::OrRaise;
-use crate::fork::Owned;
-use crate::record::Model;
-use crate::wait::{Given, Style};
+use crate::fork::ProcessLocal;
+use crate::record::DocumentModel;
+use crate::wait::{CallMode, CallResult};
 
 /// A feed of one collection, or of many. Dropping it ends a waiting call.
 #[pyclass(frozen, module = "blockdb._native")]
 pub struct Feed {
-    watch: Owned<Mutex<Watch>>,
+    watch: ProcessLocal<Mutex<Watch>>,
     stopper: Option<Stopper>,
     closed: Arc<AtomicBool>,
-    style: Style,
-    model: Model,
+    style: CallMode,
+    model: DocumentModel,
 }
 
 impl Feed {
-    pub fn new(style: Style, model: Model, watch: Watch) -> Self {
+    pub fn new(style: CallMode, model: DocumentModel, watch: Watch) -> Self {
         let stopper = watch.stopper();
         let closed = Arc::default();
-        Feed { watch: Owned::new(Mutex::new(watch)), stopper, closed, style, model }
+        Feed { watch: ProcessLocal::new(Mutex::new(watch)), stopper, closed, style, model }
     }
 }
 
 #[pymethods]
 impl Feed {
     /// Returns the next records. The result is empty if the time is over, or if the feed or its database was closed.
-    fn next(&self, py: Python<'_>, timeout_ms: Arg<Option<u64>>) -> Given {
+    fn next(&self, py: Python<'_>, timeout_ms: Arg<Option<u64>>) -> CallResult {
         let watch = self.watch.get().or_raise(py)?.clone();
         let closed = self.closed.clone();
         let timeout = timeout_ms.0.map_or(Duration::MAX, Duration::from_millis);
@@ -45,7 +45,7 @@ impl Feed {
             }
             match watch.lock().unwrap_or_else(PoisonError::into_inner).page(timeout) {
                 Ok(events) => {
-                    Ok(events.into_iter().map(|event| model.event(event)).collect::<Vec<_>>())
+                    Ok(events.into_iter().map(|event| model.wrap_event(event)).collect::<Vec<_>>())
                 }
                 Err(error) if error.code() == Code::Closed => {
                     closed.store(true, Ordering::Relaxed);

@@ -14,50 +14,50 @@ use blockdb::hosting::system::close_inherited_locks;
 use blockdb::{Code, Error};
 use pyo3::prelude::*;
 
-use crate::ending;
+use crate::shutdown;
 
-static FORKS: AtomicU64 = AtomicU64::new(0);
-/// The process that `FORKS` describes. 0 until the first call.
-static PROCESS: AtomicU32 = AtomicU32::new(0);
-static CALLS: LazyLock<ArcSwap<Calls>> = LazyLock::new(ArcSwap::default);
+static FORK_GENERATION: AtomicU64 = AtomicU64::new(0);
+/// The process that `FORK_GENERATION` describes. 0 until the first call.
+static PROCESS_ID: AtomicU32 = AtomicU32::new(0);
+static CALL_POOL: LazyLock<ArcSwap<Calls>> = LazyLock::new(ArcSwap::default);
 
 /// Number of forks between the process that started the interpreter and this one.
-pub fn forks() -> u64 {
-    if PROCESS.load(Ordering::Acquire) != std::process::id() {
+pub fn fork_generation() -> u64 {
+    if PROCESS_ID.load(Ordering::Acquire) != std::process::id() {
         Python::try_attach(|py| forked(py).map_err(|error| error.write_unraisable(py, None)));
     }
-    FORKS.load(Ordering::Relaxed)
+    FORK_GENERATION.load(Ordering::Relaxed)
 }
 
 /// The threads for calls of this process.
-pub fn calls() -> Arc<Calls> {
-    forks();
-    CALLS.load_full()
+pub fn call_pool() -> Arc<Calls> {
+    fork_generation();
+    CALL_POOL.load_full()
 }
 
 /// Gives up what this process has inherited, if it is a new one. Python calls this in the child process after a fork.
 #[pyfunction]
 pub fn forked(py: Python<'_>) -> PyResult<()> {
     // No Python code runs while this is locked, so it is free during a fork.
-    static NOTICING: Mutex<()> = Mutex::new(());
-    let noticing = NOTICING.lock().unwrap_or_else(PoisonError::into_inner);
-    let known = PROCESS.load(Ordering::Acquire);
-    let process = std::process::id();
-    if known == 0 || known == process {
-        PROCESS.store(process, Ordering::Release);
+    static FORK_LOCK: Mutex<()> = Mutex::new(());
+    let guard = FORK_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let recorded_pid = PROCESS_ID.load(Ordering::Acquire);
+    let current_pid = std::process::id();
+    if recorded_pid == 0 || recorded_pid == current_pid {
+        PROCESS_ID.store(current_pid, Ordering::Release);
         return Ok(());
     }
-    FORKS.fetch_add(1, Ordering::Relaxed);
+    FORK_GENERATION.fetch_add(1, Ordering::Relaxed);
     // The parent's calls never end here. Dropping them would close its databases.
-    std::mem::forget(CALLS.swap(Arc::default()));
+    std::mem::forget(CALL_POOL.swap(Arc::default()));
     close_inherited_locks();
-    ending::forked();
+    shutdown::reset_after_fork();
     #[cfg(unix)]
-    let sockets = blockdb::hosting::system::inherited();
+    let sockets = blockdb::hosting::system::take_inherited();
     #[cfg(not(unix))]
     let sockets = BTreeMap::new();
-    PROCESS.store(process, Ordering::Release);
-    drop(noticing);
+    PROCESS_ID.store(current_pid, Ordering::Release);
+    drop(guard);
     close_inherited_sockets(py, sockets)
 }
 
@@ -70,9 +70,10 @@ fn close_inherited_sockets(py: Python<'_>, sockets: BTreeMap<i32, u64>) -> PyRes
     let stat = py.import("stat")?;
     for (descriptor, inode) in sockets {
         // The parent may have closed the socket, and used its descriptor for something else.
-        let Ok(found) = os.call_method1("fstat", (descriptor,)) else { continue };
-        let is_socket = stat.call_method1("S_ISSOCK", (found.getattr("st_mode")?,))?.is_truthy()?;
-        if is_socket && found.getattr("st_ino")?.eq(inode)? {
+        let Ok(file_stat) = os.call_method1("fstat", (descriptor,)) else { continue };
+        let is_socket =
+            stat.call_method1("S_ISSOCK", (file_stat.getattr("st_mode")?,))?.is_truthy()?;
+        if is_socket && file_stat.getattr("st_ino")?.eq(inode)? {
             os.call_method1("close", (descriptor,))?;
         }
     }
@@ -80,24 +81,24 @@ fn close_inherited_sockets(py: Python<'_>, sockets: BTreeMap<i32, u64>) -> PyRes
 }
 
 /// Makes the value of a forked process from that of its parent.
-type Renew<T> = fn(&T) -> blockdb::Result<Arc<T>>;
+type ReopenFn<T> = fn(&T) -> blockdb::Result<Arc<T>>;
 
 /// A value that can only be used in the process that created it.
-pub struct Owned<T: Send + Sync> {
+pub struct ProcessLocal<T: Send + Sync> {
     /// The value of the creating process. It is `None` only during `drop`.
     value: Option<Arc<T>>,
     /// The fork generation in which `value` was created.
-    forks: u64,
+    generation: u64,
     /// Creates the replacement for `value` in a forked process.
-    renew: Renew<T>,
+    reopen: ReopenFn<T>,
     /// The value of a forked process.
-    renewed: OnceLock<Box<Owned<T>>>,
+    reopened: OnceLock<Box<ProcessLocal<T>>>,
 }
 
-impl<T: Send + Sync> Owned<T> {
+impl<T: Send + Sync> ProcessLocal<T> {
     /// A value that returns `closed` in a forked process.
     pub fn new(value: T) -> Self {
-        Owned::renewed_by(Arc::new(value), |_| {
+        ProcessLocal::with_reopen(Arc::new(value), |_| {
             Err(Error::new(
                 Code::Closed,
                 "this transaction, query or feed began before this process was forked, and belongs to the parent; \
@@ -106,36 +107,41 @@ impl<T: Send + Sync> Owned<T> {
         })
     }
 
-    /// A value that `renew` replaces in a forked process.
-    pub fn renewed_by(value: Arc<T>, renew: Renew<T>) -> Self {
-        Owned { value: Some(value), forks: forks(), renew, renewed: OnceLock::new() }
+    /// A value that `reopen` replaces in a forked process.
+    pub fn with_reopen(value: Arc<T>, reopen: ReopenFn<T>) -> Self {
+        ProcessLocal {
+            value: Some(value),
+            generation: fork_generation(),
+            reopen,
+            reopened: OnceLock::new(),
+        }
     }
 
     /// Whether the value was created before this process was forked.
     pub fn is_inherited(&self) -> bool {
-        self.forks != forks()
+        self.generation != fork_generation()
     }
 
-    /// The value with which this was created, also if it [is inherited](Owned::is_inherited).
-    pub fn first(&self) -> &Arc<T> {
+    /// The value with which this was created, also if it [is inherited](ProcessLocal::is_inherited).
+    pub fn original(&self) -> &Arc<T> {
         self.value.as_ref().expect("only drop takes the value")
     }
 
     /// Returns the value of this process.
     pub fn get(&self) -> blockdb::Result<&Arc<T>> {
-        let value = self.first();
+        let value = self.original();
         if !self.is_inherited() {
             return Ok(value);
         }
-        if let Some(renewed) = self.renewed.get() {
-            return renewed.get();
+        if let Some(reopened) = self.reopened.get() {
+            return reopened.get();
         }
-        let renewed = Box::new(Owned::renewed_by((self.renew)(value)?, self.renew));
-        self.renewed.get_or_init(|| renewed).get()
+        let reopened = Box::new(ProcessLocal::with_reopen((self.reopen)(value)?, self.reopen));
+        self.reopened.get_or_init(|| reopened).get()
     }
 }
 
-impl<T: Send + Sync> Drop for Owned<T> {
+impl<T: Send + Sync> Drop for ProcessLocal<T> {
     fn drop(&mut self) {
         let value = self.value.take();
         if self.is_inherited() {

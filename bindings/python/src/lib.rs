@@ -23,17 +23,17 @@ mod bulk;
 mod collection;
 mod database;
 mod diff;
-mod ending;
 mod error;
+mod event_loop;
 mod feed;
 mod fork;
 mod logs;
-mod origin;
 mod periods;
-mod port;
 mod proof;
 mod record;
+mod reopen;
 mod scan;
+mod shutdown;
 mod transaction;
 mod transfer;
 mod value;
@@ -69,7 +69,7 @@ mod native {
     #[pymodule_export]
     use crate::diff::{diff, diff_revisions};
     #[pymodule_export]
-    use crate::ending::await_threads;
+    use crate::event_loop::Call;
     #[pymodule_export]
     use crate::feed::Feed;
     #[pymodule_export]
@@ -79,13 +79,13 @@ mod native {
     #[pymodule_export]
     use crate::periods::check_period;
     #[pymodule_export]
-    use crate::port::Call;
-    #[pymodule_export]
     use crate::proof::{check, unpack};
     #[pymodule_export]
     use crate::record::{Record, as_stored, unpickled};
     #[pymodule_export]
     use crate::scan::{Answer, Pages};
+    #[pymodule_export]
+    use crate::shutdown::await_threads;
     #[pymodule_export]
     use crate::transaction::{Transaction, use_contexts};
     #[pymodule_export]

@@ -6,47 +6,47 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use blockdb::{ConnectOptions, Durability, Error, MasterKey, Result};
-use blockdb_logs::{Logger, Open, Patience, Place, TIMEOUT_MS, Target};
+use blockdb_logs::{FlushTimeout, LogDbKind, LogTarget, Logger, OpenDb, TIMEOUT_MS};
 use pyo3::prelude::*;
 
 use crate::argument::Arg;
-use crate::database::{Database, Home};
+use crate::database::{Database, DatabaseHandle};
 use crate::error::OrRaise;
-use crate::fork::Owned;
+use crate::fork::ProcessLocal;
 use crate::value;
-use crate::wait::until;
+use crate::wait::poll_until;
 
 /// The native part of `blockdb.logging.Handler`.
 #[pyclass(frozen, module = "blockdb._native")]
-pub struct Outbox(Owned<Started>);
+pub struct Outbox(ProcessLocal<RunningOutbox>);
 
-struct Started {
+struct RunningOutbox {
     /// The buffer and the writing thread of this process.
     outbox: blockdb_logs::Outbox,
     /// The destination, from which a forked process starts its own outbox. `close` can replace it.
     /// It has no lock that a fork could inherit.
-    target: ArcSwap<Target>,
+    target: ArcSwap<LogTarget>,
     /// The database, if the program has given one.
-    home: Option<Arc<Home>>,
+    database: Option<Arc<DatabaseHandle>>,
 }
 
-impl Started {
-    fn new(target: Target, home: Option<Arc<Home>>) -> Result<Arc<Started>> {
+impl RunningOutbox {
+    fn new(target: LogTarget, database: Option<Arc<DatabaseHandle>>) -> Result<Arc<RunningOutbox>> {
         let outbox = blockdb_logs::Outbox::start(target.clone())?;
-        Ok(Arc::new(Started { outbox, target: ArcSwap::from_pointee(target), home }))
+        Ok(Arc::new(RunningOutbox { outbox, target: ArcSwap::from_pointee(target), database }))
     }
 
-    fn renewed(&self) -> Result<Arc<Started>> {
-        let mut target = Target::clone(&self.target.load());
-        if let Some(home) = &self.home {
-            target.open = borrowed(home.renewed());
+    fn restart_after_fork(&self) -> Result<Arc<RunningOutbox>> {
+        let mut target = LogTarget::clone(&self.target.load());
+        if let Some(database) = &self.database {
+            target.open = borrowing_opener(database.reopen_after_fork());
         }
-        Started::new(target, self.home.clone())
+        RunningOutbox::new(target, self.database.clone())
     }
 }
 
-fn borrowed(home: Result<Arc<Home>>) -> Open {
-    Arc::new(move || home.as_ref().map(|home| home.db.clone()).map_err(Error::again))
+fn borrowing_opener(database: Result<Arc<DatabaseHandle>>) -> OpenDb {
+    Arc::new(move || database.as_ref().map(|database| database.db.clone()).map_err(Error::again))
 }
 
 /// A folder with the options of `blockdb.open` that all its handles in a process must share.
@@ -54,7 +54,7 @@ fn borrowed(home: Result<Arc<Home>>) -> Open {
 struct Folder(PathBuf, String, u64, Option<String>);
 
 impl Folder {
-    fn opener(self) -> Open {
+    fn opener(self) -> OpenDb {
         let Folder(path, durability, memory_mb, master_key) = self;
         Arc::new(move || {
             let options = blockdb_storage::options().durability(Durability::parse(&durability)?);
@@ -75,9 +75,9 @@ enum Destination<'py> {
 }
 
 impl Outbox {
-    fn wait(&self, py: Python<'_>, patience: Patience) -> PyResult<bool> {
-        let mut wait = self.0.get().or_raise(py)?.outbox.wait(patience);
-        Ok(until(py, None, |time| wait.advance(time))? == Some(true))
+    fn wait(&self, py: Python<'_>, timeout: FlushTimeout) -> PyResult<bool> {
+        let mut wait = self.0.get().or_raise(py)?.outbox.wait(timeout);
+        Ok(poll_until(py, None, |time| wait.poll(time))? == Some(true))
     }
 }
 
@@ -91,57 +91,73 @@ impl Outbox {
         host: String,
         bytes_max: u64,
     ) -> PyResult<Self> {
-        let (place, open, home) = match destination {
+        let (destination_kind, open, database) = match destination {
             Destination::Database(db) => {
-                let home = db.get().0.get().or_raise(py)?;
-                (Place::Borrowed, borrowed(Ok(home.clone())), Some(home.clone()))
+                let database = db.get().0.get().or_raise(py)?;
+                (
+                    LogDbKind::Borrowed,
+                    borrowing_opener(Ok(database.clone())),
+                    Some(database.clone()),
+                )
             }
-            Destination::Folder(folder) => (Place::Folder, folder.opener(), None),
+            Destination::Folder(folder) => (LogDbKind::Folder, folder.opener(), None),
             Destination::Server(url, token, ca) => {
-                let open: Open = Arc::new(move || {
+                let open: OpenDb = Arc::new(move || {
                     let options = ConnectOptions::new().timeout_ms(TIMEOUT_MS);
                     let options = token.iter().fold(options, |options, token| options.token(token));
                     ca.iter().fold(options, |options, ca| options.ca(ca)).connect(&url)
                 });
-                (Place::Server, open, None)
+                (LogDbKind::Server, open, None)
             }
         };
         let logger = Logger::Python;
         let collection = collection.0;
-        let target = Target { logger, host, collection, place, open, bytes_max };
-        Ok(Outbox(Owned::renewed_by(Started::new(target, home).or_raise(py)?, Started::renewed)))
+        let target = LogTarget {
+            logger,
+            host,
+            collection,
+            db_kind: destination_kind,
+            open,
+            buffer_bytes_max: bytes_max,
+        };
+        Ok(Outbox(ProcessLocal::with_reopen(
+            RunningOutbox::new(target, database).or_raise(py)?,
+            RunningOutbox::restart_after_fork,
+        )))
     }
 
     /// Adds a line. Waits for room if the database works, but is slower than the program.
     fn add(&self, py: Python<'_>, document: &Bound<'_, PyAny>) -> PyResult<()> {
         let line = value::document(document).or_raise(py)?;
-        while !self.0.get().and_then(|own| own.outbox.add(&line)).or_raise(py)? {
+        while !self.0.get().and_then(|running| running.outbox.add(&line)).or_raise(py)? {
             self.flush(py)?;
         }
         Ok(())
     }
 
     fn flush(&self, py: Python<'_>) -> PyResult<bool> {
-        self.wait(py, Patience::Call)
+        self.wait(py, FlushTimeout::LogCall)
     }
 
     fn drain(&self, py: Python<'_>, timeout_ms: Arg<u64>) -> PyResult<bool> {
-        let is_stored = self.wait(py, Patience::For(Duration::from_millis(timeout_ms.0)))?;
+        let is_stored = self.wait(py, FlushTimeout::Fixed(Duration::from_millis(timeout_ms.0)))?;
         Ok(self.0.get().or_raise(py)?.outbox.take_lost() == 0 && is_stored)
     }
 
     fn end(&self, py: Python<'_>) -> PyResult<bool> {
-        self.wait(py, Patience::End)
+        self.wait(py, FlushTimeout::ProcessExit)
     }
 
     /// Closes the database. A later line opens it again, as `folder` if that is given.
     fn close(&self, py: Python<'_>, folder: Option<Folder>) -> PyResult<bool> {
-        let own = self.0.get().or_raise(py)?;
+        let running = self.0.get().or_raise(py)?;
         let open = folder.map(Folder::opener);
         if let Some(open) = open.clone() {
-            own.target.store(Arc::new(Target { open, ..Target::clone(&own.target.load()) }));
+            running
+                .target
+                .store(Arc::new(LogTarget { open, ..LogTarget::clone(&running.target.load()) }));
         }
-        own.outbox.close(open);
+        running.outbox.close(open);
         self.flush(py)
     }
 }

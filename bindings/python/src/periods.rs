@@ -6,14 +6,19 @@ use blockdb_evidence::{CheckPeriodOptions, PeriodOptions};
 use pyo3::prelude::*;
 
 use crate::argument::Arg;
-use crate::error::told;
-use crate::wait::{Given, Style};
+use crate::error::to_json;
+use crate::wait::{CallMode, CallResult};
 
 /// An optional text among the arguments.
-pub type Text = Arg<Option<String>>;
+pub type OptionalText = Arg<Option<String>>;
 
 /// Converts the arguments that both calls have.
-pub fn options(since: Text, until: Text, time_zone: Text, verifier_key: Text) -> PeriodOptions {
+pub fn options(
+    since: OptionalText,
+    until: OptionalText,
+    time_zone: OptionalText,
+    verifier_key: OptionalText,
+) -> PeriodOptions {
     PeriodOptions {
         since: since.0,
         until: until.0,
@@ -28,19 +33,19 @@ pub fn options(since: Text, until: Text, time_zone: Text, verifier_key: Text) ->
 pub fn check_period(
     py: Python<'_>,
     path: Arg<PathBuf>,
-    since: Text,
-    until: Text,
-    time_zone: Text,
-    verifier_key: Text,
-    collection: Text,
-    export: Text,
+    since: OptionalText,
+    until: OptionalText,
+    time_zone: OptionalText,
+    verifier_key: OptionalText,
+    collection: OptionalText,
+    export: OptionalText,
     awaited: Arg<bool>,
-) -> Given {
+) -> CallResult {
     let options = CheckPeriodOptions {
         period: options(since, until, time_zone, verifier_key),
         collection: collection.0,
         export: export.0.map(PathBuf::from),
     };
-    Style::of(awaited.0)
-        .call(py, None, move || told(&blockdb_evidence::check_period(&path.0, &options)?))
+    CallMode::from_awaited(awaited.0)
+        .call(py, None, move || to_json(&blockdb_evidence::check_period(&path.0, &options)?))
 }

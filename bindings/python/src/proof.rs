@@ -11,13 +11,13 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 
 use crate::argument::Arg;
-use crate::error::{OrRaise, told};
+use crate::error::{OrRaise, to_json};
 use crate::record::Record;
 use crate::value;
-use crate::wait::quick;
+use crate::wait::run_detached;
 
 /// Parses verifier keys from a single key or a file.
-pub fn keys(verifier_key: &str) -> blockdb::Result<VerifierKeys> {
+pub fn load_verifier_keys(verifier_key: &str) -> blockdb::Result<VerifierKeys> {
     let trust = Trust::from_config(&Host::real().vfs, Some(verifier_key), None)?;
     Ok(trust.keys().clone())
 }
@@ -43,8 +43,8 @@ pub fn check<'py>(
         witnesses_min: witnesses.0,
         known: None,
     };
-    let (checked, existed_before) = quick(py, || {
-        let keys = verifier_key.0.map_or_else(|| Ok(VerifierKeys::new()), keys)?;
+    let (checked, existed_before) = run_detached(py, || {
+        let keys = verifier_key.0.map_or_else(|| Ok(VerifierKeys::new()), load_verifier_keys)?;
         let Some(path) = timestamp_authority.0 else {
             return Ok((check_with(receipt.0, &keys, options)?, None));
         };
@@ -53,7 +53,7 @@ pub fn check<'py>(
     })?;
     require_collection(collection.0, &checked.collection).or_raise(py)?;
     let fields = PyDict::new(py);
-    fields.set_item("assessment", told(&checked.assessment).or_raise(py)?)?;
+    fields.set_item("assessment", to_json(&checked.assessment).or_raise(py)?)?;
     fields.set_item("collection", checked.collection)?;
     fields.set_item("record", Record::new(checked.record))?;
     fields.set_item("size", checked.size)?;
@@ -63,7 +63,7 @@ pub fn check<'py>(
     fields.set_item("cose", checked.cose)?;
     fields.set_item("block", checked.block)?;
     fields.set_item("since", checked.since)?;
-    fields.set_item("replaces", checked.replaces.map(|began| began.to_string()))?;
+    fields.set_item("replaces", checked.replaces.map(|predecessor| predecessor.to_string()))?;
     let existed_before = existed_before.map(|time| value::datetime(py, time)).transpose()?;
     fields.set_item("existed_before", existed_before)?;
     Ok(fields)

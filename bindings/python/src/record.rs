@@ -11,29 +11,29 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBytes, PyDict, PyIterator, PyType};
 
-use crate::ending;
 use crate::error::OrRaise;
+use crate::shutdown;
 use crate::value;
 
-const UNSTABLE: &str = "the model changes its own result, so each read would return other values than were stored; \
+const UNSTABLE_MODEL_ERROR: &str = "the model changes its own result, so each read would return other values than were stored; \
                         convert the values before you write them, and let the model only check them";
 
-fn models(py: Python<'_>) -> PyResult<&Bound<'_, PyModule>> {
+fn models_module(py: Python<'_>) -> PyResult<&Bound<'_, PyModule>> {
     static MODELS: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
     Ok(MODELS.get_or_try_init(py, || py.import("blockdb.models").map(Bound::unbind))?.bind(py))
 }
 
 /// Returns the `dict` that a write stores for a mapping. For a record, it has all stored fields and the caller's changes.
-pub fn written<'py>(mapping: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+pub fn fields_to_store<'py>(mapping: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
     let py = mapping.py();
     let Ok(record) = mapping.cast::<Record>() else {
         return py.get_type::<PyDict>().call1((mapping,));
     };
     let record = record.get();
     let stored = record.changed_fields(py)?.into_bound(py);
-    match (record.model.of_document(), record.places.get(py)) {
+    match (record.model.document_converter(), record.places.get(py)) {
         (Some(convert), Some(places)) => {
-            models(py)?.call_method1("edited", (convert.bind(py), mapping, places.bind(py)))
+            models_module(py)?.call_method1("edited", (convert.bind(py), mapping, places.bind(py)))
         }
         _ => Ok(stored.into_any()),
     }
@@ -42,75 +42,75 @@ pub fn written<'py>(mapping: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> 
 /// The function that converts a `dict` to the type of a collection's documents, if the caller has chosen one. Native
 /// threads clone it without the interpreter.
 #[derive(Clone, Default)]
-pub struct Model {
+pub struct DocumentModel {
     convert: Option<Arc<Py<PyAny>>>,
     /// Whether a query has chosen the fields. The document is then a `dict`, and the model only limits the iteration.
-    is_part: bool,
+    is_projection: bool,
 }
 
-impl Model {
+impl DocumentModel {
     pub fn new(convert: Option<Py<PyAny>>) -> Self {
-        Model { convert: convert.map(Arc::new), is_part: false }
+        DocumentModel { convert: convert.map(Arc::new), is_projection: false }
     }
 
     /// Returns the model for documents with these fields, or with all if there are none.
-    pub fn of_fields(&self, fields: &[String]) -> Self {
-        Model { convert: self.convert.clone(), is_part: !fields.is_empty() }
+    pub fn for_fields(&self, fields: &[String]) -> Self {
+        DocumentModel { convert: self.convert.clone(), is_projection: !fields.is_empty() }
     }
 
     /// Returns the function that creates `record.document`, unless that is a `dict`.
-    fn of_document(&self) -> Option<&Arc<Py<PyAny>>> {
-        self.convert.as_ref().filter(|_| !self.is_part)
+    fn document_converter(&self) -> Option<&Arc<Py<PyAny>>> {
+        self.convert.as_ref().filter(|_| !self.is_projection)
     }
 
     /// Converts a value for a write: the model validates it, and its result is stored. Raises an error unless a read would
     /// return the same.
-    pub fn document(&self, given: &Bound<'_, PyAny>) -> PyResult<Document> {
-        let py = given.py();
+    pub fn to_document(&self, input: &Bound<'_, PyAny>) -> PyResult<Document> {
+        let py = input.py();
         match &self.convert {
-            Some(convert) => ending::call_back(py, || Model::validated(convert, given)),
-            None => value::document(given).or_raise(py),
+            Some(convert) => shutdown::call_back(py, || DocumentModel::validate(convert, input)),
+            None => value::document(input).or_raise(py),
         }
     }
 
-    fn validated(convert: &Py<PyAny>, given: &Bound<'_, PyAny>) -> PyResult<Document> {
-        let py = given.py();
+    fn validate(convert: &Py<PyAny>, input: &Bound<'_, PyAny>) -> PyResult<Document> {
+        let py = input.py();
         let encode = |value: &Bound<'_, PyAny>| value::document(value).or_raise(py);
-        let models = models(py)?;
-        if let Ok(record) = given.cast::<Record>()
-            && let Some(own) = record.get().model.of_document()
+        let models = models_module(py)?;
+        if let Ok(record) = input.cast::<Record>()
+            && let Some(record_converter) = record.get().model.document_converter()
             && models
-                .call_method1("is_same_model", (convert.bind(py), own.bind(py)))?
+                .call_method1("is_same_model", (convert.bind(py), record_converter.bind(py)))?
                 .is_truthy()?
         {
-            return encode(&models.call_method1("whole", (convert.bind(py), given))?);
+            return encode(&models.call_method1("whole", (convert.bind(py), input))?);
         }
         let (object, convert): (Bound<'_, PyAny>, Bound<'_, PyAny>) =
-            models.call_method1("validated", (convert.bind(py), given))?.extract()?;
+            models.call_method1("validated", (convert.bind(py), input))?.extract()?;
         let read = |document: &Document| convert.call1((value::dict(py, document)?,));
 
         let document = encode(&object)?;
-        let back = read(&document)?;
-        models.call_method1("refuse_lost", (&object, &back, value::dict(py, &document)?))?;
+        let read_back = read(&document)?;
+        models.call_method1("refuse_lost", (&object, &read_back, value::dict(py, &document)?))?;
         // An object can have fields that were assigned after its validation. So the model may correct it once.
-        let corrected = encode(&back)?;
+        let corrected = encode(&read_back)?;
         match corrected == document || encode(&read(&corrected)?)? == corrected {
             true => Ok(corrected),
-            false => Err(Error::invalid(UNSTABLE)).or_raise(py),
+            false => Err(Error::invalid(UNSTABLE_MODEL_ERROR)).or_raise(py),
         }
     }
 
-    /// [`Model::document`] for an item of a bulk insert.
-    pub fn item(&self, given: &Bound<'_, PyAny>) -> blockdb::Result<Document> {
+    /// [`DocumentModel::to_document`] for an item of a bulk insert.
+    pub fn to_bulk_document(&self, input: &Bound<'_, PyAny>) -> blockdb::Result<Document> {
         if self.convert.is_none() {
-            return value::document(given);
+            return value::document(input);
         }
-        self.document(given).map_err(|error| {
-            Error::invalid(format!("the model refuses the document: {}", error.value(given.py())))
+        self.to_document(input).map_err(|error| {
+            Error::invalid(format!("the model refuses the document: {}", error.value(input.py())))
         })
     }
 
-    pub fn record(&self, record: blockdb::Record) -> Record {
+    pub fn wrap_record(&self, record: blockdb::Record) -> Record {
         Record {
             record,
             cursor: None,
@@ -122,8 +122,8 @@ impl Model {
         }
     }
 
-    pub fn event(&self, event: blockdb::Event) -> Record {
-        Record { cursor: Some(event.cursor), ..self.record(event.record) }
+    pub fn wrap_event(&self, event: blockdb::Event) -> Record {
+        Record { cursor: Some(event.cursor), ..self.wrap_record(event.record) }
     }
 }
 
@@ -133,7 +133,7 @@ pub struct Record {
     record: blockdb::Record,
     /// The cursor that a feed has given it.
     cursor: Option<String>,
-    model: Model,
+    model: DocumentModel,
     /// All stored fields.
     fields: PyOnceLock<Py<PyDict>>,
     /// The document as an object of the model.
@@ -147,7 +147,7 @@ pub struct Record {
 impl Record {
     /// Returns a record whose document is a `dict`.
     pub fn new(record: blockdb::Record) -> Self {
-        Model::default().record(record)
+        DocumentModel::default().wrap_record(record)
     }
 
     /// Returns the document as a `dict`.
@@ -175,9 +175,9 @@ impl Record {
         let read = || {
             let blockdb::Record { collection, key, document, .. } = &self.record;
             let fields = value::dict(py, document)?;
-            ending::call_back(py, || convert.call1(py, (fields,))).or_else(|error| {
+            shutdown::call_back(py, || convert.call1(py, (fields,))).or_else(|error| {
                 let note = format!("in the record '{key}' of '{collection}'");
-                models(py)?.call_method1("add_note", (error.value(py), note))?;
+                models_module(py)?.call_method1("add_note", (error.value(py), note))?;
                 Err(error)
             })
         };
@@ -185,24 +185,25 @@ impl Record {
     }
 
     /// Returns the fields that iteration yields: those of the model, or all stored ones if there is none.
-    fn shown<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
+    fn visible_fields<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
         let stored = self.fields(py)?.into_bound(py);
         let Some(convert) = &self.model.convert else { return Ok(stored) };
         let convert: &Py<PyAny> = convert;
         let create = || -> PyResult<Py<PyAny>> {
-            let object = match (!self.model.is_part).then(|| self.object(py, convert)).transpose() {
-                Ok(object) => object,
-                // `document` raises this error. The fields of such a record stay readable.
-                Err(error) if error.is_instance_of::<PyException>(py) => None,
-                Err(error) => return Err(error),
-            };
-            let models = models(py)?;
+            let object =
+                match (!self.model.is_projection).then(|| self.object(py, convert)).transpose() {
+                    Ok(object) => object,
+                    // `document` raises this error. The fields of such a record stay readable.
+                    Err(error) if error.is_instance_of::<PyException>(py) => None,
+                    Err(error) => return Err(error),
+                };
+            let models = models_module(py)?;
             let view = || models.call_method1("View", (convert.bind(py), object, &stored));
-            ending::call_back(py, view).map(Bound::unbind)
+            shutdown::call_back(py, view).map(Bound::unbind)
         };
         let view = self.view.get_or_try_init(py, create)?.bind(py);
-        if self.model.is_part || self.places.get(py).is_some() {
-            ending::call_back(py, || view.call_method1("refresh", (&stored,)))?;
+        if self.model.is_projection || self.places.get(py).is_some() {
+            shutdown::call_back(py, || view.call_method1("refresh", (&stored,)))?;
         }
         Ok(view.getattr("fields")?.cast_into::<PyDict>()?)
     }
@@ -210,7 +211,7 @@ impl Record {
     /// Returns a field of the model, or else a stored one.
     fn field<'py>(&self, name: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyAny>>> {
         let py = name.py();
-        match self.shown(py)?.get_item(name)? {
+        match self.visible_fields(py)?.get_item(name)? {
             None => self.fields(py)?.into_bound(py).get_item(name),
             found => Ok(found),
         }
@@ -280,14 +281,14 @@ impl Record {
 
     #[getter]
     fn document(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        let Some(convert) = self.model.of_document() else {
+        let Some(convert) = self.model.document_converter() else {
             return self.stored(py).map(Py::into_any);
         };
         let object = self.object(py, convert)?;
         if self.places.get(py).is_none() {
-            let models = models(py)?;
+            let models = models_module(py)?;
             let places =
-                ending::call_back(py, || models.call_method1("places", (object.bind(py),)))?;
+                shutdown::call_back(py, || models.call_method1("places", (object.bind(py),)))?;
             // If another thread is faster, its result stays.
             let _ = self.places.set(py, places.unbind());
         }
@@ -296,7 +297,7 @@ impl Record {
 
     #[getter]
     fn stored(&self, py: Python<'_>) -> PyResult<Py<PyDict>> {
-        if self.model.is_part { self.changed_fields(py) } else { self.fields(py) }
+        if self.model.is_projection { self.changed_fields(py) } else { self.fields(py) }
     }
 
     /// `Record[Event]` in type annotations.
@@ -317,11 +318,11 @@ impl Record {
     }
 
     fn __iter__(&self, py: Python<'_>) -> PyResult<Py<PyIterator>> {
-        self.shown(py)?.try_iter().map(Bound::unbind)
+        self.visible_fields(py)?.try_iter().map(Bound::unbind)
     }
 
     fn __len__(&self, py: Python<'_>) -> PyResult<usize> {
-        Ok(self.shown(py)?.len())
+        Ok(self.visible_fields(py)?.len())
     }
 
     /// A record is true even if its document is empty.
@@ -339,15 +340,15 @@ impl Record {
     }
 
     fn keys<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        self.shown(py)?.call_method0("keys")
+        self.visible_fields(py)?.call_method0("keys")
     }
 
     fn values<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        self.shown(py)?.call_method0("values")
+        self.visible_fields(py)?.call_method0("values")
     }
 
     fn items<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        self.shown(py)?.call_method0("items")
+        self.visible_fields(py)?.call_method0("items")
     }
 
     /// A copy has its own document.
@@ -356,7 +357,7 @@ impl Record {
     }
 
     /// For `pickle` and `copy`.
-    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, Pickled<'py>)> {
+    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, UnpickleArgs<'py>)> {
         let record = &self.record;
         let state = State {
             collection: record.collection.clone(),
@@ -373,10 +374,10 @@ impl Record {
         };
         // The program may have changed what it has received.
         let fields = self.fields.get(py).map(|_| self.changed_fields(py)).transpose()?;
-        let shared = self.document.get(py).zip(self.places.get(py));
-        let shared = shared.map(|(object, places)| (object.clone_ref(py), places.clone_ref(py)));
+        let exposed = self.document.get(py).zip(self.places.get(py));
+        let exposed = exposed.map(|(object, places)| (object.clone_ref(py), places.clone_ref(py)));
         let create = py.import("blockdb._native")?.getattr("unpickled")?;
-        Ok((create, (state, self.model.is_part, fields, shared)))
+        Ok((create, (state, self.model.is_projection, fields, exposed)))
     }
 
     fn to_json(&self) -> String {
@@ -407,7 +408,7 @@ impl Record {
 
     fn __repr__(&self, py: Python<'_>) -> PyResult<String> {
         let blockdb::Record { collection, key, seq, revision, .. } = &self.record;
-        let document = self.shown(py)?.repr()?;
+        let document = self.visible_fields(py)?.repr()?;
         Ok(format!(
             "Record({collection}/{key}, seq={seq}, revision={revision}, document={document})"
         ))
@@ -417,12 +418,12 @@ impl Record {
         let py = other.py();
         let Ok(other) = other.cast::<Record>() else { return py.NotImplemented() };
         let equal = self.record == other.get().record;
-        let answer = match op {
+        let result = match op {
             CompareOp::Eq => equal,
             CompareOp::Ne => !equal,
             _ => return py.NotImplemented(),
         };
-        pyo3::types::PyBool::new(py, answer).to_owned().into_any().unbind()
+        pyo3::types::PyBool::new(py, result).to_owned().into_any().unbind()
     }
 
     fn __hash__(&self) -> u64 {
@@ -436,8 +437,11 @@ impl Record {
 /// Returns the fields that a write with `model` would store.
 #[pyfunction]
 #[pyo3(signature = (given, model = None))]
-pub fn as_stored(given: &Bound<'_, PyAny>, model: Option<Py<PyAny>>) -> PyResult<value::Dict> {
-    Model::new(model).document(given).map(value::Dict)
+pub fn as_stored(
+    given: &Bound<'_, PyAny>,
+    model: Option<Py<PyAny>>,
+) -> PyResult<value::DocumentDict> {
+    DocumentModel::new(model).to_document(given).map(value::DocumentDict)
 }
 
 /// The fields of a pickled record.
@@ -468,10 +472,10 @@ pub struct State<'py> {
 }
 
 /// The `document` and the `places` of a record, if the program has received its document.
-type Shared = Option<(Py<PyAny>, Py<PyAny>)>;
+type ExposedDocument = Option<(Py<PyAny>, Py<PyAny>)>;
 
 /// The arguments of [`unpickled`].
-type Pickled<'py> = (State<'py>, bool, Option<Py<PyDict>>, Shared);
+type UnpickleArgs<'py> = (State<'py>, bool, Option<Py<PyDict>>, ExposedDocument);
 
 /// Creates a record from the result of `Record.__reduce__`.
 #[pyfunction]
@@ -481,7 +485,7 @@ pub fn unpickled(
     state: State<'_>,
     is_part: bool,
     fields: Option<Py<PyDict>>,
-    shared: Shared,
+    shared: ExposedDocument,
 ) -> PyResult<Record> {
     let document = Document::from_canonical(state.document.as_bytes().to_vec().into());
     let record = blockdb::Record {
@@ -495,8 +499,11 @@ pub fn unpickled(
         actor: state.actor,
         document: document.or_raise(py)?,
     };
-    let model = Model { is_part, ..Model::new(state.model.map(Bound::unbind)) };
-    let record = Record { cursor: state.cursor, ..model.record(record) };
+    let model = DocumentModel {
+        is_projection: is_part,
+        ..DocumentModel::new(state.model.map(Bound::unbind))
+    };
+    let record = Record { cursor: state.cursor, ..model.wrap_record(record) };
     if let Some(fields) = fields {
         record.fields.get_or_init(py, || fields);
     }

@@ -2,18 +2,18 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use blockdb::hosting::supervision::{QUICK_RECORDS_MAX, attempt};
-use blockdb::{Collection, Error, Events, Records, Result, Tally};
+use blockdb::hosting::supervision::{NON_BLOCKING_RECORDS_MAX, attempt};
+use blockdb::{Collection, Error, Events, QueryWarnings, Records, Result};
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
 use crate::argument::Arg;
-use crate::arrow::{Stream, Types, chosen};
+use crate::arrow::{ArrowStream, ColumnTypes, parse_column_types};
 use crate::error::OrRaise;
-use crate::fork::Owned;
-use crate::record::{Model, Record};
-use crate::wait::{Given, Style};
-use crate::warning::Warned;
+use crate::fork::ProcessLocal;
+use crate::record::{DocumentModel, Record};
+use crate::wait::{CallMode, CallResult};
+use crate::warning::WithWarnings;
 
 /// Size of the first page. It is small, because many callers read only the first records.
 const FIRST_PAGE_RECORDS: usize = 16;
@@ -22,90 +22,94 @@ const PAGE_RECORDS_MAX: usize = 1024;
 /// Size of the documents in bytes at which a page ends.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
-type Shown = Box<dyn Iterator<Item = Result<Record>> + Send>;
-type Begin = Box<dyn Fn(Option<u64>) -> Result<Shown> + Send + Sync>;
+type RecordIter = Box<dyn Iterator<Item = Result<Record>> + Send>;
+type StartScan = Box<dyn Fn(Option<u64>) -> Result<RecordIter> + Send + Sync>;
 
 /// The result of a scan, a query or a log. It can be read repeatedly; each time it starts from the beginning.
 #[pyclass(frozen, module = "blockdb._native")]
 pub struct Answer {
-    begin: Owned<Begin>,
+    begin: ProcessLocal<StartScan>,
     /// The collection whose schema declares the columns of Arrow streams.
-    collection: Option<Owned<Collection>>,
+    collection: Option<ProcessLocal<Collection>>,
     /// The fields that the documents have; all if there are none.
     fields: Vec<String>,
     /// The limit of the query.
     limit: Option<u64>,
     /// For a query outside of transactions: whether its database is embedded.
     is_embedded: Option<bool>,
-    style: Style,
+    style: CallMode,
     /// Collects warnings about the values that a query skips.
-    tally: Tally,
+    tally: QueryWarnings,
 }
 
 impl Answer {
     /// Marks a query outside of transactions. The entries of `tally` are emitted as warnings.
-    pub fn of_query(self, is_embedded: bool, tally: Tally) -> Self {
+    pub fn for_query(self, is_embedded: bool, tally: QueryWarnings) -> Self {
         Answer { is_embedded: Some(is_embedded), tally, ..self }
     }
 
     /// Emits the entries of `tally` as warnings.
-    pub fn warning_of(self, tally: Tally) -> Self {
+    pub fn with_warnings(self, tally: QueryWarnings) -> Self {
         Answer { tally, ..self }
     }
 
     /// Sets the limit of the query. If it is small, the first page tries to read one more record, and so finds the
     /// end.
-    pub fn limited_to(self, limit: Option<u64>) -> Self {
+    pub fn with_limit(self, limit: Option<u64>) -> Self {
         Answer { limit, ..self }
     }
 
-    fn new(style: Style, begin: Begin) -> Self {
+    fn new(style: CallMode, begin: StartScan) -> Self {
         Answer {
-            begin: Owned::new(begin),
+            begin: ProcessLocal::new(begin),
             collection: None,
             fields: Vec::new(),
             limit: None,
             is_embedded: None,
             style,
-            tally: Tally::default(),
+            tally: QueryWarnings::default(),
         }
     }
 
     /// Sets the collection of the records. `fields` are those that the documents have; all if there are none.
-    pub fn of_collection(self, collection: &Collection, fields: Vec<String>) -> Self {
-        Answer { collection: Some(Owned::new(collection.clone())), fields, ..self }
+    pub fn with_collection(self, collection: &Collection, fields: Vec<String>) -> Self {
+        Answer { collection: Some(ProcessLocal::new(collection.clone())), fields, ..self }
     }
 
     /// `begin` returns the records. Its argument is an upper limit for their number.
-    pub fn of_records(
-        style: Style,
-        model: &Model,
+    pub fn from_records(
+        style: CallMode,
+        model: &DocumentModel,
         begin: impl Fn(Option<u64>) -> Result<Records> + Send + Sync + 'static,
     ) -> Self {
         let model = model.clone();
-        let shown = move |limit| {
+        let start_scan = move |limit| {
             let records = begin(limit)?;
             let model = model.clone();
-            Ok(Box::new(records.map(move |record| record.map(|it| model.record(it)))) as Shown)
+            Ok(Box::new(records.map(move |record| record.map(|it| model.wrap_record(it))))
+                as RecordIter)
         };
-        Answer::new(style, Box::new(shown))
+        Answer::new(style, Box::new(start_scan))
     }
 
-    /// Like [`Answer::of_records`], but for feeds of many collections.
-    pub fn of_events(
-        style: Style,
+    /// Like [`Answer::from_records`], but for feeds of many collections.
+    pub fn from_events(
+        style: CallMode,
         begin: impl Fn() -> Result<Events> + Send + Sync + 'static,
     ) -> Self {
-        let shown = move |_| {
-            let events = begin()?;
-            Ok(Box::new(events.map(|event| event.map(|it| Model::default().event(it)))) as Shown)
-        };
-        Answer::new(style, Box::new(shown))
+        let start_scan =
+            move |_| {
+                let events = begin()?;
+                Ok(Box::new(
+                    events.map(|event| event.map(|it| DocumentModel::default().wrap_event(it))),
+                ) as RecordIter)
+            };
+        Answer::new(style, Box::new(start_scan))
     }
 }
 
 /// Returns the smaller of two optional limits.
-pub fn least(one: Option<u64>, other: Option<u64>) -> Option<u64> {
+pub fn min_limit(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     one.into_iter().chain(other).min()
 }
 
@@ -114,50 +118,54 @@ impl Answer {
     /// Starts reading from the beginning. The query runs when the first page is requested.
     fn pages(&self, py: Python<'_>, limit: Arg<Option<u64>>) -> PyResult<Pages> {
         let begin = self.begin.get().or_raise(py)?.clone();
-        let short = least(self.limit, limit.0).filter(|limit| *limit <= QUICK_RECORDS_MAX);
-        let source = Source {
+        let small_limit =
+            min_limit(self.limit, limit.0).filter(|limit| *limit <= NON_BLOCKING_RECORDS_MAX);
+        let pager = Pager {
             begin,
             limit: limit.0,
             records: None,
-            page_records: short.map_or(FIRST_PAGE_RECORDS, |limit| limit as usize + 1),
-            has_ended: false,
-            failed: None,
+            page_records: small_limit.map_or(FIRST_PAGE_RECORDS, |limit| limit as usize + 1),
+            is_exhausted: false,
+            pending_error: None,
         };
         Ok(Pages {
-            source: Owned::new(Mutex::new(source)),
-            is_embedded: short.and(self.is_embedded).filter(|_| self.style == Style::Blocking),
+            source: ProcessLocal::new(Mutex::new(pager)),
+            is_embedded: small_limit
+                .and(self.is_embedded)
+                .filter(|_| self.style == CallMode::Blocking),
             style: self.style,
             tally: self.tally.clone(),
         })
     }
 
     /// Reads all records, and returns them as an Arrow stream whose columns suit all values.
-    fn arrow_table(&self, py: Python<'_>, schema: Arg<Types>) -> Given {
+    fn arrow_table(&self, py: Python<'_>, schema: Arg<ColumnTypes>) -> CallResult {
         let begin = self.begin.get().or_raise(py)?.clone();
         let tally = self.tally.clone();
         self.style.call(py, None, move || {
-            let columns = chosen(&schema.0)?;
+            let columns = parse_column_types(&schema.0)?;
             let records = begin(None)?.map(|record| record.map(Record::into_inner));
-            blockdb_arrow::table(records, columns).map(|table| Warned(Stream(table), tally.clone()))
+            blockdb_arrow::table(records, columns)
+                .map(|table| WithWarnings(ArrowStream(table), tally.clone()))
         })
     }
 
     /// Returns an Arrow stream that reads the records on demand. The reader of the stream cannot await, so this call
     /// blocks with both styles.
-    fn arrow_stream(&self, py: Python<'_>, schema: Arg<Types>) -> Given {
+    fn arrow_stream(&self, py: Python<'_>, schema: Arg<ColumnTypes>) -> CallResult {
         let begin = self.begin.get().or_raise(py)?.clone();
         let collection =
-            self.collection.as_ref().map(Owned::get).transpose().or_raise(py)?.cloned();
+            self.collection.as_ref().map(ProcessLocal::get).transpose().or_raise(py)?.cloned();
         let fields = self.fields.clone();
-        Style::Blocking.call(py, None, move || {
-            let mut columns = chosen(&schema.0)?;
+        CallMode::Blocking.call(py, None, move || {
+            let mut columns = parse_column_types(&schema.0)?;
             if let Some(collection) = &collection
                 && let Some(declared) = collection.describe()?.schema
             {
-                columns = columns.declared(&declared.source, &fields);
+                columns = columns.with_schema(&declared.source, &fields);
             }
             let records = begin(None)?.map(|record| record.map(Record::into_inner));
-            blockdb_arrow::stream(Box::new(records), columns).map(Stream)
+            blockdb_arrow::stream(Box::new(records), columns).map(ArrowStream)
         })
     }
 }
@@ -165,29 +173,29 @@ impl Answer {
 /// A single pass through the result.
 #[pyclass(frozen, module = "blockdb._native")]
 pub struct Pages {
-    source: Owned<Mutex<Source>>,
+    source: ProcessLocal<Mutex<Pager>>,
     /// [`Answer::is_embedded`] if the caller's thread reads the first page, because the query has a small limit.
     is_embedded: Option<bool>,
-    tally: Tally,
-    style: Style,
+    tally: QueryWarnings,
+    style: CallMode,
 }
 
 /// The position in a result. `Pages` holds its mutex while it reads a page.
-struct Source {
-    begin: Arc<Begin>,
+struct Pager {
+    begin: Arc<StartScan>,
     limit: Option<u64>,
     /// `None` before the first page. Beginning may have to wait for a lock, and is then repeated.
-    records: Option<Shown>,
+    records: Option<RecordIter>,
     /// The size of the next page. It grows with each page.
     page_records: usize,
-    has_ended: bool,
+    is_exhausted: bool,
     /// The error that ended the last page early. The next call returns it.
-    failed: Option<Error>,
+    pending_error: Option<Error>,
 }
 
-impl Source {
-    fn page(&mut self) -> Result<Vec<Record>> {
-        if let Some(error) = self.failed.take() {
+impl Pager {
+    fn next_page(&mut self) -> Result<Vec<Record>> {
+        if let Some(error) = self.pending_error.take() {
             return Err(error);
         }
         let records = match &mut self.records {
@@ -197,7 +205,7 @@ impl Source {
                 self.records.insert(Box::new((self.begin)(self.limit)?.take(limit)))
             }
         };
-        let mut page = Vec::with_capacity(if self.has_ended { 0 } else { self.page_records });
+        let mut page = Vec::with_capacity(if self.is_exhausted { 0 } else { self.page_records });
         let mut bytes = 0;
         while page.len() < self.page_records && bytes < PAGE_BYTES_MAX {
             match records.next() {
@@ -207,11 +215,11 @@ impl Source {
                 }
                 Some(Err(error)) if page.is_empty() => return Err(error),
                 Some(Err(error)) => {
-                    self.failed = Some(error);
+                    self.pending_error = Some(error);
                     break;
                 }
                 None => {
-                    self.has_ended = true;
+                    self.is_exhausted = true;
                     break;
                 }
             }
@@ -224,13 +232,16 @@ impl Source {
 #[pymethods]
 impl Pages {
     /// Returns the next records. The result is empty after the last record.
-    fn next(&self, py: Python<'_>) -> Given {
-        let source = self.source.get().or_raise(py)?.clone();
+    fn next(&self, py: Python<'_>) -> CallResult {
+        let pager = self.source.get().or_raise(py)?.clone();
         let tally = self.tally.clone();
-        let progress = source.try_lock().map(|it| (it.records.is_some(), it.has_ended)).ok();
-        let (has_begun, has_ended) = progress.unwrap_or((true, false));
-        let page = move || -> Result<Warned<Vec<Record>>> {
-            Ok(Warned(source.lock().unwrap_or_else(PoisonError::into_inner).page()?, tally.clone()))
+        let progress = pager.try_lock().map(|it| (it.records.is_some(), it.is_exhausted)).ok();
+        let (has_begun, is_exhausted) = progress.unwrap_or((true, false));
+        let page = move || -> Result<WithWarnings<Vec<Record>>> {
+            Ok(WithWarnings(
+                pager.lock().unwrap_or_else(PoisonError::into_inner).next_page()?,
+                tally.clone(),
+            ))
         };
         let is_embedded = self.is_embedded.filter(|_| !has_begun);
         if is_embedded == Some(true)
@@ -239,8 +250,8 @@ impl Pages {
             return page.or_raise(py)?.into_py_any(py);
         }
         // The empty page after the end takes no work, and a server does the work for a first one.
-        if has_ended || is_embedded == Some(false) {
-            self.style.brief(py, page)
+        if is_exhausted || is_embedded == Some(false) {
+            self.style.call_brief(py, page)
         } else {
             self.style.call(py, None, page)
         }

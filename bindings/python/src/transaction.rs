@@ -3,45 +3,45 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use blockdb::api::transaction::Running;
+use blockdb::api::transaction::EnclosingTransactions;
 use blockdb::{Code, KeyRange, Keyed, TransactionState};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
-use crate::argument::{Arg, Key};
-use crate::collection::{aggregate, query};
-use crate::database::Home;
-use crate::error::{OrRaise, told};
-use crate::fork::Owned;
-use crate::record::Model;
-use crate::scan::{Answer, least};
+use crate::argument::{Arg, KeyArg};
+use crate::collection::{build_query, parse_aggregate};
+use crate::database::DatabaseHandle;
+use crate::error::{OrRaise, to_json};
+use crate::fork::ProcessLocal;
+use crate::record::DocumentModel;
+use crate::scan::{Answer, min_limit};
 use crate::value;
-use crate::wait::{Given, Nothing, Reply};
+use crate::wait::{CallOutput, CallResult, NoneResult};
 
 #[pyclass(frozen, module = "blockdb._native")]
-pub struct Transaction(Owned<Session>);
+pub struct Transaction(ProcessLocal<TransactionHandle>);
 
-struct Session {
-    /// The database, whose counter `transactions` includes this one until `end`.
-    home: Arc<Home>,
+struct TransactionHandle {
+    /// The database, whose counter `open_transactions` includes this one until `end`.
+    database: Arc<DatabaseHandle>,
     /// The transaction of the engine. `drop` rolls it back if it is still open.
-    session: blockdb::Transaction,
+    transaction: blockdb::Transaction,
     /// Set by the first `end`, so that the counter is decremented only once.
-    ended: AtomicBool,
+    has_ended: AtomicBool,
 }
 
-impl Session {
+impl TransactionHandle {
     /// Marks the locks as released, so that other writes need not expect to wait for them.
     fn end(&self) {
-        if !self.ended.swap(true, Ordering::Relaxed) {
-            self.home.transactions.fetch_sub(1, Ordering::Relaxed);
+        if !self.has_ended.swap(true, Ordering::Relaxed) {
+            self.database.open_transactions.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }
 
-impl Drop for Session {
+impl Drop for TransactionHandle {
     fn drop(&mut self) {
-        self.session.rollback();
+        self.transaction.rollback();
         self.end();
     }
 }
@@ -56,57 +56,61 @@ pub fn use_contexts() {
 }
 
 /// The transactions whose code makes the current call.
-pub fn running(py: Python<'_>) -> PyResult<Running> {
-    let mut running = Running::here();
+pub fn enclosing_transactions(py: Python<'_>) -> PyResult<EnclosingTransactions> {
+    let mut enclosing = EnclosingTransactions::here();
     if HAS_CONTEXTS.load(Ordering::Relaxed) {
         static INSIDE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-        for each in INSIDE.import(py, "blockdb._green", "inside")?.call0()?.try_iter()? {
-            let each = each?.cast_into::<Transaction>()?;
+        for transaction in INSIDE.import(py, "blockdb._green", "inside")?.call0()?.try_iter()? {
+            let transaction = transaction?.cast_into::<Transaction>()?;
             // A transaction of a parent process holds no locks in this process.
-            if let Ok(own) = each.get().0.get() {
-                running = running.within(|| own.session.inside());
+            if let Ok(handle) = transaction.get().0.get() {
+                enclosing = enclosing.within(|| handle.transaction.inside());
             }
         }
     }
-    Ok(running)
+    Ok(enclosing)
 }
 
 impl Transaction {
-    pub fn new(home: Arc<Home>, session: blockdb::Transaction) -> Self {
-        home.transactions.fetch_add(1, Ordering::Relaxed);
-        Transaction(Owned::new(Session { home, session, ended: AtomicBool::new(false) }))
+    pub fn new(database: Arc<DatabaseHandle>, txn: blockdb::Transaction) -> Self {
+        database.open_transactions.fetch_add(1, Ordering::Relaxed);
+        Transaction(ProcessLocal::new(TransactionHandle {
+            database,
+            transaction: txn,
+            has_ended: AtomicBool::new(false),
+        }))
     }
 
-    fn call<T: Reply>(
+    fn call<T: CallOutput>(
         &self,
         py: Python<'_>,
-        mut act: impl FnMut(&blockdb::Transaction) -> blockdb::Result<T> + Send + 'static,
-    ) -> Given {
-        let session = self.0.get().or_raise(py)?.clone();
-        session.home.style.call(py, None, move || act(&session.session))
+        mut operation: impl FnMut(&blockdb::Transaction) -> blockdb::Result<T> + Send + 'static,
+    ) -> CallResult {
+        let txn = self.0.get().or_raise(py)?.clone();
+        txn.database.mode.call(py, None, move || operation(&txn.transaction))
     }
 
     /// Makes a call on one record.
-    fn brief<T: Reply>(
+    fn call_brief<T: CallOutput>(
         &self,
         py: Python<'_>,
-        mut act: impl FnMut(&blockdb::Transaction) -> blockdb::Result<T> + Send + 'static,
-    ) -> Given {
-        let session = self.0.get().or_raise(py)?.clone();
-        session.home.style.brief(py, move || act(&session.session))
+        mut operation: impl FnMut(&blockdb::Transaction) -> blockdb::Result<T> + Send + 'static,
+    ) -> CallResult {
+        let txn = self.0.get().or_raise(py)?.clone();
+        txn.database.mode.call_brief(py, move || operation(&txn.transaction))
     }
 
     /// Makes a call that ends the transaction if it succeeds.
-    fn end<T: Reply>(
+    fn call_and_end<T: CallOutput>(
         &self,
         py: Python<'_>,
-        mut act: impl FnMut(&blockdb::Transaction) -> blockdb::Result<T> + Send + 'static,
-    ) -> Given {
-        let session = self.0.get().or_raise(py)?.clone();
-        session.home.style.brief(py, move || {
-            let done = act(&session.session)?;
-            session.end();
-            Ok(done)
+        mut operation: impl FnMut(&blockdb::Transaction) -> blockdb::Result<T> + Send + 'static,
+    ) -> CallResult {
+        let txn = self.0.get().or_raise(py)?.clone();
+        txn.database.mode.call_brief(py, move || {
+            let result = operation(&txn.transaction)?;
+            txn.end();
+            Ok(result)
         })
     }
 }
@@ -115,12 +119,12 @@ impl Transaction {
 impl Transaction {
     #[getter]
     fn id(&self, py: Python<'_>) -> PyResult<String> {
-        Ok(self.0.get().or_raise(py)?.session.id())
+        Ok(self.0.get().or_raise(py)?.transaction.id())
     }
 
     #[getter]
     fn state(&self, py: Python<'_>) -> PyResult<&'static str> {
-        Ok(match self.0.get().or_raise(py)?.session.state() {
+        Ok(match self.0.get().or_raise(py)?.transaction.state() {
             TransactionState::Active => "active",
             TransactionState::Committed => "committed",
             TransactionState::RolledBack => "rolled_back",
@@ -132,25 +136,25 @@ impl Transaction {
         py: Python<'_>,
         collection: Arg<String>,
         document: &Bound<'_, PyAny>,
-        key: Key<Option<String>>,
+        key: KeyArg<Option<String>>,
         model: Option<Py<PyAny>>,
-    ) -> Given {
-        let item = Keyed { key: key.0, document: Model::new(model).document(document)? };
-        self.brief(py, move |session| session.collection(&collection.0).insert(item.clone()))
+    ) -> CallResult {
+        let item = Keyed { key: key.0, document: DocumentModel::new(model).to_document(document)? };
+        self.call_brief(py, move |txn| txn.collection(&collection.0).insert(item.clone()))
     }
 
     fn put(
         &self,
         py: Python<'_>,
         collection: Arg<String>,
-        key: Key<String>,
+        key: KeyArg<String>,
         document: &Bound<'_, PyAny>,
         expect: Arg<Option<u64>>,
         model: Option<Py<PyAny>>,
-    ) -> Given {
-        let document = Model::new(model).document(document)?;
-        self.brief(py, move |session| {
-            session.collection(&collection.0).put(&key.0, document.clone(), expect.0)
+    ) -> CallResult {
+        let document = DocumentModel::new(model).to_document(document)?;
+        self.call_brief(py, move |txn| {
+            txn.collection(&collection.0).put(&key.0, document.clone(), expect.0)
         })
     }
 
@@ -158,18 +162,18 @@ impl Transaction {
         &self,
         py: Python<'_>,
         collection: Arg<String>,
-        key: Key<String>,
+        key: KeyArg<String>,
         for_update: Arg<bool>,
         model: Option<Py<PyAny>>,
-    ) -> Given {
-        let model = Model::new(model);
-        self.brief(py, move |session| {
-            let collection = session.collection(&collection.0);
+    ) -> CallResult {
+        let model = DocumentModel::new(model);
+        self.call_brief(py, move |txn| {
+            let collection = txn.collection(&collection.0);
             let found = match for_update.0 {
                 true => collection.get_for_update(&key.0),
                 false => collection.get(&key.0),
             };
-            Ok(found?.map(|record| model.record(record)))
+            Ok(found?.map(|record| model.wrap_record(record)))
         })
     }
 
@@ -185,11 +189,11 @@ impl Transaction {
         reverse: Arg<bool>,
         model: Option<Py<PyAny>>,
     ) -> PyResult<Answer> {
-        let session = self.0.get().or_raise(py)?.clone();
+        let txn = self.0.get().or_raise(py)?.clone();
         let range = KeyRange::between(prefix.0.unwrap_or_default(), start.0, end.0, reverse.0);
-        Ok(Answer::of_records(session.home.style, &Model::new(model), move |first| {
-            let collection = session.session.collection(&collection.0);
-            collection.scan_range(range.clone(), least(limit.0, first))
+        Ok(Answer::from_records(txn.database.mode, &DocumentModel::new(model), move |read_limit| {
+            let collection = txn.transaction.collection(&collection.0);
+            collection.scan_range(range.clone(), min_limit(limit.0, read_limit))
         }))
     }
 
@@ -205,12 +209,12 @@ impl Transaction {
         limit: Arg<Option<u64>>,
         model: Option<Py<PyAny>>,
     ) -> PyResult<Answer> {
-        let model = Model::new(model).of_fields(&fields.0);
-        let session = self.0.get().or_raise(py)?.clone();
-        let query = query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0);
-        Ok(Answer::of_records(session.home.style, &model, move |first| {
-            let find = session.session.collection(&collection.0).find_as(query.clone());
-            least(limit.0, first).map_or(find.clone(), |limit| find.limit(limit)).iter()
+        let model = DocumentModel::new(model).for_fields(&fields.0);
+        let txn = self.0.get().or_raise(py)?.clone();
+        let query = build_query(filter, &sort.0, &fields.0, None).or_raise(py)?.skip(skip.0);
+        Ok(Answer::from_records(txn.database.mode, &model, move |read_limit| {
+            let find = txn.transaction.collection(&collection.0).find_as(query.clone());
+            min_limit(limit.0, read_limit).map_or(find.clone(), |limit| find.limit(limit)).iter()
         }))
     }
 
@@ -219,11 +223,9 @@ impl Transaction {
         py: Python<'_>,
         collection: Arg<String>,
         filter: Option<&Bound<'_, PyAny>>,
-    ) -> Given {
-        let query = query(filter, &[], &[], None).or_raise(py)?;
-        self.call(py, move |session| {
-            session.collection(&collection.0).find_as(query.clone()).count()
-        })
+    ) -> CallResult {
+        let query = build_query(filter, &[], &[], None).or_raise(py)?;
+        self.call(py, move |txn| txn.collection(&collection.0).find_as(query.clone()).count())
     }
 
     fn aggregate(
@@ -231,16 +233,16 @@ impl Transaction {
         py: Python<'_>,
         collection: Arg<String>,
         query: &Bound<'_, PyAny>,
-    ) -> Given {
-        let query = aggregate(query).or_raise(py)?;
-        self.call(py, move |session| {
-            let groups = session.collection(&collection.0).aggregate(&query)?.into_iter();
-            Ok(groups.map(value::Dict).collect::<Vec<_>>())
+    ) -> CallResult {
+        let query = parse_aggregate(query).or_raise(py)?;
+        self.call(py, move |txn| {
+            let groups = txn.collection(&collection.0).aggregate(&query)?.into_iter();
+            Ok(groups.map(value::DocumentDict).collect::<Vec<_>>())
         })
     }
 
-    fn commit(&self, py: Python<'_>) -> Given {
-        self.end(py, |session| told(&session.commit_now()?))
+    fn commit(&self, py: Python<'_>) -> CallResult {
+        self.call_and_end(py, |txn| to_json(&txn.commit_now()?))
     }
 
     /// Commits, and returns the record that the transaction has written last under `key`.
@@ -248,48 +250,50 @@ impl Transaction {
         &self,
         py: Python<'_>,
         collection: Arg<String>,
-        key: Key<String>,
+        key: KeyArg<String>,
         model: Option<Py<PyAny>>,
-    ) -> Given {
-        let model = Model::new(model);
-        self.end(py, move |session| Ok(model.record(session.commit_record(&collection.0, &key.0)?)))
+    ) -> CallResult {
+        let model = DocumentModel::new(model);
+        self.call_and_end(py, move |txn| {
+            Ok(model.wrap_record(txn.commit_record(&collection.0, &key.0)?))
+        })
     }
 
-    fn rollback(&self, py: Python<'_>) -> Given {
-        self.end(py, |session| {
-            session.rollback();
-            Ok(Nothing)
+    fn rollback(&self, py: Python<'_>) -> CallResult {
+        self.call_and_end(py, |txn| {
+            txn.rollback();
+            Ok(NoneResult)
         })
     }
 
     /// Marks the current thread as running the transaction's code.
     fn enter(&self, py: Python<'_>) -> PyResult<()> {
-        self.0.get().or_raise(py)?.session.enter();
+        self.0.get().or_raise(py)?.transaction.enter();
         Ok(())
     }
 
     /// Ends the mark set by `enter`.
     fn leave(&self, py: Python<'_>) -> PyResult<()> {
-        self.0.get().or_raise(py)?.session.leave();
+        self.0.get().or_raise(py)?.transaction.leave();
         Ok(())
     }
 
     /// Returns a new transaction for the next attempt, or `None` if the error is final. `code` is `None` after an
     /// exception that is not one of BlockDB.
-    fn next_attempt(&self, py: Python<'_>, code: Option<&str>) -> Given {
-        let own = self.0.get().or_raise(py)?.clone();
+    fn next_attempt(&self, py: Python<'_>, code: Option<&str>) -> CallResult {
+        let handle = self.0.get().or_raise(py)?.clone();
         let code = code.and_then(Code::parse);
         // This can pause before the next attempt.
-        self.call(py, move |session| {
-            let next = session.next_attempt(code)?;
-            own.end();
-            Ok(next.map(|next| Transaction::new(own.home.clone(), next)))
+        self.call(py, move |txn| {
+            let next = txn.next_attempt(code)?;
+            handle.end();
+            Ok(next.map(|next| Transaction::new(handle.database.clone(), next)))
         })
     }
 
     /// Starts the transaction again after it was aborted in favour of another one.
-    fn again(&self, py: Python<'_>) -> Given {
-        let home = self.0.get().or_raise(py)?.home.clone();
-        self.call(py, move |session| Ok(Transaction::new(home.clone(), session.again()?)))
+    fn again(&self, py: Python<'_>) -> CallResult {
+        let database = self.0.get().or_raise(py)?.database.clone();
+        self.call(py, move |txn| Ok(Transaction::new(database.clone(), txn.again()?)))
     }
 }

@@ -12,15 +12,15 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 
 use crate::argument::Arg;
-use crate::database::Home;
+use crate::database::DatabaseHandle;
 use crate::error::OrRaise;
-use crate::fork::calls;
-use crate::transaction::running;
+use crate::fork::call_pool;
+use crate::transaction::enclosing_transactions;
 use crate::value;
-use crate::wait::{Given, Style, await_answer};
+use crate::wait::{CallMode, CallResult, await_result};
 
 /// How long Ctrl-C waits for the end of the current batch, in milliseconds. A batch that waits for a lock takes longer.
-const END_MS_MAX: u64 = 5000;
+const CANCEL_TIMEOUT_MS: u64 = 5000;
 
 /// Refuses a path among the files of a database, for a file that Python writes.
 #[pyfunction]
@@ -28,39 +28,42 @@ pub fn check_output(py: Python<'_>, path: Arg<PathBuf>) -> PyResult<()> {
     blockdb_transfer::files::check_output(&path.0).or_raise(py)
 }
 
-/// Runs `act`, which returns a report as JSON, on another thread.
+/// Runs `operation`, which returns a report as JSON, on another thread.
 pub fn run(
     py: Python<'_>,
-    home: Arc<Home>,
+    database: Arc<DatabaseHandle>,
     collection: String,
     options: &Bound<'_, PyAny>,
-    act: impl Fn(Call, &Db) -> Result<String> + Send + 'static,
-) -> Given {
+    operation: impl Fn(Call, &Db) -> Result<String> + Send + 'static,
+) -> CallResult {
     let options = value::filter("options", options).or_raise(py)?;
-    let style = home.style;
-    let act = move || {
+    let mode = database.mode;
+    let operation = move || {
         let collection = collection.clone();
         let options = options.clone();
-        act(Call { caller: Caller::Python, collection, options, observer: stop_flag() }, &home.db)
+        operation(
+            Call { caller: Caller::Python, collection, options, observer: stop_flag() },
+            &database.db,
+        )
     };
-    match style {
-        Style::Awaited => style.call(py, None, act),
-        Style::Blocking => wait(py, act),
+    match mode {
+        CallMode::Async => mode.call(py, None, operation),
+        CallMode::Blocking => wait(py, operation),
     }
 }
 
 /// Waits for the report. After Ctrl-C it also waits for the call to end, so that the program finds what was stored.
-fn wait(py: Python<'_>, act: impl FnMut() -> Result<String> + Send + 'static) -> Given {
-    let (give, report) = channel();
-    let (give_end, end) = channel();
-    let give_both = move |result: Result<String>| {
+fn wait(py: Python<'_>, operation: impl FnMut() -> Result<String> + Send + 'static) -> CallResult {
+    let (report_sender, report_receiver) = channel();
+    let (end_sender, end_receiver) = channel();
+    let on_done = move |result: Result<String>| {
         let detail = result.as_ref().err().map(|error| error.detail().to_owned());
         // Only one of the two is awaited.
-        drop(give.send(result));
-        drop(give_end.send(Ok(detail)));
+        drop(report_sender.send(result));
+        drop(end_sender.send(Ok(detail)));
     };
-    let call = running(py)?.within(|| calls().start(act, give_both));
-    let interrupt = match await_answer(py, report, None) {
+    let call = enclosing_transactions(py)?.within(|| call_pool().start(operation, on_done));
+    let interrupt = match await_result(py, report_receiver, None) {
         Ok(result) => {
             return result.expect("waited for without a limit").or_raise(py)?.into_py_any(py);
         }
@@ -68,7 +71,7 @@ fn wait(py: Python<'_>, act: impl FnMut() -> Result<String> + Send + 'static) ->
     };
     call.cancel();
     // Before Python 3.11, exceptions have no notes.
-    if let Some(Ok(Some(detail))) = await_answer(py, end, Some(END_MS_MAX))?
+    if let Some(Ok(Some(detail))) = await_result(py, end_receiver, Some(CANCEL_TIMEOUT_MS))?
         && interrupt.value(py).hasattr("add_note")?
     {
         interrupt.value(py).call_method1("add_note", (detail,))?;

@@ -31,7 +31,7 @@ use pyo3::types::{
 };
 
 use crate::error::raise;
-use crate::record::written;
+use crate::record::fields_to_store;
 
 /// Converts a Python `dict` to a document.
 pub fn document(value: &Bound<'_, PyAny>) -> blockdb::Result<Document> {
@@ -40,50 +40,50 @@ pub fn document(value: &Bound<'_, PyAny>) -> blockdb::Result<Document> {
 
 /// Converts a Python `dict` to an object. `name` describes the argument in error messages.
 pub fn object(name: &str, value: &Bound<'_, PyAny>) -> blockdb::Result<Object> {
-    as_object(name, value, read(value)?)
+    as_object(name, value, to_value(value)?)
 }
 
 /// Converts a Python `dict` that is a filter, or contains one.
 pub fn filter(name: &str, value: &Bound<'_, PyAny>) -> blockdb::Result<Object> {
-    let mut reader = Reader { bytes_left: DOCUMENT_BYTES_MAX, is_filter: true };
-    as_object(name, value, reader.value(value, 0).map_err(Refusal::into_error)?)
+    let mut converter = ValueConverter { bytes_left: DOCUMENT_BYTES_MAX, is_filter: true };
+    as_object(name, value, converter.value(value, 0).map_err(ConversionError::into_error)?)
 }
 
-fn as_object(name: &str, value: &Bound<'_, PyAny>, read: Value) -> blockdb::Result<Object> {
-    match read {
+fn as_object(name: &str, value: &Bound<'_, PyAny>, converted: Value) -> blockdb::Result<Object> {
+    match converted {
         Value::Object(object) => Ok(object),
         _ => Err(Error::invalid(format!("{name} must be a dict, got {}", type_name(value)))),
     }
 }
 
 /// Converts any supported Python value.
-pub fn read(value: &Bound<'_, PyAny>) -> blockdb::Result<Value> {
+pub fn to_value(value: &Bound<'_, PyAny>) -> blockdb::Result<Value> {
     // A list can contain itself, or occur many times. Therefore the limit applies to the amount of data read.
-    let mut reader = Reader { bytes_left: DOCUMENT_BYTES_MAX, is_filter: false };
-    reader.value(value, 0).map_err(Refusal::into_error)
+    let mut converter = ValueConverter { bytes_left: DOCUMENT_BYTES_MAX, is_filter: false };
+    converter.value(value, 0).map_err(ConversionError::into_error)
 }
 
 /// The reason why a value cannot be stored. The path is built while the error is returned through the containers.
-struct Refusal {
+struct ConversionError {
     path: Vec<String>,
     code: Code,
-    what: String,
+    detail: String,
     /// The unsupported type, if that is the reason.
-    found: Option<String>,
+    type_name: Option<String>,
 }
 
-impl Refusal {
-    fn new(value: &Bound<'_, PyAny>, what: impl Into<String>) -> Self {
+impl ConversionError {
+    fn new(value: &Bound<'_, PyAny>, detail: impl Into<String>) -> Self {
         let code = Code::InvalidArgument;
         let path = Vec::new();
-        Refusal { path, code, what: what.into(), found: Some(type_name(value)) }
+        ConversionError { path, code, detail: detail.into(), type_name: Some(type_name(value)) }
     }
 
-    fn too_large(what: String) -> Self {
-        Refusal { path: Vec::new(), code: Code::TooLarge, what, found: None }
+    fn too_large(detail: String) -> Self {
+        ConversionError { path: Vec::new(), code: Code::TooLarge, detail, type_name: None }
     }
 
-    fn under(mut self, segment: impl ToString) -> Self {
+    fn prepend_path(mut self, segment: impl ToString) -> Self {
         self.path.push(segment.to_string());
         self
     }
@@ -92,9 +92,9 @@ impl Refusal {
         self.path.reverse();
         let path = self.path.join(".");
         let field = if path.is_empty() { String::new() } else { format!("field {path}: ") };
-        let error = Error::new(self.code, format!("{field}{}", self.what));
+        let error = Error::new(self.code, format!("{field}{}", self.detail));
         let violation = |found| Violation { path, rule: "type".to_owned(), found };
-        error.with_errors(self.found.map(violation).into_iter().collect())
+        error.with_errors(self.type_name.map(violation).into_iter().collect())
     }
 }
 
@@ -102,16 +102,16 @@ fn type_name(value: &Bound<'_, PyAny>) -> String {
     value.get_type().name().map_or_else(|_| "an object".to_owned(), |name| name.to_string())
 }
 
-struct Reader {
+struct ValueConverter {
     bytes_left: usize,
     /// Whether values are the operands of a filter.
     is_filter: bool,
 }
 
-impl Reader {
+impl ValueConverter {
     /// Converts a value in a container at nesting level `depth`.
-    fn value(&mut self, value: &Bound<'_, PyAny>, depth: usize) -> Result<Value, Refusal> {
-        self.spend(1)?;
+    fn value(&mut self, value: &Bound<'_, PyAny>, depth: usize) -> Result<Value, ConversionError> {
+        self.charge_bytes(1)?;
         if let Ok(text) = value.cast::<PyString>() {
             return self.text(text).map(Value::String);
         }
@@ -136,30 +136,36 @@ impl Reader {
         if let Ok(items) = value.cast::<PyTuple>() {
             return self.array(items.iter(), items.len(), depth + 1);
         }
-        self.rarer(value, depth)
+        self.uncommon_value(value, depth)
     }
 
-    fn rarer(&mut self, value: &Bound<'_, PyAny>, depth: usize) -> Result<Value, Refusal> {
+    fn uncommon_value(
+        &mut self,
+        value: &Bound<'_, PyAny>,
+        depth: usize,
+    ) -> Result<Value, ConversionError> {
         if let Ok(bytes) = value.cast::<PyBytes>() {
-            self.spend(bytes.as_bytes().len())?;
+            self.charge_bytes(bytes.as_bytes().len())?;
             return Ok(Value::Binary(bytes.as_bytes().to_vec()));
         }
         if value.is_instance_of::<PyByteArray>() || value.is_instance_of::<PyMemoryView>() {
-            self.spend(value.len().unwrap_or(0))?;
+            self.charge_bytes(value.len().unwrap_or(0))?;
             let bytes = PyBytes::type_object(value.py()).call1((value,));
-            let bytes = bytes.map_err(|error| Refusal::new(value, error.to_string()))?;
+            let bytes = bytes.map_err(|error| ConversionError::new(value, error.to_string()))?;
             let bytes = bytes.cast::<PyBytes>().map(|bytes| bytes.as_bytes().to_vec());
             return bytes
                 .map(Value::Binary)
-                .map_err(|error| Refusal::new(value, error.to_string()));
+                .map_err(|error| ConversionError::new(value, error.to_string()));
         }
         if let Ok(time) = value.cast::<PyDateTime>() {
-            return timestamp(time).map(Value::Timestamp).map_err(|what| Refusal::new(value, what));
+            return timestamp(time)
+                .map(Value::Timestamp)
+                .map_err(|detail| ConversionError::new(value, detail));
         }
         if let Some(text) =
-            decimal(value).map_err(|error| Refusal::new(value, error.to_string()))?
+            decimal_text(value).map_err(|error| ConversionError::new(value, error.to_string()))?
         {
-            self.spend(text.len())?;
+            self.charge_bytes(text.len())?;
             return Ok(match self.is_filter {
                 true => Value::Object(Object::from_iter([("$decimal", text)])),
                 false => Value::String(text),
@@ -170,45 +176,53 @@ impl Reader {
             return integer(value);
         }
         if value.cast::<PyMapping>().is_ok() {
-            let dict = written(value).map_err(|error| Refusal::new(value, error.to_string()))?;
+            let dict = fields_to_store(value)
+                .map_err(|error| ConversionError::new(value, error.to_string()))?;
             return self.value(&dict, depth);
         }
-        match plain(value).map_err(|error| Refusal::new(value, error.to_string()))? {
+        match to_plain_value(value)
+            .map_err(|error| ConversionError::new(value, error.to_string()))?
+        {
             Some(plain) => self.value(&plain, depth),
-            None => Err(Refusal::new(value, advice(value))),
+            None => Err(ConversionError::new(value, unsupported_type_hint(value))),
         }
     }
 
-    fn text(&mut self, text: &Bound<'_, PyString>) -> Result<String, Refusal> {
-        let read = text.to_str().map_err(|_| {
-            let what = "the string contains a lone surrogate, which cannot be encoded in UTF-8";
-            Refusal::new(text, what)
+    fn text(&mut self, text: &Bound<'_, PyString>) -> Result<String, ConversionError> {
+        let utf8 = text.to_str().map_err(|_| {
+            let detail = "the string contains a lone surrogate, which cannot be encoded in UTF-8";
+            ConversionError::new(text, detail)
         })?;
-        self.spend(read.len())?;
-        Ok(read.to_owned())
+        self.charge_bytes(utf8.len())?;
+        Ok(utf8.to_owned())
     }
 
-    fn object(&mut self, fields: &Bound<'_, PyDict>, depth: usize) -> Result<Object, Refusal> {
+    fn object(
+        &mut self,
+        fields: &Bound<'_, PyDict>,
+        depth: usize,
+    ) -> Result<Object, ConversionError> {
         check_depth(depth)?;
         // Copy all fields first: converting a value may run Python code that changes the dict.
-        let given: Vec<_> = fields.iter().collect();
-        let mut fields = Vec::with_capacity(given.len());
+        let entries: Vec<_> = fields.iter().collect();
+        let mut fields = Vec::with_capacity(entries.len());
         let mut has_converted_names = false;
-        for (name, value) in given {
+        for (name, value) in entries {
             has_converted_names |= !name.is_instance_of::<PyString>();
-            let name = as_text(&name).map_err(|error| Refusal::new(&name, error.to_string()))?;
+            let name =
+                as_text(&name).map_err(|error| ConversionError::new(&name, error.to_string()))?;
             let Ok(text) = name.cast::<PyString>() else {
-                let what = format!("names of fields are str, found {}", type_name(&name));
-                return Err(Refusal::new(&name, what).under(&name));
+                let detail = format!("names of fields are str, found {}", type_name(&name));
+                return Err(ConversionError::new(&name, detail).prepend_path(&name));
             };
             let text = self.text(text)?;
             match self.value(&value, depth) {
                 Ok(value) => fields.push((text, value)),
-                Err(refusal) => return Err(refusal.under(text)),
+                Err(refusal) => return Err(refusal.prepend_path(text)),
             }
         }
         if has_converted_names {
-            refuse_repeated(&fields)?;
+            reject_duplicate_names(&fields)?;
         }
         Ok(fields.into_iter().collect())
     }
@@ -218,27 +232,27 @@ impl Reader {
         items: impl Iterator<Item = Bound<'py, PyAny>>,
         count: usize,
         depth: usize,
-    ) -> Result<Value, Refusal> {
+    ) -> Result<Value, ConversionError> {
         check_depth(depth)?;
         let mut values = Vec::with_capacity(count.min(self.bytes_left));
         for (index, item) in items.enumerate() {
-            values.push(self.value(&item, depth).map_err(|refusal| refusal.under(index))?);
+            values.push(self.value(&item, depth).map_err(|error| error.prepend_path(index))?);
         }
         Ok(Value::Array(values))
     }
 
-    fn spend(&mut self, bytes: usize) -> Result<(), Refusal> {
+    fn charge_bytes(&mut self, bytes: usize) -> Result<(), ConversionError> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(|| {
-            let what =
+            let detail =
                 format!("the size of a document in bytes is limited to {DOCUMENT_BYTES_MAX}");
-            Refusal::too_large(what)
+            ConversionError::too_large(detail)
         })?;
         Ok(())
     }
 }
 
 /// Returns the decimal text of a `Decimal`, without an exponent. `None` for other values, and if there is no such text.
-fn decimal(value: &Bound<'_, PyAny>) -> PyResult<Option<String>> {
+fn decimal_text(value: &Bound<'_, PyAny>) -> PyResult<Option<String>> {
     static DECIMAL: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
     if !value.is_instance(DECIMAL.import(value.py(), "decimal", "Decimal")?)? {
         return Ok(None);
@@ -254,10 +268,10 @@ fn decimal(value: &Bound<'_, PyAny>) -> PyResult<Option<String>> {
 }
 
 /// Returns what documents store for a value of another type, such as a UUID or a dataclass. `None` if there is no rule.
-fn plain<'py>(value: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyAny>>> {
+fn to_plain_value<'py>(value: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyAny>>> {
     static PLAIN: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
     let convert = PLAIN.import(value.py(), "blockdb.models.conversion", "plain")?;
-    let plain = crate::ending::call_back(value.py(), || convert.call1((value,)))?;
+    let plain = crate::shutdown::call_back(value.py(), || convert.call1((value,)))?;
     Ok((!plain.is_none()).then_some(plain))
 }
 
@@ -268,69 +282,75 @@ pub fn as_text<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
         return Ok(value.clone());
     }
     let convert = AS_TEXT.import(value.py(), "blockdb.models.conversion", "as_text")?;
-    crate::ending::call_back(value.py(), || convert.call1((value,)))
+    crate::shutdown::call_back(value.py(), || convert.call1((value,)))
 }
 
 /// Refuses two names with the same text, such as a UUID and its `str`, because one of their values would be lost.
-fn refuse_repeated(fields: &[(String, Value)]) -> Result<(), Refusal> {
+fn reject_duplicate_names(fields: &[(String, Value)]) -> Result<(), ConversionError> {
     let mut names = BTreeSet::new();
     let Some((name, _)) = fields.iter().find(|(name, _)| !names.insert(name.clone())) else {
         return Ok(());
     };
-    let what = "two names of the dict have this text; remove one of them".to_owned();
-    Err(Refusal { path: vec![name.clone()], code: Code::InvalidArgument, what, found: None })
+    let detail = "two names of the dict have this text; remove one of them".to_owned();
+    Err(ConversionError {
+        path: vec![name.clone()],
+        code: Code::InvalidArgument,
+        detail,
+        type_name: None,
+    })
 }
 
-fn check_depth(depth: usize) -> Result<(), Refusal> {
+fn check_depth(depth: usize) -> Result<(), ConversionError> {
     if depth <= DOCUMENT_DEPTH_MAX {
         return Ok(());
     }
-    let what = format!("the nesting of a document is limited to {DOCUMENT_DEPTH_MAX} levels");
-    Err(Refusal::too_large(what))
+    let detail = format!("the nesting of a document is limited to {DOCUMENT_DEPTH_MAX} levels");
+    Err(ConversionError::too_large(detail))
 }
 
-fn integer(value: &Bound<'_, PyAny>) -> Result<Value, Refusal> {
+fn integer(value: &Bound<'_, PyAny>) -> Result<Value, ConversionError> {
     value.extract::<i64>().map(Value::Int).map_err(|_| {
-        let what = "the integer exceeds 64 bits; use a str or a float";
-        Refusal { found: None, ..Refusal::new(value, what) }
+        let detail = "the integer exceeds 64 bits; use a str or a float";
+        ConversionError { type_name: None, ..ConversionError::new(value, detail) }
     })
 }
 
 /// Suggests a replacement for a value of an unsupported type.
-fn advice(value: &Bound<'_, PyAny>) -> String {
+fn unsupported_type_hint(value: &Bound<'_, PyAny>) -> String {
     let name = type_name(value);
-    let (why, instead) = match &*name {
+    let (reason, replacement) = match &*name {
         "Decimal" => ("must be finite, with at most 1,000 characters", "None, or a str"),
         "set" | "frozenset" => ("is unordered, but an array has an order", "sorted(value)"),
         _ => {
-            let full = value.get_type().fully_qualified_name();
-            let full = full.map_or(name, |full| full.to_string());
+            let qualified_name = value.get_type().fully_qualified_name();
+            let qualified_name =
+                qualified_name.map_or(name, |qualified_name| qualified_name.to_string());
             return format!(
-                "unsupported type: found {full}; use None, bool, int, float, str, bytes, datetime with a \
+                "unsupported type: found {qualified_name}; use None, bool, int, float, str, bytes, datetime with a \
                  time zone, list or dict"
             );
         }
     };
-    format!("a {name} {why}; use {instead}")
+    format!("a {name} {reason}; use {replacement}")
 }
 
 /// Converts a Python time to microseconds since the Unix epoch.
 pub fn timestamp(time: &Bound<'_, PyDateTime>) -> Result<Timestamp, String> {
     let py = time.py();
-    let of_python = |error: PyErr| error.to_string();
-    if time.call_method0("utcoffset").map_err(of_python)?.is_none() {
+    let to_message = |error: PyErr| error.to_string();
+    if time.call_method0("utcoffset").map_err(to_message)?.is_none() {
         return Err("the datetime has no time zone; use value.astimezone() for local time, or \
                     value.replace(tzinfo=timezone.utc) for UTC"
             .to_owned());
     }
-    let finer = time.getattr("nanosecond").and_then(|finer| finer.extract::<i64>());
-    if finer.is_ok_and(|finer| finer != 0) {
+    let nanos = time.getattr("nanosecond").and_then(|nanos| nanos.extract::<i64>());
+    if nanos.is_ok_and(|nanos| nanos != 0) {
         return Err("a timestamp has only microseconds; use value.floor(\"us\")".to_owned());
     }
-    let since = time.sub(epoch(py).map_err(of_python)?).map_err(of_python)?;
-    let unit = PyDelta::new(py, 0, 0, 1, false).map_err(of_python)?;
-    let micros = since.floor_div(unit).and_then(|micros| micros.extract());
-    micros.map(Timestamp::from_micros).map_err(of_python)
+    let since_epoch = time.sub(epoch(py).map_err(to_message)?).map_err(to_message)?;
+    let unit = PyDelta::new(py, 0, 0, 1, false).map_err(to_message)?;
+    let micros = since_epoch.floor_div(unit).and_then(|micros| micros.extract());
+    micros.map(Timestamp::from_micros).map_err(to_message)
 }
 
 fn epoch(py: Python<'_>) -> PyResult<&Bound<'_, PyDateTime>> {
@@ -349,8 +369,8 @@ pub fn datetime(py: Python<'_>, time: Timestamp) -> PyResult<Bound<'_, PyAny>> {
     let rest = time.micros().rem_euclid(DAY_US);
     let seconds = rest / 1_000_000;
     let micros = rest % 1_000_000;
-    let since = PyDelta::new(py, days as i32, seconds as i32, micros as i32, false);
-    since.and_then(|since| epoch(py)?.add(since)).map_err(|error| {
+    let since_epoch = PyDelta::new(py, days as i32, seconds as i32, micros as i32, false);
+    since_epoch.and_then(|since_epoch| epoch(py)?.add(since_epoch)).map_err(|error| {
         if !error.is_instance_of::<PyOverflowError>(py) {
             return error;
         }
@@ -361,9 +381,9 @@ pub fn datetime(py: Python<'_>, time: Timestamp) -> PyResult<Bound<'_, PyAny>> {
 }
 
 /// A document that is returned as a Python `dict`.
-pub struct Dict(pub Document);
+pub struct DocumentDict(pub Document);
 
-impl<'py> IntoPyObject<'py> for Dict {
+impl<'py> IntoPyObject<'py> for DocumentDict {
     type Target = PyDict;
     type Output = Bound<'py, PyDict>;
     type Error = PyErr;
@@ -374,11 +394,11 @@ impl<'py> IntoPyObject<'py> for Dict {
 }
 
 /// Fails with an exception of Python, or with a fault in the bytes of a document.
-type Converted<'py, T> = Result<Bound<'py, T>, Box<dyn std::error::Error>>;
+type DecodeResult<'py, T> = Result<Bound<'py, T>, Box<dyn std::error::Error>>;
 
 /// Converts a document to a Python `dict`, directly from its encoding.
 pub fn dict<'py>(py: Python<'py>, document: &Document) -> PyResult<Bound<'py, PyDict>> {
-    let fields = fields(py, &mut Decoder::new(document.as_bytes()), 1);
+    let fields = decode_map(py, &mut Decoder::new(document.as_bytes()), 1);
     fields.map_err(|failure| match failure.downcast::<PyErr>() {
         Ok(error) => *error,
         Err(fault) => {
@@ -388,26 +408,35 @@ pub fn dict<'py>(py: Python<'py>, document: &Document) -> PyResult<Bound<'py, Py
     })
 }
 
-fn fields<'py>(py: Python<'py>, bytes: &mut Decoder<'_>, depth: usize) -> Converted<'py, PyDict> {
+fn decode_map<'py>(
+    py: Python<'py>,
+    decoder: &mut Decoder<'_>,
+    depth: usize,
+) -> DecodeResult<'py, PyDict> {
     let dict = PyDict::new(py);
-    for _ in 0..bytes.map()?.ok_or("an indefinite length")? {
-        dict.set_item(field_name(py, text_bytes(bytes)?)?, write(py, bytes, depth)?)?;
+    for _ in 0..decoder.map()?.ok_or("an indefinite length")? {
+        dict.set_item(field_name(py, text_bytes(decoder)?)?, decode_value(py, decoder, depth)?)?;
     }
     Ok(dict)
 }
 
 /// Converts the next value of a container at nesting level `depth`.
-fn write<'py>(py: Python<'py>, bytes: &mut Decoder<'_>, depth: usize) -> Converted<'py, PyAny> {
-    Ok(match bytes.datatype()? {
-        Type::String => text(py, text_bytes(bytes)?)?.into_any(),
-        Type::Null => bytes.null().map(|()| py.None().into_bound(py))?,
-        Type::Bool => PyBool::new(py, bytes.bool()?).to_owned().into_any(),
-        Type::F16 | Type::F32 | Type::F64 => PyFloat::new(py, bytes.f64()?).into_any(),
-        Type::Bytes => PyBytes::new(py, bytes.bytes()?).into_any(),
+fn decode_value<'py>(
+    py: Python<'py>,
+    decoder: &mut Decoder<'_>,
+    depth: usize,
+) -> DecodeResult<'py, PyAny> {
+    Ok(match decoder.datatype()? {
+        Type::String => decode_text(py, text_bytes(decoder)?)?.into_any(),
+        Type::Null => decoder.null().map(|()| py.None().into_bound(py))?,
+        Type::Bool => PyBool::new(py, decoder.bool()?).to_owned().into_any(),
+        Type::F16 | Type::F32 | Type::F64 => PyFloat::new(py, decoder.f64()?).into_any(),
+        Type::Bytes => PyBytes::new(py, decoder.bytes()?).into_any(),
         Type::Tag => {
             // A map of seconds and microseconds, each after its key.
-            bytes.tag().and_then(|_| bytes.map())?;
-            let [_, seconds, _, micros] = [bytes.i64()?, bytes.i64()?, bytes.i64()?, bytes.i64()?];
+            decoder.tag().and_then(|_| decoder.map())?;
+            let [_, seconds, _, micros] =
+                [decoder.i64()?, decoder.i64()?, decoder.i64()?, decoder.i64()?];
             let micros = seconds.saturating_mul(1_000_000).saturating_add(micros);
             datetime(py, Timestamp::from_micros(micros))?
         }
@@ -415,36 +444,36 @@ fn write<'py>(py: Python<'py>, bytes: &mut Decoder<'_>, depth: usize) -> Convert
             return Err("nested too deep".into());
         }
         Type::Array => {
-            let count = bytes.array()?.ok_or("an indefinite length")?;
+            let count = decoder.array()?.ok_or("an indefinite length")?;
             // The count of a damaged document can be larger than its bytes.
-            let mut items = Vec::with_capacity(bytes.input().len().min(count as usize));
+            let mut items = Vec::with_capacity(decoder.input().len().min(count as usize));
             for _ in 0..count {
-                items.push(write(py, bytes, depth + 1)?);
+                items.push(decode_value(py, decoder, depth + 1)?);
             }
             PyList::new(py, items)?.into_any()
         }
-        Type::Map => fields(py, bytes, depth + 1)?.into_any(),
-        _ => PyInt::new(py, bytes.i64()?).into_any(),
+        Type::Map => decode_map(py, decoder, depth + 1)?.into_any(),
+        _ => PyInt::new(py, decoder.i64()?).into_any(),
     })
 }
 
 /// Returns the bytes of the next text. `Decoder::str` would also check them, which Python does again.
 #[inline]
-fn text_bytes<'b>(bytes: &mut Decoder<'b>) -> Result<&'b [u8], Box<dyn std::error::Error>> {
+fn text_bytes<'b>(decoder: &mut Decoder<'b>) -> Result<&'b [u8], Box<dyn std::error::Error>> {
     // The heads of texts with up to 255 bytes (RFC 8949, 3).
-    let (head_bytes, length) = match bytes.input().get(bytes.position()..) {
+    let (head_bytes, length) = match decoder.input().get(decoder.position()..) {
         Some([first @ 0x60..=0x77, ..]) => (1, first & 0x1f),
         Some([0x78, length, ..]) => (2, *length),
-        _ => return Ok(bytes.str()?.as_bytes()),
+        _ => return Ok(decoder.str()?.as_bytes()),
     };
-    let start = bytes.position() + head_bytes;
+    let start = decoder.position() + head_bytes;
     let end = start + usize::from(length);
-    bytes.set_position(end);
-    Ok(bytes.input().get(start..end).ok_or("a text ends too early")?)
+    decoder.set_position(end);
+    Ok(decoder.input().get(start..end).ok_or("a text ends too early")?)
 }
 
 #[inline]
-fn text<'py>(py: Python<'py>, bytes: &[u8]) -> Converted<'py, PyString> {
+fn decode_text<'py>(py: Python<'py>, bytes: &[u8]) -> DecodeResult<'py, PyString> {
     PyString::from_bytes(py, bytes).or_else(|error| {
         // Invalid bytes are a fault of the document.
         std::str::from_utf8(bytes)?;
@@ -453,13 +482,13 @@ fn text<'py>(py: Python<'py>, bytes: &[u8]) -> Converted<'py, PyString> {
 }
 
 /// Returns the name of a field. The first short name with each hash is kept, because most documents have the same ones.
-fn field_name<'py>(py: Python<'py>, name: &[u8]) -> Converted<'py, PyString> {
-    type Known = OnceLock<(Box<[u8]>, Py<PyString>)>;
-    static NAMES: [Known; 2048] = [const { OnceLock::new() }; 2048];
+fn field_name<'py>(py: Python<'py>, name: &[u8]) -> DecodeResult<'py, PyString> {
+    type CachedName = OnceLock<(Box<[u8]>, Py<PyString>)>;
+    static NAMES: [CachedName; 2048] = [const { OnceLock::new() }; 2048];
     let hash = name.iter().fold(0_usize, |hash, byte| hash.wrapping_mul(31) ^ usize::from(*byte));
     let slot = &NAMES[hash % NAMES.len()];
-    if let Some((_, known)) = slot.get().filter(|(bytes, _)| **bytes == *name) {
-        return Ok(known.bind(py).clone());
+    if let Some((_, cached)) = slot.get().filter(|(bytes, _)| **bytes == *name) {
+        return Ok(cached.bind(py).clone());
     }
     let interned = PyString::intern(py, std::str::from_utf8(name)?);
     if name.len() <= 64 {

@@ -1,5 +1,5 @@
 //! Makes calls that may block, without holding the interpreter, so that other Python threads can run. A handle either
-//! returns results, or futures for `blockdb.aio` (`port.rs`).
+//! returns results, or futures for `blockdb.aio` (`event_loop.rs`).
 //!
 //! A call on one record, or a short query, runs on the caller's thread. When it has to wait for a lock or a server, it
 //! returns, and runs again after the wait (`core/src/host/suspension.rs`). Meanwhile the thread handles signals, or
@@ -14,7 +14,7 @@ use std::convert::Infallible;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel, sync_channel};
 use std::time::{Duration, Instant};
 
-use blockdb::hosting::supervision::{Patience, Resumable};
+use blockdb::hosting::supervision::{BlockingLimit, ResumableCall};
 use blockdb::{Code, Error, Result};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
@@ -22,29 +22,29 @@ use pyo3::types::PyDict;
 use pyo3::{IntoPyObjectExt, intern};
 
 use crate::error::{OrRaise, raise};
-use crate::fork::{calls, forks};
-use crate::port;
-use crate::transaction::running;
+use crate::event_loop;
+use crate::fork::{call_pool, fork_generation};
+use crate::transaction::enclosing_transactions;
 
 /// Interval at which the main thread checks for signals.
-const LOOK: Duration = Duration::from_millis(40);
+const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// How long a wait blocks the other greenlets of its thread. Most calls end within this time.
-const FIRST_LOOK: Duration = Duration::from_millis(1);
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The detail of the error for a call that reached its timeout.
 pub const NO_RESPONSE: &str = "no response in time; a write may or may not have taken effect";
 
 /// The result of a call, or a future with the result.
-pub type Given = PyResult<Py<PyAny>>;
+pub type CallResult = PyResult<Py<PyAny>>;
 
 /// A result that can be sent to another thread, and converted to a Python object there.
-pub trait Reply: Send + 'static + for<'py> IntoPyObject<'py> {}
-impl<T: Send + 'static + for<'py> IntoPyObject<'py>> Reply for T {}
+pub trait CallOutput: Send + 'static + for<'py> IntoPyObject<'py> {}
+impl<T: Send + 'static + for<'py> IntoPyObject<'py>> CallOutput for T {}
 
 /// The result `None`.
-pub struct Nothing;
+pub struct NoneResult;
 
-impl<'py> IntoPyObject<'py> for Nothing {
+impl<'py> IntoPyObject<'py> for NoneResult {
     type Target = PyAny;
     type Output = Bound<'py, PyAny>;
     type Error = Infallible;
@@ -56,80 +56,89 @@ impl<'py> IntoPyObject<'py> for Nothing {
 
 /// How the calls of a handle return their results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Style {
+pub enum CallMode {
     /// They block, and return the result.
     Blocking,
     /// They return a future for the running event loop.
-    Awaited,
+    Async,
 }
 
-impl Style {
+impl CallMode {
     /// Returns the mode of `blockdb.aio` if `awaited` is set.
-    pub fn of(awaited: bool) -> Self {
-        if awaited { Style::Awaited } else { Style::Blocking }
+    pub fn from_awaited(awaited: bool) -> Self {
+        if awaited { CallMode::Async } else { CallMode::Blocking }
     }
 
-    /// Makes a call that may block, for at most `timeout_ms`. `act` runs again from its beginning if the call has to
+    /// Makes a call that may block, for at most `timeout_ms`. `operation` runs again from its beginning if the call has to
     /// wait.
-    pub fn call<T: Reply>(
+    pub fn call<T: CallOutput>(
         self,
         py: Python<'_>,
         timeout_ms: Option<u64>,
-        act: impl FnMut() -> Result<T> + Send + 'static,
-    ) -> Given {
+        operation: impl FnMut() -> Result<T> + Send + 'static,
+    ) -> CallResult {
         match self {
-            Style::Blocking => wait(py, timeout_ms, act)?.into_py_any(py),
-            Style::Awaited => port::start(py, false, timeout_ms, act),
+            CallMode::Blocking => run_interruptible(py, timeout_ms, operation)?.into_py_any(py),
+            CallMode::Async => event_loop::start(py, false, timeout_ms, operation),
         }
     }
 
     /// Makes a call that does little work, but can wait for a lock, for new records or for a server.
-    pub fn brief<T: Reply>(
+    pub fn call_brief<T: CallOutput>(
         self,
         py: Python<'_>,
-        act: impl FnMut() -> Result<T> + Send + 'static,
-    ) -> Given {
+        operation: impl FnMut() -> Result<T> + Send + 'static,
+    ) -> CallResult {
         match self {
-            Style::Blocking => in_place(py, act)?.into_py_any(py),
-            Style::Awaited => port::start(py, true, None, act),
+            CallMode::Blocking => run_inline(py, operation)?.into_py_any(py),
+            CallMode::Async => event_loop::start(py, true, None, operation),
         }
     }
 
     /// Makes a call that never blocks for long.
-    pub fn quick<T: Reply>(
+    pub fn call_non_blocking<T: CallOutput>(
         self,
         py: Python<'_>,
-        act: impl FnMut() -> Result<T> + Send + 'static,
-    ) -> Given {
+        operation: impl FnMut() -> Result<T> + Send + 'static,
+    ) -> CallResult {
         match self {
-            Style::Blocking => quick(py, act)?.into_py_any(py),
+            CallMode::Blocking => run_detached(py, operation)?.into_py_any(py),
             // A read from the disk would delay the event loop.
-            Style::Awaited => port::start(py, true, None, act),
+            CallMode::Async => event_loop::start(py, true, None, operation),
         }
     }
 }
 
 /// Runs an operation that never blocks for long.
-pub fn quick<T: Send>(py: Python<'_>, act: impl FnOnce() -> Result<T> + Send) -> PyResult<T> {
-    py.detach(act).or_raise(py)
+pub fn run_detached<T: Send>(
+    py: Python<'_>,
+    operation: impl FnOnce() -> Result<T> + Send,
+) -> PyResult<T> {
+    py.detach(operation).or_raise(py)
 }
 
 /// Runs an operation on this thread. It must not work for long, but can wait.
-fn in_place<T: Send>(py: Python<'_>, mut act: impl FnMut() -> Result<T> + Send) -> PyResult<T> {
-    let running = running(py)?;
+fn run_inline<T: Send>(
+    py: Python<'_>,
+    mut operation: impl FnMut() -> Result<T> + Send,
+) -> PyResult<T> {
+    let enclosing = enclosing_transactions(py)?;
     if !handles_signals(py)? {
-        return quick(py, || running.within(act));
+        return run_detached(py, || enclosing.within(operation));
     }
-    let (wake, mut woken) = sync_channel(1);
+    let (wake, mut wakeups) = sync_channel(1);
     // A full channel already has a signal.
-    let call = Resumable::with_patience(patience(py)?, move || _ = wake.try_send(()));
-    let mut run = || py.detach(|| call.run(|| running.clone().within(&mut act)));
+    let call =
+        ResumableCall::with_blocking_limit(blocking_limit(py)?, move || _ = wake.try_send(()));
+    let mut run = || py.detach(|| call.run(|| enclosing.clone().within(&mut operation)));
     loop {
         if let Some(result) = run() {
             return result.or_raise(py);
         }
-        let woken = &mut woken;
-        if let Err(interrupt) = until(py, call.limit(), move |time| woken.recv_timeout(time).ok()) {
+        let wakeups = &mut wakeups;
+        if let Err(interrupt) =
+            poll_until(py, call.wait_timeout(), move |time| wakeups.recv_timeout(time).ok())
+        {
             // This run leaves the queue of the lock. The caller gets the interrupt instead of its result.
             call.cancel();
             drop(run());
@@ -139,71 +148,74 @@ fn in_place<T: Send>(py: Python<'_>, mut act: impl FnMut() -> Result<T> + Send) 
 }
 
 /// How long a call may block a thread that handles signals or runs greenlets.
-fn patience(py: Python<'_>) -> PyResult<Patience> {
+fn blocking_limit(py: Python<'_>) -> PyResult<BlockingLimit> {
     static MODULES: PyOnceLock<Py<PyDict>> = PyOnceLock::new();
     let modules = MODULES.import(py, "sys", "modules")?;
     let has_greenlets = modules.contains(intern!(py, "gevent.monkey"))?;
-    Ok(if has_greenlets { Patience::Short } else { Patience::Long })
+    Ok(if has_greenlets { BlockingLimit::Short } else { BlockingLimit::Long })
 }
 
 /// Runs an operation that may work for long, for at most `timeout_ms`.
-fn wait<T: Send + 'static>(
+fn run_interruptible<T: Send + 'static>(
     py: Python<'_>,
     timeout_ms: Option<u64>,
-    act: impl FnMut() -> Result<T> + Send + 'static,
+    operation: impl FnMut() -> Result<T> + Send + 'static,
 ) -> PyResult<T> {
     if timeout_ms.is_none() && !handles_signals(py)? {
-        return in_place(py, act);
+        return run_inline(py, operation);
     }
-    let (give, take) = channel();
+    let (sender, receiver) = channel();
     // After a timeout or a signal, nothing receives the result.
-    let call = running(py)?.within(|| calls().start(act, move |answer| drop(give.send(answer))));
-    let answer = await_answer(py, take, timeout_ms);
-    if !matches!(answer, Ok(Some(_))) {
+    let call = enclosing_transactions(py)?
+        .within(|| call_pool().start(operation, move |result| drop(sender.send(result))));
+    let result = await_result(py, receiver, timeout_ms);
+    if !matches!(result, Ok(Some(_))) {
         call.cancel();
     }
-    match answer? {
-        Some(answer) => answer.or_raise(py),
+    match result? {
+        Some(result) => result.or_raise(py),
         None => Err(raise(py, &Error::new(Code::Timeout, NO_RESPONSE))),
     }
 }
 
 /// Waits for the result of another thread. Returns `None` after the timeout.
-pub fn await_answer<T: Send>(
+pub fn await_result<T: Send>(
     py: Python<'_>,
-    answers: Receiver<Result<T>>,
+    receiver: Receiver<Result<T>>,
     timeout_ms: Option<u64>,
 ) -> PyResult<Option<Result<T>>> {
-    until(py, timeout_ms.map(Duration::from_millis), move |time| match answers.recv_timeout(time) {
-        Ok(answer) => Some(answer),
-        Err(RecvTimeoutError::Timeout) => None,
-        Err(RecvTimeoutError::Disconnected) => {
-            Some(Err(Error::new(Code::Internal, "the call ended by a panic")))
+    poll_until(py, timeout_ms.map(Duration::from_millis), move |time| {
+        match receiver.recv_timeout(time) {
+            Ok(result) => Some(result),
+            Err(RecvTimeoutError::Timeout) => None,
+            Err(RecvTimeoutError::Disconnected) => {
+                Some(Err(Error::new(Code::Internal, "the call ended by a panic")))
+            }
         }
     })
 }
 
-/// Repeats `look`, which blocks for at most the given time, until it has a result. In between, signals are handled and other
+/// Repeats `poll`, which blocks for at most the given time, until it has a result. In between, signals are handled and other
 /// greenlets run. Returns `None` after the timeout.
-pub fn until<T: Send>(
+pub fn poll_until<T: Send>(
     py: Python<'_>,
     timeout: Option<Duration>,
-    mut look: impl FnMut(Duration) -> Option<T> + Send,
+    mut poll: impl FnMut(Duration) -> Option<T> + Send,
 ) -> PyResult<Option<T>> {
     static PAUSE: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
-    let begun = Instant::now();
+    let started = Instant::now();
     let timeout = timeout.unwrap_or(Duration::MAX);
-    let mut slice = if handles_signals(py)? { FIRST_LOOK } else { Duration::MAX };
+    let mut slice = if handles_signals(py)? { FIRST_POLL_INTERVAL } else { Duration::MAX };
     loop {
-        let left = timeout.saturating_sub(begun.elapsed());
-        let found = py.detach(|| look(left.min(slice)));
-        if found.is_some() || left <= slice {
-            return Ok(found);
+        let remaining = timeout.saturating_sub(started.elapsed());
+        let result = py.detach(|| poll(remaining.min(slice)));
+        if result.is_some() || remaining <= slice {
+            return Ok(result);
         }
         py.check_signals()?;
         let pause = PAUSE.import(py, "blockdb._green", "pause")?;
-        let has_paused = pause.call1((begun.elapsed().as_secs_f64(),))?.is_truthy()?;
-        slice = if has_paused { Duration::ZERO } else { LOOK };
+        let has_paused = pause.call1((started.elapsed().as_secs_f64(),))?.is_truthy()?;
+        slice = if has_paused { Duration::ZERO } else { SIGNAL_POLL_INTERVAL };
     }
 }
 
@@ -213,18 +225,20 @@ pub fn handles_signals(py: Python<'_>) -> PyResult<bool> {
         // Stored with the number of forks, because the thread that forks becomes the main thread of the child.
         static KNOWN: Cell<Option<(u64, bool)>> = const { Cell::new(None) };
     }
-    if let Some((_, known)) = KNOWN.get().filter(|(of, _)| *of == forks()) {
-        return Ok(known);
+    if let Some((_, cached)) =
+        KNOWN.get().filter(|(generation, _)| *generation == fork_generation())
+    {
+        return Ok(cached);
     }
     let is_main = py.import("blockdb._green")?.call_method0("has_duties")?.is_truthy()?;
-    KNOWN.set(Some((forks(), is_main)));
+    KNOWN.set(Some((fork_generation(), is_main)));
     Ok(is_main)
 }
 
 /// Starts a thread. Returns `unavailable` if this fails.
-pub fn begin(act: impl FnOnce() + Send + 'static) -> Result<()> {
-    let begun = std::thread::Builder::new().spawn(act);
-    begun.map(drop).map_err(|error| {
+pub fn spawn_thread(operation: impl FnOnce() + Send + 'static) -> Result<()> {
+    let spawned = std::thread::Builder::new().spawn(operation);
+    spawned.map(drop).map_err(|error| {
         let detail = format!(
             "cannot start a thread for the call; the limit of threads may be reached: {error}"
         );

@@ -1,14 +1,14 @@
 //! Emits the warnings of reads.
 
-use blockdb::Tally;
+use blockdb::QueryWarnings;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 
 /// A result that emits the collected warnings when it reaches Python.
-pub struct Warned<T>(pub T, pub Tally);
+pub struct WithWarnings<T>(pub T, pub QueryWarnings);
 
-impl<'py, T: IntoPyObject<'py>> IntoPyObject<'py> for Warned<T> {
+impl<'py, T: IntoPyObject<'py>> IntoPyObject<'py> for WithWarnings<T> {
     type Target = PyAny;
     type Output = Bound<'py, PyAny>;
     type Error = PyErr;

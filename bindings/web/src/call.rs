@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::proof::{
-    Assessment, CheckOptions, CoseStanding, Leaf, Progress, Reader, Verdict, VerifierKeys,
+    Assessment, CheckOptions, CoseStatus, Leaf, Progress, Reader, Verdict, VerifierKeys,
 };
 
 pub const VEC_WRITES: &str = "writing to a vector cannot fail";
@@ -163,9 +163,9 @@ pub type Written = std::result::Result<(), minicbor::encode::Error<std::convert:
 /// Writes all fields but the last one, the document.
 fn encode(verdict: &Verdict, assessment: &Assessment, out: &mut Encoder<&mut Vec<u8>>) -> Written {
     let cose = match verdict.cose {
-        CoseStanding::Absent => "absent",
-        CoseStanding::PathHolds => "path_holds",
-        CoseStanding::Signed => "signed",
+        CoseStatus::Absent => "absent",
+        CoseStatus::PathHolds => "path_holds",
+        CoseStatus::Signed => "signed",
     };
     out.array(18)?
         .str(&serde_json::json!(assessment).to_string())?

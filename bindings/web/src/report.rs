@@ -10,7 +10,7 @@ use crate::call::refuse_secret;
 use crate::completeness::Complete;
 use crate::error::{Code, Error, Result};
 use crate::limits::VERIFIER_KEYS_BYTES_MAX;
-use crate::proof::answer::{Pieces, is_answer};
+use crate::proof::answer::{AnswerDecoder, is_answer};
 use crate::proof::assessment::Line;
 use crate::proof::period::stream::is_stream;
 use crate::proof::{
@@ -262,7 +262,7 @@ impl Report {
         asked: &Asked,
     ) -> Result<()> {
         // As for the command, only an answer with a readable head can be invalid.
-        let head = Pieces(bytes).head().map_err(|error| Error::invalid(error.detail()))?;
+        let head = AnswerDecoder(bytes).head().map_err(|error| Error::invalid(error.detail()))?;
         let Some(keys) = keys else { return Ok(()) };
         let reader = asked.reader(keys);
         let (verdict, assessment) = reader.answer(bytes, asked.result().unwrap_or_default())?;

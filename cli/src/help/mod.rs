@@ -74,12 +74,12 @@ Exit status:
 
 /// Prepares `root` for the terminal. The commands accept the global options, but only [`OPTIONS_TOPIC`] lists them.
 pub fn for_terminal(root: Command) -> Command {
-    let shown = global_options(&root).map(|option| option.clone().global(false));
+    let listed_options = global_options(&root).map(|option| option.clone().global(false));
     let topic = Command::new(OPTIONS_TOPIC)
         .about(OPTIONS_ABOUT)
         .help_template("{about-with-newline}\n{all-args}{after-help}")
-        .args(shown)
-        .after_help(paragraphs(OPTIONS_NOTES))
+        .args(listed_options)
+        .after_help(unwrap_paragraphs(OPTIONS_NOTES))
         .hide(true);
     let overview = overview(&root);
     root.mut_args(|option| {
@@ -93,7 +93,7 @@ pub fn for_terminal(root: Command) -> Command {
 
 /// Prepares `root` for the main manual page, which lists the global options itself.
 pub fn for_manual(root: Command) -> Command {
-    root.after_help(format!("Start here:\n{FIRST_STEPS}\n\n{}", paragraphs(OPTIONS_NOTES)))
+    root.after_help(format!("Start here:\n{FIRST_STEPS}\n\n{}", unwrap_paragraphs(OPTIONS_NOTES)))
 }
 
 fn global_options(root: &Command) -> impl Iterator<Item = &Arg> {
@@ -134,7 +134,7 @@ fn about(command: &Command) -> String {
 
 /// The examples and notes of a command, with one line for each paragraph.
 fn examples_and_notes(command: &Command) -> String {
-    command.get_after_help().map(|help| paragraphs(&help.to_string())).unwrap_or_default()
+    command.get_after_help().map(|help| unwrap_paragraphs(&help.to_string())).unwrap_or_default()
 }
 
 /// Leaves the notes out of the short help of `command` and its subcommands.
@@ -148,7 +148,7 @@ fn with_short_help(command: Command) -> Command {
 }
 
 /// Joins the lines of each paragraph, so that it can be wrapped for any terminal. Indented lines remain.
-fn paragraphs(text: &str) -> String {
+fn unwrap_paragraphs(text: &str) -> String {
     let mut joined = String::new();
     let mut was_text = false;
     for line in text.lines() {

@@ -8,7 +8,7 @@ use clap::{Arg, Command, CommandFactory};
 
 use super::{
     HEADINGS, OPTIONS_ABOUT, OPTIONS_NOTES, about, commands_of, examples_and_notes, global_options,
-    paragraphs,
+    unwrap_paragraphs,
 };
 use crate::args::Cli;
 
@@ -32,14 +32,16 @@ fn page() -> String {
     }
     page += &format!("\n## Global options\n\n{OPTIONS_ABOUT}.\n\n");
     page += &table(global_options(&root));
-    page += &notes(&paragraphs(OPTIONS_NOTES));
+    page += &notes_markdown(&unwrap_paragraphs(OPTIONS_NOTES));
     for (title, names) in HEADINGS {
         page += &format!("## {title}\n\n");
         for command in commands_of(&root, names) {
             let name = format!("blockdb {}", command.get_name());
             page += &section("###", &name, command);
-            for inner in command.get_subcommands().filter(|inner| inner.get_name() != "help") {
-                page += &section("####", &format!("{name} {}", inner.get_name()), inner);
+            for subcommand in
+                command.get_subcommands().filter(|subcommand| subcommand.get_name() != "help")
+            {
+                page += &section("####", &format!("{name} {}", subcommand.get_name()), subcommand);
             }
         }
     }
@@ -47,7 +49,7 @@ fn page() -> String {
 }
 
 fn section(level: &str, name: &str, command: &Command) -> String {
-    let is_own = |option: &&Arg| {
+    let is_listed = |option: &&Arg| {
         !option.is_global_set() && !option.is_hide_set() && option.get_id() != "help"
     };
     let usage = command.clone().render_usage().to_string();
@@ -55,9 +57,9 @@ fn section(level: &str, name: &str, command: &Command) -> String {
     let options = command.get_arguments().filter(|option| !option.is_positional());
     format!(
         "{level} {name}\n\n{}.\n\n`{usage}`\n\n{}{}",
-        escaped(&about(command)),
-        table(command.get_positionals().chain(options).filter(is_own)),
-        notes(&examples_and_notes(command)),
+        escape_markdown(&about(command)),
+        table(command.get_positionals().chain(options).filter(is_listed)),
+        notes_markdown(&examples_and_notes(command)),
     )
 }
 
@@ -84,24 +86,24 @@ fn row(option: &Arg) -> String {
     }
     let short = option.get_short().map(|letter| format!("-{letter}, ")).unwrap_or_default();
     let name = format!("{short}{option}").replace('|', "\\|");
-    format!("| `{name}` | {} |\n", escaped(&text).replace('|', "\\|"))
+    format!("| `{name}` | {} |\n", escape_markdown(&text).replace('|', "\\|"))
 }
 
 /// Converts examples and notes. Indented lines become a block of code, and each other line is a paragraph.
-fn notes(text: &str) -> String {
+fn notes_markdown(text: &str) -> String {
     let lines: Vec<&str> = text.lines().filter(|line| *line != "Example:").collect();
     let is_code = |line: &str| line.starts_with(' ');
     let parts = lines.chunk_by(|line, next| is_code(line) && is_code(next));
     let parts = parts.map(|part| match part[0] {
         "" => String::new(),
         line if is_code(line) => format!("```text\n{}\n```\n\n", part.join("\n")),
-        line => format!("{}\n\n", escaped(line)),
+        line => format!("{}\n\n", escape_markdown(line)),
     });
     parts.collect()
 }
 
 /// Escapes the characters that have a meaning in Markdown, except between backquotes.
-fn escaped(text: &str) -> String {
+fn escape_markdown(text: &str) -> String {
     let mut escaped = String::new();
     let mut is_code = false;
     for letter in text.chars() {

@@ -115,9 +115,9 @@ fn global_options_are_listed_in_one_place_and_accepted_by_every_command() {
     assert_eq!(rows.iter().find(|row| !topic.contains(*row)), None, "{topic}");
     for (name, _) in all_commands() {
         for flag in ["-h", "--help"] {
-            let shown = help(&format!("{name} --db elsewhere --wait 1 --ca ca.crt {flag}"));
-            assert_eq!(rows.iter().find(|row| shown.contains(*row)), None, "{shown}");
-            assert!(shown.contains("blockdb help options"), "{shown}");
+            let text = help(&format!("{name} --db elsewhere --wait 1 --ca ca.crt {flag}"));
+            assert_eq!(rows.iter().find(|row| text.contains(*row)), None, "{text}");
+            assert!(text.contains("blockdb help options"), "{text}");
         }
     }
     let line = "blockdb man --db elsewhere --signing-key a --cose-key b";
@@ -156,15 +156,15 @@ fn every_command_has_an_example_and_all_examples_are_valid() {
         assert!(text.starts_with("Example:\n  "), "{name} has no example");
         let (examples, notes) = text.split_once("\n\n").unwrap_or((&text, ""));
         let called: Vec<String> = command_lines(examples).iter().map(|line| parse(line)).collect();
-        let is_own = |called: &String| format!("{called} ").starts_with(&format!("{name} "));
-        assert!(called.iter().any(is_own), "no example of {name} calls it");
+        let calls_command = |called: &String| format!("{called} ").starts_with(&format!("{name} "));
+        assert!(called.iter().any(calls_command), "no example of {name} calls it");
         for line in command_lines(notes) {
             parse(&line);
         }
     }
-    let of_options: Vec<String> =
+    let topic_examples: Vec<String> =
         command_lines(OPTIONS_NOTES).iter().map(|line| parse(line)).collect();
-    assert_eq!(of_options, ["get", "collections"]);
+    assert_eq!(topic_examples, ["get", "collections"]);
     // A description follows each first step.
     let steps = FIRST_STEPS.lines().map(|line| parse(line.trim().split("  ").next().unwrap()));
     assert_eq!(steps.collect::<Vec<_>>(), ["demo", "import", "find"]);
@@ -184,7 +184,7 @@ fn examples_fit_a_terminal_of_80_columns() {
 fn every_command_and_option_has_a_description() {
     for (name, command) in all_commands() {
         assert!(command.get_about().is_some(), "{name}");
-        let bare = command.get_arguments().find(|option| option.get_help().is_none());
-        assert_eq!(bare.map(|option| option.get_id().as_str()), None, "{name}");
+        let undocumented = command.get_arguments().find(|option| option.get_help().is_none());
+        assert_eq!(undocumented.map(|option| option.get_id().as_str()), None, "{name}");
     }
 }

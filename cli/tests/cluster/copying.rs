@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Stdio;
 
-use blockdb::internals::raft::data::receiving::ReceivingFolder;
-use blockdb::internals::raft::membership::founding;
+use blockdb::internals::raft::membership::bootstrap;
 use blockdb::internals::raft::peer::{client, identity_target};
-use blockdb::internals::raft::{LogId, Member, Membership, MissingEntries, Vote};
+use blockdb::internals::raft::state_transfer::copy_receiver::ReceivingFolder;
+use blockdb::internals::raft::{LogId, MemberAddresses, Membership, MissingEntries, Vote};
 use blockdb::{
     Collection, CollectionOptions, ConnectOptions, Db, Options, Reads, VerifyOptions, doc,
 };
 use blockdb_proto::cluster as wire;
-use blockdb_server::node::cluster::{Question, ask};
-use blockdb_test_support::server::Server;
+use blockdb_server::node::cluster::{NodeAdminRequest, send_node_request};
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{clusters, ports, process, wait};
 
 use crate::shell::Shell;
@@ -22,9 +22,11 @@ use crate::shell::cluster::{Cluster, Elections};
 
 /// Begins to replace the data of a stopped node by a copy, which deletes the data.
 pub fn interrupt_copy(data: &Path) {
-    let leader = Vote::new_committed(u64::MAX, 1);
-    let missing = MissingEntries { leader, last: LogId::new_term_index(u64::MAX, u64::MAX) };
-    let folder = ReceivingFolder::of_node(data, &Options::new(), Some(&missing)).unwrap().unwrap();
+    let leader_vote = Vote::new_committed(u64::MAX, 1);
+    let missing =
+        MissingEntries { leader_vote, last_purged: LogId::new_term_index(u64::MAX, u64::MAX) };
+    let folder =
+        ReceivingFolder::for_stopped_node(data, &Options::new(), Some(&missing)).unwrap().unwrap();
     drop(folder.begin().unwrap());
 }
 
@@ -72,7 +74,8 @@ fn a_node_that_has_led_before_stores_the_last_signatures_when_it_stops() {
     let (mut cluster, events) = start_with_events(&shell);
     events.insert(("0", doc! {})).unwrap();
     events.checkpoint().unwrap();
-    ask(&cluster.url(cluster.leader()), Question::TransferLead(None)).unwrap();
+    send_node_request(&cluster.url(cluster.leader()), NodeAdminRequest::TransferLead(None))
+        .unwrap();
     cluster.await_followers();
     (1..5).for_each(|n| drop(events.insert((n.to_string(), doc! {})).unwrap()));
     cluster.terminate();
@@ -111,11 +114,14 @@ fn a_node_that_copies_data_can_be_stopped() {
     let nodes = [0, 1].map(|node| {
         let folder = shell.path(&format!("node-{node}"));
         std::fs::create_dir(&folder).unwrap();
-        (folder.join("data"), Member::new(ports[2 + node].clone(), ports[node].clone()).unwrap())
+        (
+            folder.join("data"),
+            MemberAddresses::new(ports[2 + node].clone(), ports[node].clone()).unwrap(),
+        )
     });
-    founding::found_together(&Options::new(), &nodes).unwrap();
-    let mut server = Server::start_with(&shell.path("node-0"), &["--listen", &ports[0]]);
-    let (own, _) = founding::others(&Options::new(), &nodes[0].0).unwrap();
+    bootstrap::bootstrap_cluster(&Options::new(), &nodes).unwrap();
+    let mut server = ServerProcess::start_with(&shell.path("node-0"), &["--listen", &ports[0]]);
+    let (own, _) = bootstrap::peer_client_addresses(&Options::new(), &nodes[0].0).unwrap();
     let request = wire::CopyNeededRequest {
         target: Some(identity_target(own)),
         vote: Some(wire::Vote { term: 1000, node: 2, committed: true }),
@@ -136,7 +142,7 @@ fn a_new_node_can_be_stopped_before_it_has_joined() {
     command.args(["--db", "data", "serve", "--join", &ports[0]]);
     command.args(["--listen", &ports[1], "--peer-listen", &ports[2]]);
     command.current_dir(shell.path("")).stderr(Stdio::null());
-    let node = Server::spawn(command);
+    let node = ServerProcess::spawn(command);
     // The node marks its folder before it tries to connect. No other node runs.
     wait::until("the node marks its folder", || shell.path("data/copying").exists());
     // In a container, the system would ignore a signal without a handler.
@@ -166,18 +172,20 @@ fn a_node_whose_data_differs_from_the_others_stops() {
     write(3, 2);
     let members = (1..=3_u64).map(|node| {
         let at = 2 * (node as usize - 1);
-        (node, Member::new(ports[at + 1].clone(), ports[at].clone()).unwrap())
+        (node, MemberAddresses::new(ports[at + 1].clone(), ports[at].clone()).unwrap())
     });
     let voters = vec![BTreeSet::from([1, 2, 3])];
     let members = Membership::new(voters, members.collect::<BTreeMap<_, _>>()).unwrap();
     for node in 1..=3 {
-        founding::found(&data(node), &Options::new(), node as u64, [7; 16], &members).unwrap();
+        bootstrap::bootstrap_node(&data(node), &Options::new(), node as u64, [7; 16], &members)
+            .unwrap();
     }
     let variables = [Elections::Long.variable()];
-    let start = |node| Server::start_in(&shell.path(&format!("node-{node}")), &[], &variables);
-    let mut servers: Vec<Server> = (1..=3).map(start).collect();
+    let start =
+        |node| ServerProcess::start_with_env(&shell.path(&format!("node-{node}")), &[], &variables);
+    let mut servers: Vec<ServerProcess> = (1..=3).map(start).collect();
     let third = servers.pop().unwrap();
-    let log = third.log_at_its_end();
+    let log = third.log_after_exit();
     assert!(log.contains("the data of this node differs from that of 2 others"), "{log}");
     let urls: Vec<_> = servers.iter().map(|server| server.url.clone()).collect();
     let events = Db::connect(&urls.join(",")).unwrap().collection("events");

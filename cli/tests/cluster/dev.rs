@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
 
-use blockdb_server::node::cluster::{Question, ask};
+use blockdb_server::node::cluster::{NodeAdminRequest, send_node_request};
 use blockdb_test_support::{clusters, ports, process, wait};
 
 use crate::shell::Shell;
@@ -37,7 +37,7 @@ impl Dev {
 
     /// Waits for a leader and returns its node id.
     fn leader(&self, urls: &str) -> u64 {
-        wait::until_ok("a node leads", || match ask(urls, Question::Status) {
+        wait::until_ok("a node leads", || match send_node_request(urls, NodeAdminRequest::Status) {
             Ok(status) if status.leader > 0 => Ok(status.leader),
             _ => Err(self.output.lock().unwrap().clone()),
         })

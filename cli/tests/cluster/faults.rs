@@ -34,12 +34,14 @@ use std::process::Child;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use blockdb::internals::host::simulated::Dice;
-use blockdb::internals::raft::Member;
-use blockdb::internals::raft::data::comparing::ends;
-use blockdb::internals::raft::membership::founding;
+use blockdb::internals::host::simulated::SeededRng;
+use blockdb::internals::raft::MemberAddresses;
+use blockdb::internals::raft::membership::bootstrap;
+use blockdb::internals::raft::state_transfer::ledger_comparison::ledger_ends;
 use blockdb::{Db, Options};
-use blockdb_server::node::cluster::{Order, Question, ask, order};
+use blockdb_server::node::cluster::{
+    GroupAdminRequest, NodeAdminRequest, send_group_request, send_node_request,
+};
 use blockdb_test_support::{clusters, wait};
 use machines::{MACHINES, Machines};
 use rustix::process::{Pid, Signal, kill_process};
@@ -113,7 +115,7 @@ impl Nodes {
     /// Waits for a leader and returns its machine.
     fn leader(&self) -> usize {
         let leader_known_to = |machine: usize| {
-            let status = ask(&self.url(machine), Question::Status).ok()?;
+            let status = send_node_request(&self.url(machine), NodeAdminRequest::Status).ok()?;
             let leader = status.nodes.iter().find(|node| node.node == status.leader)?;
             (0..MACHINES).find(|at| leader.client_address == self.machines.addresses[*at][0])
         };
@@ -127,7 +129,10 @@ impl Nodes {
             // A new voter is added in two steps. Between them, decisions also need a majority of the old voters, and
             // there are only two of those. The status does not show the second step, but the leader appends it to the
             // log as soon as the first one is committed. The clients add the other entries.
-            let applied = || ask(&self.url(self.leader()), Question::Status).map(|it| it.applied);
+            let applied = || {
+                send_node_request(&self.url(self.leader()), NodeAdminRequest::Status)
+                    .map(|it| it.applied)
+            };
             let first_step = wait::until_ok("the leader responds", applied);
             wait::until("many entries follow the first step", || {
                 applied().is_ok_and(|entry| entry > first_step + 2 * BEHIND_ENTRIES_MAX)
@@ -145,7 +150,7 @@ impl Nodes {
         }
         wait::until_ok("all nodes are voters and up to date", || {
             let leader = self.leader();
-            let status = ask(&self.url(leader), Question::Status);
+            let status = send_node_request(&self.url(leader), NodeAdminRequest::Status);
             let is_whole = status.as_ref().is_ok_and(|status| {
                 let is_close =
                     |behind: Option<u64>| behind.is_none_or(|behind| behind < BEHIND_ENTRIES_MAX);
@@ -178,13 +183,13 @@ impl Nodes {
         let helper = (machine + 1) % MACHINES;
         let address = &self.machines.addresses[machine];
         wait::until("the node is removed", || {
-            let status = ask(&self.url(helper), Question::Status);
+            let status = send_node_request(&self.url(helper), NodeAdminRequest::Status);
             let nodes = status.map(|status| status.nodes).unwrap_or_default();
             let Some(old) = nodes.iter().find(|node| node.client_address == address[0]) else {
                 return !nodes.is_empty();
             };
             // This fails while the other nodes still regard the old node as the leader.
-            drop(ask(&self.url(helper), Question::Remove(old.node)));
+            drop(send_node_request(&self.url(helper), NodeAdminRequest::Remove(old.node)));
             false
         });
         std::fs::remove_dir_all(self.data(machine)).unwrap();
@@ -225,14 +230,14 @@ fn found(folder: &Path, work: impl FnOnce(&str, &str) -> Work) -> (Nodes, Work) 
     db.close().unwrap();
     let members = (0..MACHINES).map(|machine| {
         let [client, peer] = &nodes.machines.addresses[machine];
-        (nodes.data(machine), Member::new(peer.clone(), client.clone()).unwrap())
+        (nodes.data(machine), MemberAddresses::new(peer.clone(), client.clone()).unwrap())
     });
-    founding::found_together(&Options::new(), &members.collect::<Vec<_>>()).unwrap();
+    bootstrap::bootstrap_cluster(&Options::new(), &members.collect::<Vec<_>>()).unwrap();
     (nodes, work)
 }
 
 /// Causes one fault, and repairs links and disks after a while. Returns the name of the fault.
-fn fail(nodes: &mut Nodes, dice: &mut Dice, replaces: bool) -> &'static str {
+fn fail(nodes: &mut Nodes, dice: &mut SeededRng, replaces: bool) -> &'static str {
     let machine = match dice.chance(1, 2) {
         true => nodes.leader(),
         false => dice.below(MACHINES as u64) as usize,
@@ -368,7 +373,7 @@ fn run(test: &str, has_groups: bool) {
         }
         // A guard, because the client threads must end even if this thread panics.
         let ending = Ending(work);
-        let mut dice = Dice::new(seed);
+        let mut dice = SeededRng::new(seed);
         for _ in 0..faults {
             nodes.recover();
             *counts.entry(fail(&mut nodes, &mut dice, faults >= 50)).or_default() += 1;
@@ -392,7 +397,9 @@ fn run(test: &str, has_groups: bool) {
     nodes.recover();
     if has_groups {
         // Running nodes compare the replicas of further groups on their own.
-        let status = order(&nodes.urls(), &Order::Show(None), &Default::default()).unwrap();
+        let status =
+            send_group_request(&nodes.urls(), &GroupAdminRequest::Show(None), &Default::default())
+                .unwrap();
         assert!(!status.problems.iter().any(|problem| problem.contains("differ")), "{status:?}");
         return;
     }
@@ -401,12 +408,15 @@ fn run(test: &str, has_groups: bool) {
         nodes.end(machine, Signal::TERM);
     }
     let open = |machine| Options::new().read_only(true).open(nodes.data(machine)).unwrap();
-    let all: Vec<_> = (0..MACHINES).map(|machine| ends(open(machine).database())).collect();
+    let all: Vec<_> = (0..MACHINES).map(|machine| ledger_ends(open(machine).database())).collect();
     let newest = all.iter().max_by_key(|ends| ends.iter().map(|end| end.end).sum::<u64>()).unwrap();
     assert!(!newest.is_empty());
     for machine in 0..MACHINES {
         let differing =
-            blockdb::internals::raft::data::comparing::differing(open(machine).database(), newest);
+            blockdb::internals::raft::state_transfer::ledger_comparison::diverged_collections(
+                open(machine).database(),
+                newest,
+            );
         assert_eq!(differing.unwrap(), Vec::<bytes::Bytes>::new(), "machine {}", machine + 1);
     }
 }

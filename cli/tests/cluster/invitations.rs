@@ -1,14 +1,14 @@
 //! The server of `init` grows into a cluster, and keeps its protections whichever node leads.
 #![cfg(unix)]
 
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{clusters, ports};
 
 use crate::shell::guarded::Guarded;
 use crate::shell::{Shell, golden};
 
 /// Invites a machine, and starts its node in `folder`. Returns it with its port.
-fn add_node(guarded: &Guarded, folder: &str) -> (Server, u16) {
+fn add_node(guarded: &Guarded, folder: &str) -> (ServerProcess, u16) {
     let port = ports::reserve_with_offsets(&[0, 1]);
     guarded.shell.ok(&format!("blockdb --db shop cluster invite 127.0.0.1:{port} --recovery safe"));
     (guarded.serve(&format!("{folder} --join shop/127.0.0.1-{port}.invitation")), port)
@@ -25,7 +25,7 @@ fn each_leader_asks_the_witness_publishes_and_backs_up_and_no_disk_has_a_plain_d
     );
     let guarded = Guarded::init(shell, &options);
     let shell = &guarded.shell;
-    let _witness = Server::with_own_log_format(
+    let _witness = ServerProcess::with_own_log_format(
         shell.blockdb(&format!("witness serve witness --logs shop/logs.txt --listen {witness}")),
     );
     let _first = guarded.serve("shop");
@@ -94,7 +94,7 @@ fn a_node_without_a_master_key_is_refused_and_one_with_another_key_is_named() {
 
     let mut command = shell.blockdb(&join);
     command.env("BLOCKDB_MASTER_KEY", "own.key");
-    let _second = Server::of(command);
+    let _second = ServerProcess::from_command(command);
     guarded.until_ok("blockdb --db shop cluster status | grep 'node 2 lacks .* the master key is'");
     let ran = shell.run(&format!(
         "blockdb --db https://127.0.0.1:{port} --ca safe/ca.crt --reads local collections"

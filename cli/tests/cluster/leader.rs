@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use blockdb::{CollectionOptions, Db, doc};
-use blockdb_server::node::cluster::{Question, ask};
+use blockdb_server::node::cluster::{NodeAdminRequest, send_node_request};
 use blockdb_test_support::wait;
 
 use crate::is_full;
@@ -38,7 +38,7 @@ fn writes_continue_after_the_leader_is_killed_or_drained() {
         cluster.await_followers();
 
         let leader = cluster.leader();
-        ask(&cluster.url(leader), Question::Drain).unwrap();
+        send_node_request(&cluster.url(leader), NodeAdminRequest::Drain).unwrap();
         after_drains.push(write(format!("drained-{kill}")));
         // A drained node can lead again only after a restart.
         cluster.kill(leader);
@@ -71,16 +71,17 @@ fn clients_give_up_a_leader_that_hangs() {
     let options = blockdb::ConnectOptions::new().timeout_ms(wait::TIMEOUT.as_millis() as u64);
     let events = options.connect(&cluster.urls()).unwrap().collection("events");
     // Node 1 leads, because clients begin with its address.
-    ask(&cluster.url(2), Question::TransferLead(Some(1))).unwrap();
+    send_node_request(&cluster.url(2), NodeAdminRequest::TransferLead(Some(1))).unwrap();
     events.insert(("before", doc! {})).unwrap();
     cluster.pause(1);
     // This request waits for 30 seconds, or until the test kills the node.
     let hanging_url = cluster.url(1);
-    let drain = std::thread::spawn(move || ask(&hanging_url, Question::Drain));
+    let drain =
+        std::thread::spawn(move || send_node_request(&hanging_url, NodeAdminRequest::Drain));
     std::thread::scope(|scope| {
         // Only its pings tell the client to try another node.
         scope.spawn(|| events.insert(("after", doc! {})).unwrap());
-        ask(&cluster.urls(), Question::Status).unwrap();
+        send_node_request(&cluster.urls(), NodeAdminRequest::Status).unwrap();
         assert!(!drain.is_finished(), "a status must give up the node before other requests do");
     });
     assert_eq!(events.count().unwrap(), 2);

@@ -1,7 +1,7 @@
 //! Tests of nodes that join a running cluster, with and without a vote, and leave it.
 
 use blockdb::{CollectionOptions, ConnectOptions, Db, Reads, VerifyOptions, doc};
-use blockdb_server::node::cluster::{Question, ask};
+use blockdb_server::node::cluster::{NodeAdminRequest, send_node_request};
 use blockdb_test_support::wait;
 
 use crate::shell::Shell;
@@ -25,7 +25,7 @@ fn a_learner_answers_reads_without_a_vote_and_is_reported_when_it_is_missing() {
     cluster.await_followers();
     cluster.join_as("voter");
     cluster.await_followers();
-    let nodes = ask(&url, Question::Status).unwrap().nodes;
+    let nodes = send_node_request(&url, NodeAdminRequest::Status).unwrap().nodes;
     assert_eq!(nodes.iter().find(|node| node.node == 4).unwrap().role, "learner");
     cluster.kill(learner);
     // Any node can be asked, although only the leader notices this.
@@ -45,13 +45,13 @@ fn a_leader_hands_over_the_lead_before_it_is_removed() {
     events.insert(("before", doc! {})).unwrap();
     // The request reaches the leader directly, and then through another node.
     let first = cluster.leader();
-    let status = ask(&cluster.url(first), Question::Remove(first)).unwrap();
+    let status = send_node_request(&cluster.url(first), NodeAdminRequest::Remove(first)).unwrap();
     let left: Vec<u64> = status.nodes.iter().map(|node| node.node).collect();
     assert!(left.len() == 2 && !left.contains(&first), "{status:?}");
     events.insert(("between", doc! {})).unwrap();
     let second = status.leader;
     let last = left.into_iter().find(|node| *node != second).unwrap();
-    let status = ask(&cluster.url(last), Question::Remove(second)).unwrap();
+    let status = send_node_request(&cluster.url(last), NodeAdminRequest::Remove(second)).unwrap();
     assert_eq!((status.leader, status.nodes.len()), (last, 1), "{status:?}");
     let events = Db::connect(&cluster.url(last)).unwrap().collection("events");
     events.insert(("after", doc! {})).unwrap();
@@ -73,13 +73,14 @@ fn a_node_joins_takes_the_lead_and_leaves_and_nothing_is_lost() {
     let joined = cluster.join_as("voter");
     let joined_url = cluster.url(joined);
     let first_url = cluster.url(1);
-    let status_of = |node: u64| ask(&cluster.url(node), Question::Status).unwrap();
+    let status_of =
+        |node: u64| send_node_request(&cluster.url(node), NodeAdminRequest::Status).unwrap();
 
     // Writes continue after a planned change of the leader, without a further election.
     for to in [joined, cluster.leader()] {
         events.insert((format!("to-{to}"), doc! {})).unwrap();
         let before = status_of(cluster.leader()).term;
-        ask(&first_url, Question::TransferLead(Some(to))).unwrap();
+        send_node_request(&first_url, NodeAdminRequest::TransferLead(Some(to))).unwrap();
         events.insert((format!("on-{to}"), doc! {})).unwrap();
         let after = status_of(to);
         assert_eq!((after.leader, after.term), (to, before + 1));
@@ -90,14 +91,15 @@ fn a_node_joins_takes_the_lead_and_leaves_and_nothing_is_lost() {
 
     // A drained node hands over the lead and does not lead again.
     let drained = cluster.leader();
-    let successor = ask(&cluster.url(drained), Question::Drain).unwrap().leader;
+    let successor =
+        send_node_request(&cluster.url(drained), NodeAdminRequest::Drain).unwrap().leader;
     assert!(![0, drained].contains(&successor), "node {successor} leads");
     events.insert(("after the drain", doc! {})).unwrap();
     cluster.await_followers();
     assert_eq!(status_of(joined).leader, successor);
     if successor == joined {
         let other = (1..=3).find(|node| *node != drained);
-        ask(&joined_url, Question::TransferLead(other)).unwrap();
+        send_node_request(&joined_url, NodeAdminRequest::TransferLead(other)).unwrap();
     }
 
     // `cluster status` on another node lists the drained one when the leader has compared the ledgers again.
@@ -117,7 +119,7 @@ fn a_node_joins_takes_the_lead_and_leaves_and_nothing_is_lost() {
         cluster.log(joined).contains("node 4 was removed from its cluster")
     });
     // The removed node offers no data, and does not become another cluster.
-    let own = ask(&joined_url, Question::Status).unwrap();
+    let own = send_node_request(&joined_url, NodeAdminRequest::Status).unwrap();
     assert!(own.nodes.iter().all(|node| node.node != 4), "{own:?}");
     let reader = ConnectOptions::new().reads(Reads::Local).connect(&joined_url);
     let refused = reader.and_then(|db| db.collection("events").count()).unwrap_err();
@@ -135,12 +137,16 @@ fn a_node_joins_takes_the_lead_and_leaves_and_nothing_is_lost() {
     let report = db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
     assert!(report.is_clean(), "{:?}", report.faults);
     cluster.start_node(leader);
-    let status = ask(&format!("http://{}", cluster.addresses[&leader]), Question::Status).unwrap();
+    let status = send_node_request(
+        &format!("http://{}", cluster.addresses[&leader]),
+        NodeAdminRequest::Status,
+    )
+    .unwrap();
     assert_eq!(status.nodes.len(), 3, "{status:?}");
 
     // A node that was stopped when it was removed does not start again.
     cluster.kill(leader);
-    ask(&cluster.url(cluster.leader()), Question::Remove(leader)).unwrap();
+    send_node_request(&cluster.url(cluster.leader()), NodeAdminRequest::Remove(leader)).unwrap();
     let ran =
         shell.run(&format!("blockdb --db {}/node-{leader}/data serve", folder.path().display()));
     assert!(ran.status != 0 && ran.stderr.contains("was removed from its cluster"), "{ran:?}");

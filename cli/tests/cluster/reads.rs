@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use blockdb::{Code, Collection, CollectionOptions, ConnectOptions, Db, Place, doc};
+use blockdb::{Code, Collection, CollectionOptions, ConnectOptions, Db, LogPosition, doc};
 use blockdb_test_support::wait;
 
 use crate::is_full;
@@ -65,7 +65,7 @@ fn every_node_answers_reads_with_data_as_new_as_they_ask_for() {
     assert_eq!(local.count().unwrap(), all);
     assert_eq!(local.scan(..).all().unwrap().len() as u64, all);
     assert_eq!(local.find(doc! { "n": 7 }).unwrap().all().unwrap().len(), 1);
-    let mut feed = local.watch(Some(Place::Seq(0))).unwrap();
+    let mut feed = local.watch(Some(LogPosition::Seq(0))).unwrap();
     assert!(feed.next_within(wait::TIMEOUT).unwrap().is_some());
     // New clients can connect too.
     assert_eq!(connect("local").count().unwrap(), all);

@@ -1,11 +1,11 @@
 //! Tests that a cluster continues from one remaining node, or from a backup.
 
-use blockdb::internals::access::{AccessRequest, Answer, NewToken};
-use blockdb::internals::raft::Member;
-use blockdb::internals::raft::membership::founding;
+use blockdb::internals::access::{AccessRequest, AccessResponse, NewToken};
+use blockdb::internals::raft::MemberAddresses;
+use blockdb::internals::raft::membership::bootstrap;
 use blockdb::{CollectionOptions, ConnectOptions, Db, Options, doc};
-use blockdb_server::node::cluster::{Question, ask};
-use blockdb_test_support::server::Server;
+use blockdb_server::node::cluster::{NodeAdminRequest, send_node_request};
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{ports, wait};
 
 use crate::copying::interrupt_copy;
@@ -17,10 +17,10 @@ fn a_cluster_cannot_be_recovered_from_a_folder_with_incomplete_data() {
     let shell = Shell::new();
     let addresses = [ports::reserve_address(), ports::reserve_address()];
     let node = |number: usize| {
-        let member = Member::new(ports::reserve_address(), addresses[number - 1].clone());
+        let member = MemberAddresses::new(ports::reserve_address(), addresses[number - 1].clone());
         (shell.path(&format!("node-{number}")), member.unwrap())
     };
-    founding::found_together(&Options::new(), &[1, 2].map(node)).unwrap();
+    bootstrap::bootstrap_cluster(&Options::new(), &[1, 2].map(node)).unwrap();
     interrupt_copy(&shell.path("node-1"));
     for line in ["cluster recover", "cluster recover --yes"] {
         let ran = shell.run(&format!("blockdb --db node-1 {line}"));
@@ -65,7 +65,7 @@ fn one_node_continues_after_the_others_are_lost_for_good() {
     for options in ["", "--against held.checkpoint"] {
         shell.ok(&format!("blockdb --db {} verify {options}", cluster.url(best)));
     }
-    let status = ask(&cluster.url(best), Question::Status).unwrap();
+    let status = send_node_request(&cluster.url(best), NodeAdminRequest::Status).unwrap();
     assert_eq!(status.nodes.len(), 1);
     // The other old nodes do not form a second cluster with the same data.
     let other = best % 3 + 1;
@@ -91,7 +91,11 @@ fn one_node_continues_after_the_others_are_lost_for_good() {
     let arguments =
         ["--join", &status.nodes[0].peer_address, "--listen", &own, "--peer-listen", &peer];
     let variables = [cluster.elections.variable()];
-    let joined = Server::start_in(&shell.path(&format!("node-{other}")), &arguments, &variables);
+    let joined = ServerProcess::start_with_env(
+        &shell.path(&format!("node-{other}")),
+        &arguments,
+        &variables,
+    );
     assert_eq!(Db::connect(&joined.url).unwrap().collection("events").count().unwrap(), 1001);
     drop(joined);
 }
@@ -126,11 +130,11 @@ fn a_backup_of_any_node_becomes_a_cluster_again() {
     let peer = ports::reserve_address();
     shell.ok("blockdb --db again/data restore backup");
     shell.ok(&format!("blockdb --db again/data cluster init --listen {own} --peer-listen {peer}"));
-    let server = Server::start_with(&shell.path("again"), &["--listen", &own]);
+    let server = ServerProcess::start_with(&shell.path("again"), &["--listen", &own]);
     let events = Db::connect(&server.url).unwrap().collection("events");
     assert_eq!(events.count().unwrap(), 500);
     events.insert(("new", doc! {})).unwrap();
-    assert_eq!(ask(&server.url, Question::Status).unwrap().nodes.len(), 1);
+    assert_eq!(send_node_request(&server.url, NodeAdminRequest::Status).unwrap().nodes.len(), 1);
 }
 
 #[test]
@@ -139,7 +143,8 @@ fn a_follower_creates_an_administrator_after_the_token_was_lost() {
     let mut cluster = Cluster::start_with(&shell.path(""), None, |db| {
         let roles = vec!["admin".to_owned(), "operator".to_owned()];
         let new = NewToken { name: "lost".to_owned(), roles, ..NewToken::default() };
-        let Ok(Answer::Issued(issued)) = db.manage_access(&AccessRequest::CreateToken(new)) else {
+        let Ok(AccessResponse::Issued(issued)) = db.manage_access(&AccessRequest::CreateToken(new))
+        else {
             panic!("no token")
         };
         ConnectOptions::new().token(&issued.token)

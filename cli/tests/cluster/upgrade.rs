@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use blockdb::{ConnectOptions, Db, doc};
-use blockdb_server::node::cluster::{Question, ask};
-use blockdb_test_support::server::Server;
+use blockdb_server::node::cluster::{NodeAdminRequest, send_node_request};
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{clusters, ports, process, wait};
 
 use crate::shell::Shell;
@@ -28,7 +28,7 @@ struct Mixed {
     has_archive: bool,
     /// The addresses of the three nodes for clients, and then those for other nodes.
     ports: Vec<String>,
-    nodes: Vec<Option<Server>>,
+    nodes: Vec<Option<ServerProcess>>,
 }
 
 impl Mixed {
@@ -49,7 +49,7 @@ impl Mixed {
             } else {
                 command.args(["--join", &ports[3]]).args(addresses.split(' '));
             }
-            mixed.nodes.push(Some(Server::of(command)));
+            mixed.nodes.push(Some(ServerProcess::from_command(command)));
         }
         mixed.await_health();
         mixed.older("cluster add-groups 2");
@@ -92,13 +92,14 @@ impl Mixed {
 
     /// The problems that the node `at` lists.
     fn problems(&self, at: usize) -> String {
-        ask(&self.url(at), Question::Status).unwrap().problems.join("\n")
+        send_node_request(&self.url(at), NodeAdminRequest::Status).unwrap().problems.join("\n")
     }
 
     /// Waits until the leader knows three voters and no problem except their versions.
     fn await_health(&self) {
         wait::until_ok("the cluster is healthy", || {
-            let all = [0, 1, 2].map(|at| ask(&self.url(at), Question::Status));
+            let all =
+                [0, 1, 2].map(|at| send_node_request(&self.url(at), NodeAdminRequest::Status));
             let is_healthy = all.iter().flatten().any(|status| {
                 let votes = status.nodes.iter().filter(|node| node.role != "learner").count();
                 let is_fine = status.problems.iter().all(|problem| problem.contains("version"));
@@ -113,7 +114,7 @@ impl Mixed {
         assert!(self.nodes[at].take().unwrap().terminate().success());
         let mut command = self.serve(process::blockdb(), at);
         command.env("BLOCKDB_CLUSTER_READ_LEASES", "true");
-        self.nodes[at] = Some(Server::of(command));
+        self.nodes[at] = Some(ServerProcess::from_command(command));
         self.await_health();
     }
 
@@ -199,7 +200,7 @@ impl Mixed {
                 let is_explained = String::from_utf8_lossy(&ended.stderr).contains("was upgraded");
                 assert!(!ended.status.success() && is_explained, "{ended:?}");
             } else {
-                returned = Some(Server::spawn(earlier));
+                returned = Some(ServerProcess::spawn(earlier));
                 let is_refused = || self.problems(0).contains("node 3 is refused");
                 wait::until("the status names the refused node", is_refused);
             }
@@ -207,7 +208,7 @@ impl Mixed {
             if let Some(returned) = returned {
                 returned.kill();
             }
-            self.nodes[2] = Some(Server::of(self.serve(process::blockdb(), 2)));
+            self.nodes[2] = Some(ServerProcess::from_command(self.serve(process::blockdb(), 2)));
             self.await_end_of_upgrade();
         }
     }
@@ -256,7 +257,8 @@ fn nodes_of_an_earlier_build_and_of_this_one_run_in_one_cluster() {
         // An earlier node restarts while others run this build.
         if at < 2 {
             mixed.nodes[2].take().unwrap().kill();
-            mixed.nodes[2] = Some(Server::of(mixed.serve(Command::new(&mixed.older), 2)));
+            mixed.nodes[2] =
+                Some(ServerProcess::from_command(mixed.serve(Command::new(&mixed.older), 2)));
             mixed.await_health();
             if !mixed.has_own_level() {
                 mixed.check_waiting();
@@ -307,7 +309,7 @@ fn an_earlier_node_copies_an_archived_collection_whose_word_index_was_rebuilt() 
     let peer = ports::reserve_address();
     let mut join = mixed.serve(Command::new(&mixed.older), 3);
     join.args(["--join", &mixed.ports[3], "--listen", &own, "--peer-listen", &peer]);
-    let joined = Server::of(join);
+    let joined = ServerProcess::from_command(join);
     let local = ConnectOptions::new().reads("local".parse().unwrap());
     let letters = local.connect(&joined.url).unwrap().collection("letters");
     wait::until("the earlier node finds the word", || {

@@ -67,7 +67,7 @@ impl Bench {
     /// The content of the ledger, with zeros for damaged pages.
     fn content(&self, db: &Db) -> Vec<u8> {
         let vfs = &db.database().shard.env.host.vfs;
-        let file = vfs.open(&self.ledger, blockdb::internals::disk::Access::Read).unwrap();
+        let file = vfs.open(&self.ledger, blockdb::internals::disk::FileAccess::Read).unwrap();
         let mut bytes = vec![0; file.size().unwrap() as usize];
         for (piece, offset) in bytes.chunks_mut(1012).zip((0..).step_by(1012)) {
             if file.read_exact_at(piece, offset).is_err() {

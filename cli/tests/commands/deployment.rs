@@ -11,7 +11,7 @@ use std::path::Path;
 
 use blockdb_server::Config;
 use blockdb_test_support::ports;
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 
 use crate::shell::Shell;
 
@@ -145,7 +145,7 @@ fn health_finds_the_server_of_its_machine_and_needs_no_token() {
     let address = ports::reserve_address();
     let arguments =
         ["--config", "blockdb.toml", "--certs", "certs", "--auth", "--listen", &address];
-    let server = Server::start_with(&shell.path(""), &arguments);
+    let server = ServerProcess::start_with(&shell.path(""), &arguments);
     let url = server.url.clone();
     // Only the server has the credentials of the bucket.
     shell.write("bucket.toml", "[publish]\nplace = \"s3://audit\"\n");
@@ -176,7 +176,7 @@ fn health_reports_a_server_whose_checks_fail() {
     let shell = Shell::new();
     // No disk has so much free space.
     shell.write("blockdb.toml", "[alerts]\ndisk_free_bytes_min = 1000000000000000000\n");
-    let server = Server::start_with(&shell.path(""), &["--config", "blockdb.toml"]);
+    let server = ServerProcess::start_with(&shell.path(""), &["--config", "blockdb.toml"]);
     let ran = shell.run(&format!("blockdb --db {} health", server.url));
     assert!(ran.status == 1 && ran.stderr.contains("is not ready"), "{ran:?}");
 }

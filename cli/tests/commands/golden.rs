@@ -15,8 +15,8 @@ use std::net::UdpSocket;
 use blockdb::internals::host::Host;
 use blockdb_audit::witness::{Witness, WitnessOptions};
 use blockdb_storage::runtime::block_on;
-use blockdb_storage::{Place, backup};
-use blockdb_test_support::server::Server;
+use blockdb_storage::{ObjectStorage, backup};
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{clusters, wait};
 use tokio::runtime::Runtime;
 
@@ -58,12 +58,12 @@ impl Golden {
     }
 
     /// Serves the database `db`, whose folder moves.
-    fn serve(&self, db: &str, arguments: &[&str]) -> Server {
+    fn serve(&self, db: &str, arguments: &[&str]) -> ServerProcess {
         let folder = self.0.path(&format!("served-{db}"));
         fs::create_dir(&folder).unwrap();
         fs::rename(self.0.path(db), folder.join("data")).unwrap();
         let variables = [("BLOCKDB_MASTER_KEY", "../master.key"), Elections::Long.variable()];
-        Server::start_in(&folder, arguments, &variables)
+        ServerProcess::start_with_env(&folder, arguments, &variables)
     }
 
     /// Starts the witness. Returns the command that asks it.
@@ -130,7 +130,7 @@ fn an_encrypted_database_keeps_its_records_rules_and_erasures_also_after_a_resto
 fn the_backup_of_a_bucket_and_the_copy_of_a_monitor_are_restored() {
     for golden in archives() {
         let bucket = golden.0.path("bucket").display().to_string();
-        let place = Place::open(&bucket, &Default::default()).unwrap();
+        let place = ObjectStorage::open(&bucket, &Default::default()).unwrap();
         let to = golden.0.path("fetched");
         block_on(|| backup::fetch(&place, &to)).unwrap();
         for backup in ["fetched", "copy"] {
@@ -199,7 +199,7 @@ fn a_cluster_with_groups_starts_and_takes_writes() {
         let serve = |node| {
             golden.serve(&format!("node-{node}"), &["--listen", &format!("127.0.0.1:2070{node}")])
         };
-        let nodes: Vec<Server> = std::thread::scope(|scope| {
+        let nodes: Vec<ServerProcess> = std::thread::scope(|scope| {
             let starting = [1, 2, 3].map(|node| scope.spawn(move || serve(node)));
             starting.into_iter().map(|started| started.join().unwrap()).collect()
         });

@@ -14,9 +14,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 use blockdb::{Options, VerifyOptions};
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::wait;
 
 const BATCH: u64 = 20;
@@ -116,7 +116,7 @@ fn kill_imports() -> Duration {
     println!(
         "repeat: BLOCKDB_SEED={seed} BLOCKDB_KILLS={kills} cargo test -p blockdb-cli --test commands kill::"
     );
-    let mut dice = Dice::new(seed);
+    let mut dice = SeededRng::new(seed);
     let folder = tempfile::tempdir().expect("a temporary folder");
     let begun = Instant::now();
     let mut acknowledged = 0;
@@ -261,7 +261,7 @@ fn a_server_logs_a_damaged_last_write() {
     damage_last_write(&db);
     let mut command = Command::new(env!("CARGO_BIN_EXE_blockdb"));
     command.arg("--db").arg(&db).args(["serve", "--listen", "127.0.0.1:0"]);
-    let server = Server::of(command);
+    let server = ServerProcess::from_command(command);
     let words = "does not match its checksum and was cut off";
-    assert!(server.beginning.contains(words), "{}", server.beginning);
+    assert!(server.startup_log.contains(words), "{}", server.startup_log);
 }

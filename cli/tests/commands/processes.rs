@@ -17,7 +17,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use blockdb::{
-    Code, CollectionOptions, Db, Durability, LogBound, Options, Place, VerifyOptions, doc,
+    Code, CollectionOptions, Db, Durability, LogBound, LogPosition, Options, VerifyOptions, doc,
 };
 use blockdb_test_support::wait;
 
@@ -107,7 +107,7 @@ fn release(writer: &mut Child) {
 
 /// Reports the sequence number of each record after `after`.
 fn watch(db: &Db, after: u64) {
-    for event in db.collection("events").watch(Some(Place::Seq(after))).unwrap() {
+    for event in db.collection("events").watch(Some(LogPosition::Seq(after))).unwrap() {
         report(event.unwrap().record.seq);
     }
 }

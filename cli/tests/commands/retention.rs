@@ -6,9 +6,9 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use blockdb::internals::host::simulated::SimClock;
-use blockdb::internals::host::{Background, Host};
+use blockdb::internals::host::{BackgroundMode, Host};
 use blockdb::{CollectionOptions, Options, doc};
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::wait;
 
 use crate::shell::Shell;
@@ -18,7 +18,7 @@ fn with_old_records() -> Shell {
     let shell = Shell::new();
     let real = Host::real();
     let clock = Arc::new(SimClock::new(real.clock.wall_us() - 10 * 86_400_000_000));
-    let host = Host { clock, background: Background::Manual, ..real };
+    let host = Host { clock, background: BackgroundMode::Manual, ..real };
     let db = Options::new().host(host).open(shell.path("data")).unwrap();
     let logs = db.create_collection("logs", CollectionOptions::new()).unwrap();
     logs.insert_many(["a", "b", "c"].map(|key| (key, doc! { "n": 1 }))).unwrap();
@@ -45,8 +45,11 @@ fn commands_show_the_number_of_records_before_they_protect_or_erase_them() {
 #[test]
 fn a_server_logs_and_counts_expired_records() {
     let shell = with_old_records();
-    let mut server =
-        Server::start_in(&shell.path(""), &[], &[("BLOCKDB_HEALTH_INTERVAL_MS", "50")]);
+    let mut server = ServerProcess::start_with_env(
+        &shell.path(""),
+        &[],
+        &[("BLOCKDB_HEALTH_INTERVAL_MS", "50")],
+    );
     shell.ok(&format!("blockdb --db {} configure logs retain_max_days=5 --yes", server.url));
     let line = server.next_line_with("expired records were erased");
     assert!(line.contains(r#""records":3"#), "{line}");

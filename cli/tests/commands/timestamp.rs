@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use blockdb::api::witness::store;
 use blockdb::internals::host::simulated::SimClock;
-use blockdb::internals::host::{Background, Host};
+use blockdb::internals::host::{BackgroundMode, Host};
 use blockdb::proof::Note;
 use blockdb::proof::timestamp::timestamp_line;
 use blockdb::{Db, Options, Result, doc};
@@ -90,7 +90,7 @@ fn check_names_the_time_before_which_a_record_existed() {
     assert!(check("e-1.receipt", "tsa.pem").stdout.starts_with("verdict\tproven\n"));
     let clock = Arc::new(SimClock::new(Host::real().clock.wall_us() + 3_600_000_000));
     let options =
-        Options::new().host(Host { clock, background: Background::Manual, ..Host::real() });
+        Options::new().host(Host { clock, background: BackgroundMode::Manual, ..Host::real() });
     let db = options.open(shell.path("data")).unwrap();
     db.collection("events").insert(("e-2", doc! {})).unwrap();
     db.close().unwrap();

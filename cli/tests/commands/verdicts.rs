@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use blockdb::internals::host::simulated::SimClock;
-use blockdb::internals::host::{Background, Host};
+use blockdb::internals::host::{BackgroundMode, Host};
 use blockdb::proof::{Note, VerifierKeys, WitnessKey};
 use blockdb::{Code, CollectionOptions, Db, Options, doc};
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 
 use crate::shell::Shell;
 
@@ -132,7 +132,7 @@ fn a_result_that_is_complete_up_to_a_future_time_is_not_proven() {
     let real = Host::real();
     let clock = Arc::new(SimClock::new(real.clock.wall_us() + 20 * DAY_US));
     let db = Options::new()
-        .host(Host { clock, background: Background::Manual, ..real })
+        .host(Host { clock, background: BackgroundMode::Manual, ..real })
         .open(shell.path("data"))
         .unwrap();
     let pay = db.create_collection("pay", CollectionOptions::new().set("provable", true)).unwrap();
@@ -274,7 +274,7 @@ fn a_record_that_a_killed_process_has_added_is_not_called_signed_or_witnessed() 
     cosign(&shell, &key);
     shell.ok("blockdb verifier-key --witness-keys witness.keys > auditor.key");
     shell.ok("blockdb verify pay --verifier-key auditor.key && rm -r data/global_metadata/keys");
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     put(&shell, &server.url, "p-1", 17, 1);
     server.kill();
     let ran = shell.run("blockdb verify pay --verifier-key auditor.key");

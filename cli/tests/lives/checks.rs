@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::{Db, Record, VerifyOptions};
-use blockdb_tests::simulation::search;
+use blockdb_tests::simulation::file_search;
 
 use crate::life::Life;
 use crate::model::{Fate, MARK, Model, document, key_text};
@@ -150,7 +150,7 @@ pub fn encrypted(machine: &Machine, folder: &str) -> Outcome {
 pub fn documents_in(disk: &SimDisk, folder: &str) -> BTreeSet<(u64, PathBuf)> {
     let mut found = BTreeSet::new();
     for path in disk.files().into_iter().filter(|path| path.starts_with(Path::new(folder))) {
-        let bytes = search::contents(disk, &path);
+        let bytes = file_search::contents(disk, &path);
         for at in memchr::memchr_iter(b'~', &bytes) {
             let Some(rest) = bytes[at..].strip_prefix(MARK.as_bytes()) else { continue };
             let (digits, rest) =

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::host::Clock;
-use blockdb::internals::host::simulated::{Dice, SimClock};
+use blockdb::internals::host::simulated::{SeededRng, SimClock};
 use blockdb::{ArchiveSettings, Db};
 
 use crate::checks;
@@ -38,7 +38,7 @@ pub struct Life {
     pub way: Way,
     pub site: Box<dyn Site>,
     pub model: Model,
-    pub dice: Dice,
+    pub dice: SeededRng,
     /// The true time.
     pub now_us: i64,
     /// The true time at which a clock was set wrong, if one is wrong now.
@@ -83,7 +83,7 @@ pub fn play(way: Way, seed: u64, plan: Plan) -> Result<Seen, String> {
 
 impl Life {
     fn begin(way: Way, seed: u64, plan: Plan) -> Outcome<Life> {
-        let mut dice = Dice::new(seed);
+        let mut dice = SeededRng::new(seed);
         let is_encrypted = dice.chance(1, 4) || matches!(plan, Plan::Referring(_));
         let masters = if is_encrypted { vec![1] } else { Vec::new() };
         let archive = match plan {
@@ -100,7 +100,7 @@ impl Life {
         let (bucket, archive) = archive.map(|settings| (Bucket::default(), settings)).unzip();
         let disk = SimDisk::new();
         let clock = SimClock::new(START_US);
-        let seed = dice.bits();
+        let seed = dice.next_u64();
         let archive = archive.unwrap_or_default();
         let site = sites::start(way, Machine { disk, clock, masters, seed, bucket, archive })?;
         let keys = site.db().verifier_key()?;

@@ -54,8 +54,8 @@ mod steps;
 
 use std::sync::{Mutex, PoisonError};
 
-use blockdb_tests::simulation::campaign::{Campaign, Name};
-use blockdb_tests::simulation::mixed;
+use blockdb_tests::simulation::campaign::{Campaign, CaseId};
+use blockdb_tests::simulation::mix_seeds;
 
 use life::{Plan, Seen};
 use sites::Way;
@@ -84,14 +84,18 @@ const EVENTS: [&str; 15] = [
 
 /// Plays `count` lives. Debug builds play a twentieth of them.
 fn play(test: &'static str, way: Way, count: u64) {
-    Campaign::begin("lives", test, count).in_package("blockdb-cli").rounds(|campaign, seed| {
+    Campaign::begin("lives", test, count).in_package("blockdb-cli").run_rounds(|campaign, seed| {
         let numbers = campaign.step.map_or_else(|| (0..campaign.cases).collect(), |it| vec![it]);
         let seen = Mutex::new(Seen::new());
-        campaign.each(&numbers, |number| {
-            let name = Name { seed, workload: "life".to_owned(), step: Some(*number), crash: None };
-            campaign.case(&name, || {
-                let own =
-                    life::play(way, mixed(mixed(seed, way as u64), *number), Plan::Random(STEPS))?;
+        campaign.for_each_parallel(&numbers, |number| {
+            let name =
+                CaseId { seed, workload: "life".to_owned(), step: Some(*number), crash: None };
+            campaign.run_case(&name, || {
+                let own = life::play(
+                    way,
+                    mix_seeds(mix_seeds(seed, way as u64), *number),
+                    Plan::Random(STEPS),
+                )?;
                 let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
                 own.into_iter().for_each(|(what, count)| *seen.entry(what).or_default() += count);
                 Ok(1)
@@ -102,7 +106,7 @@ fn play(test: &'static str, way: Way, count: u64) {
         let wanted = steps::all(way).map(|step| step.name).chain(EVENTS);
         let missing: Vec<&str> = wanted.filter(|what| !seen.contains_key(what)).collect();
         for (lives, missing_max) in MISSING_MAX {
-            let is_judged = numbers.len() >= lives && !campaign.is_lost();
+            let is_judged = numbers.len() >= lives && !campaign.has_too_many_failures();
             assert!(!is_judged || missing.len() <= missing_max, "these never happen: {missing:?}");
         }
     });
@@ -137,7 +141,7 @@ fn a_commit_and_restarts_do_not_make_a_wrong_clock_look_right() {
         "hours pass",
     ];
     for number in 0..12 {
-        let lived = life::play(Way::Embedded, mixed(0, number), Plan::Fixed(STORY));
+        let lived = life::play(Way::Embedded, mix_seeds(0, number), Plan::Fixed(STORY));
         lived.unwrap_or_else(|what| panic!("{what}"));
     }
 }
@@ -164,7 +168,7 @@ fn answers_stay_right_through_erasures_expiry_restores_and_restarts() {
     ];
     for (way, lives) in [(Way::Embedded, 3), (Way::Server, 1), (Way::Cluster, 2)] {
         for number in 0..lives {
-            let lived = life::play(way, mixed(1, number), Plan::Fixed(STORY));
+            let lived = life::play(way, mix_seeds(1, number), Plan::Fixed(STORY));
             lived.unwrap_or_else(|what| panic!("{what}"));
         }
     }
@@ -174,7 +178,7 @@ fn answers_stay_right_through_erasures_expiry_restores_and_restarts() {
 fn play_referring(story: &'static [&'static str], ways: &[(Way, u64)]) {
     for (way, lives) in ways {
         for number in 0..*lives {
-            let lived = life::play(*way, mixed(2, number), Plan::Referring(story));
+            let lived = life::play(*way, mix_seeds(2, number), Plan::Referring(story));
             lived.unwrap_or_else(|what| panic!("{what}"));
         }
     }
@@ -219,7 +223,7 @@ fn lives_with_rare_events_keep_their_promises() {
         (11, Way::Server, 55),
         (21, Way::Embedded, 1631),
     ] {
-        let seed = mixed(mixed(base, way as u64), number);
+        let seed = mix_seeds(mix_seeds(base, way as u64), number);
         life::play(way, seed, Plan::Pinned(STEPS)).unwrap_or_else(|what| panic!("{what}"));
     }
 }
@@ -269,7 +273,7 @@ fn a_restored_server_misses_its_settings_and_is_restored_to_a_moment() {
         "a start with fewer settings",
     ];
     for number in 0..2 {
-        let lived = life::play(Way::Server, mixed(3, number), Plan::Fixed(STORY));
+        let lived = life::play(Way::Server, mix_seeds(3, number), Plan::Fixed(STORY));
         lived.unwrap_or_else(|what| panic!("{what}"));
     }
 }

@@ -3,12 +3,12 @@
 
 use std::path::PathBuf;
 
-use blockdb::internals::maps::{Builder, stated};
-use blockdb::internals::shard::commit::acts::Act;
+use blockdb::internals::maps::{MapRunBuilder, map_commitment};
+use blockdb::internals::shard::commit::admin_op::AdminOp;
 use blockdb::proof::answer::Statement;
 use blockdb::proof::{LeafKind, Positions};
 use blockdb::{CollectionOptions, Db, doc};
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use serde_json::{Value, json};
 
 use crate::monitor::receive;
@@ -38,13 +38,13 @@ fn database() -> Shell {
 }
 
 struct Served {
-    server: Server,
+    server: ServerProcess,
     shell: Shell,
 }
 
 impl Served {
     fn start(shell: Shell) -> Served {
-        Served { server: Server::start_with(&shell.path(""), &[]), shell }
+        Served { server: ServerProcess::start_with(&shell.path(""), &[]), shell }
     }
 
     fn ok(&self, arguments: &str) -> String {
@@ -105,7 +105,7 @@ fn a_token_that_may_only_prove_gets_answers_about_one_key_but_lists_no_records()
     {
         shell.ok(&format!("blockdb token create {token} --role {roles} > {token}.token"));
     }
-    let server = Server::start_with(&shell.path(""), &["--auth"]);
+    let server = ServerProcess::start_with(&shell.path(""), &["--auth"]);
     let ask = |token: &str, question: &str| {
         let client = format!("blockdb --db {} --token-file {token}.token", server.url);
         shell.run(&format!("{client} --output json prove payments {question} -o a.answer"))
@@ -242,20 +242,23 @@ pub fn state_without(shell: &Shell, key: &str) {
     payments.describe().unwrap();
     let mut maps = Vec::new();
     let mut files = Vec::new();
-    for definition in view.descriptor.maps().unwrap() {
-        let builder = Builder::new(
+    for definition in view.descriptor.map_definitions().unwrap() {
+        let builder = MapRunBuilder::new(
             &collection.ledger,
             &collection.maps.folder,
             &definition,
             &omitted,
             &|| Ok(()),
         );
-        let run = builder.make(0..end, &[]).unwrap();
+        let run = builder.build(0..end, &[]).unwrap();
         files.push(run.path.clone());
-        maps.push(stated(&definition, &[run]));
+        maps.push(map_commitment(&definition, &[run]));
     }
     let body = Statement { end, erased: 0, maps }.to_document().unwrap();
-    Act::begin(shard).unwrap().record(&view.descriptor, Some((LeafKind::Settings, &body))).unwrap();
+    AdminOp::begin(shard)
+        .unwrap()
+        .commit_descriptor(&view.descriptor, Some((LeafKind::Settings, &body)))
+        .unwrap();
     let folder = collection.maps.folder.dir().to_owned();
     db.close().unwrap();
     // The name of a run counts the erased records that it leaves out.
@@ -298,7 +301,7 @@ fn the_last_cosigned_statement_gives_an_answer_with_witnesses_while_the_log_grow
     let keys = shell.ok("blockdb witness serve witness --name w1.example --print-key");
     shell.write("log.key", [shell.read("log.key"), keys.clone().into_bytes()].concat());
     let serve = shell.blockdb("witness serve witness --logs logs.txt --listen 127.0.0.1:0");
-    let witness = Server::with_own_log_format(serve);
+    let witness = ServerProcess::with_own_log_format(serve);
 
     served.ask("");
     assert_eq!(served.check("--witnesses 1").status, 1);
@@ -319,11 +322,11 @@ fn evidence_waits_for_the_witnesses_while_the_collection_gets_writes() {
     let keys = shell.ok("blockdb witness serve witness --name w1.example --print-key");
     shell.write("log.key", [shell.read("log.key"), keys.clone().into_bytes()].concat());
     let serve = shell.blockdb("witness serve witness --logs logs.txt --listen 127.0.0.1:0");
-    let witness = Server::with_own_log_format(serve);
+    let witness = ServerProcess::with_own_log_format(serve);
     let asked = format!("{} {}", witness.url, keys.lines().next().unwrap());
     shell.ok(&format!("blockdb witness ask payments --witness '{asked}'"));
     shell.write("server.toml", format!("[witness]\nwitnesses = [{asked:?}]\n"));
-    let server = Server::start_with(&shell.path(""), &["--config", "server.toml"]);
+    let server = ServerProcess::start_with(&shell.path(""), &["--config", "server.toml"]);
     let served = Served { server, shell };
 
     for (n, options) in [OF_ADA, "--since 1h", "--limit 1 --sort '-$seq'"].iter().enumerate() {
@@ -341,7 +344,7 @@ fn evidence_names_only_the_witnesses_that_its_reader_finds() {
     shell.ok("cp log.key logs.txt");
     let keys = shell.ok("blockdb witness serve witness --name w1.example --print-key");
     let serve = shell.blockdb("witness serve witness --logs logs.txt --listen 127.0.0.1:0");
-    let witness = Server::with_own_log_format(serve);
+    let witness = ServerProcess::with_own_log_format(serve);
     let asked = format!("{} {}", witness.url, keys.lines().next().unwrap());
     let expect = |names: &[&str]| {
         let made = shell.json("evidence payments --limit 1 -o e.html", 0);

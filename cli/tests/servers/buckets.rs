@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use blockdb_storage::{Place, PlaceOptions};
+use blockdb_storage::{ObjectStorage, PlaceOptions};
 use blockdb_test_support::ports;
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use tokio::runtime::Runtime;
 
-use crate::moto::{Fault, Moto, proxy};
+use crate::moto::{Moto, ProxyFault, proxy};
 use crate::shell::Shell;
 use crate::storage_faults::environment;
 
@@ -42,7 +42,9 @@ fn init_tests_its_buckets_and_both_kinds_of_backups_there_are_verified_and_repai
         let more = format!("[backup]\ncredentials = {:?}\ncopy = {copy:?}\n", shell.path("aws"));
         shell.write("shop/blockdb.toml", settings + &more);
 
-        let server = Server::of(shell.blockdb(&format!("serve shop --listen {}", ports::ANY)));
+        let server = ServerProcess::from_command(
+            shell.blockdb(&format!("serve shop --listen {}", ports::ANY)),
+        );
         let url = server.url.replace("http:", "https:");
         let back_up = format!(
             "blockdb --db {url} --ca shop/certs/ca.crt --token-file shop/tokens/operator.token backup --now"
@@ -55,14 +57,16 @@ fn init_tests_its_buckets_and_both_kinds_of_backups_there_are_verified_and_repai
 
         // A running server could repair the damage before the command sees it.
         server.terminate();
-        let place = Place::open(&address, &moto.options).unwrap();
+        let place = ObjectStorage::open(&address, &moto.options).unwrap();
         let parts = runtime.block_on(place.list("parts")).unwrap();
         let largest = parts.iter().max_by_key(|part| part.bytes).unwrap();
         runtime.block_on(place.put(&largest.name, vec![0; largest.bytes as usize].into())).unwrap();
         let verify = format!("{blockdb} backup --verify {address} --recovery shop/recovery");
         let ran = shell.run(&verify);
         assert!(ran.status == 3 && ran.stdout.contains(&largest.name), "{ran:?}");
-        let mut server = Server::of(shell.blockdb(&format!("serve shop --listen {}", ports::ANY)));
+        let mut server = ServerProcess::from_command(
+            shell.blockdb(&format!("serve shop --listen {}", ports::ANY)),
+        );
         server.next_line_with("the backup was repaired");
         assert!(shell.ok(&verify).contains(intact["states"][0]["time"].as_str().unwrap()));
         shell.ok(&format!("BLOCKDB_MASTER_KEY=shop/master.key {blockdb} restore {address}"));
@@ -74,7 +78,8 @@ fn a_private_authority_is_trusted_if_the_variable_names_it() {
     let shell = Shell::new();
     shell.ok("blockdb init shop");
     // Any server with TLS shows whether its certificate is accepted.
-    let server = Server::of(shell.blockdb(&format!("serve shop --listen {}", ports::ANY)));
+    let server =
+        ServerProcess::from_command(shell.blockdb(&format!("serve shop --listen {}", ports::ANY)));
     let url = server.url.replace("http:", "https:");
     let error_with = |bundle: &str| {
         let variables =
@@ -101,16 +106,16 @@ fn the_region_that_a_service_names_is_kept_and_a_conflicting_upload_is_repeated(
         let address = proxy(moto.options.endpoint.as_deref().unwrap(), move |request| {
             if !request.headers()["authorization"].to_str().unwrap().contains("/us-east-1/") {
                 counted.fetch_add(1, Ordering::Relaxed);
-                return Some(Fault::OtherRegion("us-east-1"));
+                return Some(ProxyFault::OtherRegion("us-east-1"));
             }
             let is_first =
                 request.method() == "PUT" && uploads.fetch_add(1, Ordering::Relaxed) == 0;
-            is_first.then_some(Fault::Status(409))
+            is_first.then_some(ProxyFault::Status(409))
         });
         let endpoint = Some(format!("http://{}", address.await));
         let region = Some("eu-west-1".to_owned());
         let options = PlaceOptions { endpoint, region, ..moto.options.clone() };
-        let place = Place::open("s3://plain", &options).unwrap();
+        let place = ObjectStorage::open("s3://plain", &options).unwrap();
         assert!(place.put_new("a", "one".into()).await.unwrap());
         assert_eq!(place.get("a").await.unwrap(), Some("one".into()));
         place.delete_versions("a").await.unwrap();

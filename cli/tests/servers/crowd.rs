@@ -12,7 +12,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use blockdb::{Db, doc};
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 
 /// Limit for the resident memory of the server. Its own budget is 256 MiB; the rest is for threads, connection buffers
 /// and request bodies.
@@ -51,7 +51,7 @@ fn well_behaved_clients_are_served_while_others_misbehave() {
     let folder = tempfile::tempdir().unwrap();
     let limits = "[limits]\nconnections_max = 4000\nconnections_per_address_max = 4000\n";
     std::fs::write(folder.path().join("blockdb.toml"), limits).unwrap();
-    let server = Server::start_with(folder.path(), &["--config", "blockdb.toml"]);
+    let server = ServerProcess::start_with(folder.path(), &["--config", "blockdb.toml"]);
     let address = server.url.strip_prefix("http://").unwrap();
     let db = Db::connect(&server.url).unwrap();
     db.create_collection("events", Default::default()).unwrap();

@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex};
 
 use blockdb::proof::VerifierKeys;
 use blockdb::{Code, CollectionOptions, ConnectOptions, Db, EraseOptions, MasterKey, doc};
-use blockdb_server::node::cluster::{GroupsResponse, Order, order};
-use blockdb_storage::Place;
-use blockdb_test_support::server::Server;
+use blockdb_server::node::cluster::{GroupAdminRequest, GroupsResponse, send_group_request};
+use blockdb_storage::ObjectStorage;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{clusters, ports, wait};
 
-use crate::moto::{Fault, Moto, proxy};
+use crate::moto::{Moto, ProxyFault, proxy};
 use crate::shell::cluster::Elections;
 use crate::shell::{Ran, Shell};
 use crate::storage_faults::environment;
@@ -47,7 +47,7 @@ impl Trap {
     }
 
     /// Returns the fault of a request. Only parts are stored in spite of it.
-    fn fault(&mut self, node: u64, method: &str, path: &str) -> Option<Fault> {
+    fn fault(&mut self, node: u64, method: &str, path: &str) -> Option<ProxyFault> {
         let wanted = self.wanted.as_ref()?.0;
         if !wanted.nodes.contains(&node) || method != wanted.method || !path.contains(wanted.folder)
         {
@@ -57,13 +57,13 @@ impl Trap {
         *seen += 1;
         let (_, held) = self.wanted.take_if(|_| *seen > wanted.after)?;
         self.caught = Some((node, path.to_owned()));
-        Some(Fault::Held { is_carried_out: path.contains("/parts/"), held })
+        Some(ProxyFault::Held { is_carried_out: path.contains("/parts/"), held })
     }
 }
 
 /// The machines of a cluster, and the commands on them. Only node 1 has the settings of the backups.
 struct Site<'a> {
-    running: BTreeMap<u64, Server>,
+    running: BTreeMap<u64, ServerProcess>,
     shell: Shell,
     moto: &'a Moto,
     /// The address at which each node reaches the bucket.
@@ -132,8 +132,11 @@ impl<'a> Site<'a> {
                 &self.addresses[at + 3],
             ]);
         }
-        let server =
-            Server::start_in(&self.shell.path(&format!("n{node}")), &arguments, &variables);
+        let server = ServerProcess::start_with_env(
+            &self.shell.path(&format!("n{node}")),
+            &arguments,
+            &variables,
+        );
         self.running.insert(node, server);
     }
 
@@ -146,7 +149,11 @@ impl<'a> Site<'a> {
     #[track_caller]
     fn await_groups(&self, is_wanted: impl Fn(&GroupsResponse) -> bool) {
         wait::until_ok("the groups are as wanted", || {
-            match order(&self.url(), &Order::Show(None), &ConnectOptions::new()) {
+            match send_group_request(
+                &self.url(),
+                &GroupAdminRequest::Show(None),
+                &ConnectOptions::new(),
+            ) {
                 Ok(status) if is_wanted(&status) => Ok(()),
                 other => Err(format!("{other:?}")),
             }
@@ -261,7 +268,7 @@ fn leaders_send_a_backup_despite_kills_and_a_new_cluster_restores_its_groups() {
     old.ok(&url, "cluster move a --to 1");
     erase(&db, "c", "ada");
     old.back_up();
-    let place = Place::open(PLACE, &moto.options).unwrap();
+    let place = ObjectStorage::open(PLACE, &moto.options).unwrap();
     let held = runtime.block_on(place.list("")).unwrap();
     let folders: BTreeSet<&str> =
         held.iter().map(|it| it.name.split('/').next().unwrap()).collect();

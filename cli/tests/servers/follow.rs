@@ -7,8 +7,8 @@ use std::fs::{self, OpenOptions};
 use std::process::Stdio;
 use std::time::Duration;
 
-use blockdb_test_support::postgres::Server as Postgres;
-use blockdb_test_support::server::Server;
+use blockdb_test_support::postgres::PostgresServer as Postgres;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{ports, wait};
 use serde_json::Value;
 
@@ -30,11 +30,11 @@ const TABLES: [&str; 4] =
     ["pgbench_accounts", "pgbench_tellers", "pgbench_branches", "pgbench_history"];
 
 /// Starts the command. Its messages are added to the file `log`.
-fn start(shell: &Shell, arguments: &str) -> Server {
+fn start(shell: &Shell, arguments: &str) -> ServerProcess {
     let log = OpenOptions::new().create(true).append(true).open(shell.path("log")).unwrap();
     let mut command = shell.blockdb(arguments);
     command.stderr(log);
-    Server::spawn(command)
+    ServerProcess::spawn(command)
 }
 
 fn log(shell: &Shell) -> String {
@@ -63,7 +63,7 @@ fn the_example_of_the_guide_works_and_shows_no_password() {
          CREATE TABLE orders (id int PRIMARY KEY, total numeric); CREATE TABLE payments (id int PRIMARY KEY);
          INSERT INTO orders VALUES (42, 10.50)"
     ));
-    postgres.authenticate(&["host all all 127.0.0.1/32 scram-sha-256"]);
+    postgres.set_auth_rules(&["host all all 127.0.0.1/32 scram-sha-256"]);
     postgres.restart();
     let shell = Shell::new();
     let url = postgres.url_of(&format!("audit:{PASSWORD}"), "shop");
@@ -187,7 +187,7 @@ fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_ki
             .args(["-n", "-c", "2", "-R", "200", "-T", "600", "-f"])
             .arg(shell.path("transfer.sql"));
         command.stdout(Stdio::null()).stderr(Stdio::null());
-        Server::spawn(command)
+        ServerProcess::spawn(command)
     };
     let follow = format!("follow {url} --tables {}", TABLES.join(","));
     // Waits for a commit of the follower, and then for a time that moves the kill in each round.
@@ -219,7 +219,7 @@ fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_ki
 
     // Two followers write to a server.
     let address = ports::reserve_address();
-    let mut server = Server::start(&shell.path(""), &address);
+    let mut server = ServerProcess::start(&shell.path(""), &address);
     let db = format!("--db {}", server.url);
     let followers = [(); 2].map(|()| start(&shell, &format!("{db} {follow}")));
     wait_without_error(&shell, "one follower is the standby", || {
@@ -228,7 +228,7 @@ fn each_transaction_of_pgbench_is_stored_once_and_whole_although_each_side_is_ki
     for round in 0..kills {
         works(&postgres, round);
         server.kill();
-        server = Server::start(&shell.path(""), &address);
+        server = ServerProcess::start(&shell.path(""), &address);
     }
     assert_eq!(shell.json(&format!("{db} compare {url}"), 0)[0]["pending"], 0);
     pgbench.kill();

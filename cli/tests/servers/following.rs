@@ -3,9 +3,9 @@
 #![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests wait for real processes")]
 
 use blockdb::Db;
-use blockdb_test_support::postgres::Server as Postgres;
+use blockdb_test_support::postgres::PostgresServer as Postgres;
 use blockdb_test_support::process::Signal;
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::wait;
 use serde_json::Value;
 
@@ -55,7 +55,7 @@ fn a_server_reports_its_source_and_raises_an_alert_until_the_cause_is_removed() 
         shell.write("blockdb.toml", format!("[health]\ninterval_ms = 200\n[follow]\n{source}"));
     };
     configure("ordres");
-    let server = Server::start_with(&shell.path(""), &["--config", "blockdb.toml"]);
+    let server = ServerProcess::start_with(&shell.path(""), &["--config", "blockdb.toml"]);
     let wait = |path: &str, text: &str| wait_for(&shell, &format!("{}{path}", server.url), text);
     assert!(wait("/health/ready", r#""alert":"source""#).contains("ordres does not exist"));
     wait("/metrics", "blockdb_source_following{source=\"blockdb_postgres\"} 0");

@@ -2,7 +2,7 @@
 #![cfg(unix)]
 
 use blockdb_test_support::ports;
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 
 use crate::shell::Shell;
 
@@ -24,7 +24,7 @@ fn a_new_server_is_encrypted_needs_tokens_and_names_its_console() {
     assert!(stolen.stderr.contains("is encrypted"), "{stolen:?}");
 
     let serve = "--db shop/data serve --config shop/blockdb.toml --listen 127.0.0.1:0";
-    let mut server = Server::of(shell.blockdb(serve));
+    let mut server = ServerProcess::from_command(shell.blockdb(serve));
     let url = server.url.replace("http:", "https:");
     server.next_line_with(&format!("the console is at {url}/console"));
     let client = format!("blockdb --db {url} --ca shop/auditor/ca.crt");

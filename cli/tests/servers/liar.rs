@@ -17,9 +17,9 @@ mod proxy;
 mod remembered;
 mod requests;
 
-use blockdb::internals::host::simulated::Dice;
-use blockdb_test_support::server::Server;
-use blockdb_tests::simulation::campaign::{Campaign, Name};
+use blockdb::internals::host::simulated::SeededRng;
+use blockdb_test_support::server::ServerProcess;
+use blockdb_tests::simulation::campaign::{Campaign, CaseId};
 
 use self::auditor::{Audit, Auditor};
 use self::lies::{Demand, LIES, Lie, Truth};
@@ -29,24 +29,26 @@ use crate::shell::{Ran, Shell};
 #[test]
 fn an_auditor_with_one_file_believes_no_lie_and_the_honest_server() {
     let test = "an_auditor_with_one_file_believes_no_lie_and_the_honest_server";
-    Campaign::begin("liar", test, 1).in_package("blockdb-cli").rounds(|campaign, seed| {
-        let mut dice = Dice::new(seed);
+    Campaign::begin("liar", test, 1).in_package("blockdb-cli").run_rounds(|campaign, seed| {
+        let mut dice = SeededRng::new(seed);
         let truth = Truth::new(&mut dice);
-        let cases: Vec<_> = (0..).zip(LIES).map(|(step, lie)| (step, lie, dice.bits())).collect();
-        campaign.each(&cases, |&(step, lie, own_seed)| {
+        let cases: Vec<_> =
+            (0..).zip(LIES).map(|(step, lie)| (step, lie, dice.next_u64())).collect();
+        campaign.for_each_parallel(&cases, |&(step, lie, own_seed)| {
             if campaign.step.is_none_or(|only| only == step) {
-                let name = Name { seed, workload: "lie".to_owned(), step: Some(step), crash: None };
-                campaign.case(&name, || play(&truth, lie, &mut Dice::new(own_seed)));
+                let name =
+                    CaseId { seed, workload: "lie".to_owned(), step: Some(step), crash: None };
+                campaign.run_case(&name, || play(&truth, lie, &mut SeededRng::new(own_seed)));
             }
         });
     });
 }
 
 /// Tells one lie to all audits. Returns their number.
-fn play(truth: &Truth, lie: Lie, dice: &mut Dice) -> Result<u64, String> {
+fn play(truth: &Truth, lie: Lie, dice: &mut SeededRng) -> Result<u64, String> {
     let shell = Shell::new();
     let manner = lie.prepare(truth, &shell, dice);
-    let server = Server::start(&shell.path(""), "127.0.0.1:0");
+    let server = ServerProcess::start(&shell.path(""), "127.0.0.1:0");
     let proxy = Proxy::start(&server.url, &truth.server.url, manner.clone());
     let auditor = Auditor {
         shell: &shell,

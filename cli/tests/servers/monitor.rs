@@ -11,7 +11,7 @@ use std::thread::{JoinHandle, spawn};
 
 use blockdb::{Code, ConnectOptions};
 use blockdb_test_support::ports;
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use serde_json::Value;
 
 use crate::shell::{Ran, Shell};
@@ -27,8 +27,8 @@ fn database() -> Shell {
     shell
 }
 
-fn serve(shell: &Shell) -> Server {
-    Server::start(&shell.path(""), "127.0.0.1:0")
+fn serve(shell: &Shell) -> ServerProcess {
+    ServerProcess::start(&shell.path(""), "127.0.0.1:0")
 }
 
 fn monitor(shell: &Shell, url: &str, options: &str) -> Ran {
@@ -122,7 +122,7 @@ pub fn receive(statuses: &'static [&'static str]) -> (String, JoinHandle<Vec<Val
 #[test]
 fn a_stopped_server_is_an_alarm_that_the_webhook_gets_as_soon_as_it_works() {
     let shell = database();
-    let server = Server::start(&shell.path(""), &ports::reserve_address());
+    let server = ServerProcess::start(&shell.path(""), &ports::reserve_address());
     let url = server.url.clone();
     assert_eq!(monitor(&shell, &url, "").status, 0);
     server.terminate();

@@ -11,11 +11,11 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::Stdio;
 
-use blockdb::internals::access::{AccessRequest, Answer, NewToken};
+use blockdb::internals::access::{AccessRequest, AccessResponse, NewToken};
 use blockdb::{Code, ConnectOptions, Db, Result, Timestamp, doc};
-use blockdb_server::authority::{Authority, Holder, Identity};
-use blockdb_server::node::cluster::{Question, ask_as};
-use blockdb_test_support::server::Server;
+use blockdb_server::authority::{CertificateAndKey, CertificateAuthority, CertificateSubject};
+use blockdb_server::node::cluster::{NodeAdminRequest, send_node_request_as};
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{clusters, ports, wait};
 
 use crate::shell::Shell;
@@ -32,7 +32,7 @@ fn code<T>(result: Result<T>) -> Code {
 fn five_commands_lead_to_a_server_with_tls_and_a_writer() {
     let shell = Shell::new();
     shell.ok("blockdb certs certs --host db.example.com");
-    let server = Server::start_with(&shell.path(""), &["--certs", "certs", "--auth"]);
+    let server = ServerProcess::start_with(&shell.path(""), &["--certs", "certs", "--auth"]);
     let url = &server.url;
     let as_admin = format!(
         "BLOCKDB_DB={url} BLOCKDB_CA=certs/ca.crt BLOCKDB_TOKEN=data/global_metadata/admin.token blockdb"
@@ -112,8 +112,10 @@ fn tokens_certificates_and_keys_are_read_as_windows_saves_them() {
         }
         shell.ok("blockdb certs certs --renew");
         shell.write("server.toml", encode("[auth]\r\nrequired = true\r\n"));
-        let server =
-            Server::start_with(&shell.path(""), &["--certs", "certs", "--config", "server.toml"]);
+        let server = ServerProcess::start_with(
+            &shell.path(""),
+            &["--certs", "certs", "--config", "server.toml"],
+        );
         save("data/global_metadata/admin.token", "admin.token");
         let url = &server.url;
         shell.ok(&format!(
@@ -128,7 +130,7 @@ fn an_operator_who_cannot_read_learns_how_to_check_a_hold() {
     shell.ok("blockdb create invoices");
     shell.ok("blockdb token create op --role operator > op.token");
     shell.ok("blockdb token create checker --role operator --role reader > checker.token");
-    let server = Server::start_with(&shell.path(""), &["--auth"]);
+    let server = ServerProcess::start_with(&shell.path(""), &["--auth"]);
     let with = |token: &str| format!("blockdb --db {} --token-file {token}.token", server.url);
     let set = shell.run(&format!("{} hold set invoices case-7 --key typo", with("op")));
     assert!(set.status == 0 && set.stderr.contains("`blockdb hold list invoices`"), "{set:?}");
@@ -145,9 +147,9 @@ fn a_server_with_tokens_creates_a_private_folder_and_warns_of_an_open_one() {
     let log = || {
         let mut command = shell.prepare(std::process::Command::new("sh"));
         command.args(["-c", "umask 022; exec blockdb --db data serve --auth --listen 127.0.0.1:0"]);
-        let server = Server::of(command);
+        let server = ServerProcess::from_command(command);
         server.signal(blockdb_test_support::process::Signal::TERM);
-        server.beginning.clone() + &server.log_at_its_end()
+        server.startup_log.clone() + &server.log_after_exit()
     };
     let first = log();
     assert!(first.contains("127.0.0.1:") && !first.contains(warning), "{first}");
@@ -161,7 +163,7 @@ fn a_server_with_tokens_creates_a_private_folder_and_warns_of_an_open_one() {
 #[test]
 fn a_server_without_authentication_warns_repeatedly() {
     let shell = Shell::new();
-    let server = Server::start_with(&shell.path(""), &["--insecure"]);
+    let server = ServerProcess::start_with(&shell.path(""), &["--insecure"]);
     let port = server.url.rsplit(':').next().unwrap();
     let mut stream = TcpStream::connect(format!("127.0.0.1:{port}")).unwrap();
     write!(stream, "GET /health/ready HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
@@ -176,17 +178,20 @@ fn a_server_without_authentication_warns_repeatedly() {
 }
 
 /// Starts a server with TLS that gives a handshake `header_read_ms`. Its other limits end no connection of the test.
-fn serve_with_handshake_timeout(shell: &Shell, header_read_ms: u32) -> Server {
+fn serve_with_handshake_timeout(shell: &Shell, header_read_ms: u32) -> ServerProcess {
     shell.ok("blockdb certs certs");
     let limits = format!(
         "[limits]\nconnections_per_address_max = 1000\nidle_ms = {HOUR_MS}\nheader_read_ms = {header_read_ms}\n"
     );
     shell.write("many.toml", limits);
-    Server::start_with(&shell.path(""), &["--certs", "certs", "--auth", "--config", "many.toml"])
+    ServerProcess::start_with(
+        &shell.path(""),
+        &["--certs", "certs", "--auth", "--config", "many.toml"],
+    )
 }
 
 /// Opens 500 connections. Half of them send the beginning of a TLS handshake, and the others send nothing.
-fn connect_silent_clients(server: &Server) -> Vec<TcpStream> {
+fn connect_silent_clients(server: &ServerProcess) -> Vec<TcpStream> {
     let address = server.url.trim_start_matches("https://");
     let connect = |number: u32| {
         let mut stream = TcpStream::connect(address).unwrap();
@@ -240,7 +245,8 @@ fn renewed_certificates_are_used_without_a_restart_and_expired_ones_are_refused(
     shell.ok("blockdb certs certs");
     shell.ok("blockdb certs next");
     let variables = [("BLOCKDB_HEALTH_INTERVAL_MS", "200")];
-    let mut server = Server::start_in(&shell.path(""), &["--certs", "certs", "--auth"], &variables);
+    let mut server =
+        ServerProcess::start_with_env(&shell.path(""), &["--certs", "certs", "--auth"], &variables);
     let url = server.url.clone();
     let token = shell.path("data/global_metadata/admin.token");
     let connect = |ca: &str| {
@@ -272,7 +278,7 @@ fn a_server_can_demand_certificates_of_its_clients() {
     shell.ok("blockdb certs certs; blockdb certs foreign");
     shell.write("tls.toml", "[tls]\nclient_certificates = true\n");
     let arguments = ["--certs", "certs", "--auth", "--config", "tls.toml"];
-    let server = Server::start_with(&shell.path(""), &arguments);
+    let server = ServerProcess::start_with(&shell.path(""), &arguments);
     let text = |name: &str| shell.path(name).to_str().unwrap().to_owned();
     let options = || {
         // A refused handshake is reported at once, and not repeated until the timeout.
@@ -339,13 +345,15 @@ fn a_renewed_certificate_keeps_its_names() {
 fn expired(shell: &Shell, folder: &str) {
     shell.ok(&format!("cp -r {folder} expired"));
     let read = |name: &str| String::from_utf8(shell.read(&format!("{folder}/{name}"))).unwrap();
-    let identity = Identity { certificate: read("ca.crt"), key: read("ca.key") };
+    let identity = CertificateAndKey { certificate: read("ca.crt"), key: read("ca.key") };
     let long_ago = Timestamp::parse("2001-01-02T00:00:00Z").unwrap();
-    let authority = Authority::load("ca.crt", &identity, long_ago).unwrap();
+    let authority = CertificateAuthority::load("ca.crt", &identity, long_ago).unwrap();
     let hosts = ["127.0.0.1".to_owned()];
-    for (kind, holder) in
-        [("server", Holder::Server(&hosts)), ("node", Holder::Node), ("client", Holder::Client)]
-    {
+    for (kind, holder) in [
+        ("server", CertificateSubject::Server(&hosts)),
+        ("node", CertificateSubject::Node),
+        ("client", CertificateSubject::Client),
+    ] {
         let identity = authority.sign(holder, long_ago, 364).unwrap();
         shell.write(&format!("expired/{kind}.key"), identity.key);
         shell.write(&format!("expired/{kind}.crt"), identity.certificate);
@@ -362,7 +370,8 @@ fn nodes_encrypt_their_connections_and_accept_no_strangers() {
         db.create_collection("events", Default::default()).unwrap();
         let roles = ["writer", "operator", "auditor"].map(str::to_owned).to_vec();
         let new = NewToken { name: "app".to_owned(), roles, ..NewToken::default() };
-        let Answer::Issued(issued) = db.manage_access(&AccessRequest::CreateToken(new)).unwrap()
+        let AccessResponse::Issued(issued) =
+            db.manage_access(&AccessRequest::CreateToken(new)).unwrap()
         else {
             panic!("no token");
         };
@@ -376,7 +385,7 @@ fn nodes_encrypt_their_connections_and_accept_no_strangers() {
     let through = cluster.options.connect(&cluster.url(other)).unwrap().collection("events");
     assert_eq!(through.insert(("e-1", doc! {})).unwrap().actor.as_deref(), Some("app"));
     // The audit log also has operations on followers, with the addresses of the client and of the node.
-    ask_as(&cluster.url(other), Question::Drain, &cluster.options).unwrap();
+    send_node_request_as(&cluster.url(other), NodeAdminRequest::Drain, &cluster.options).unwrap();
     let recorded: Vec<String> = {
         let auditor = cluster.options.connect(&cluster.urls()).unwrap().collection("_audit");
         auditor.scan(..).all().unwrap().iter().map(|one| one.document.to_json()).collect()
@@ -394,9 +403,12 @@ fn nodes_encrypt_their_connections_and_accept_no_strangers() {
     cluster.start_node(leader);
 
     // A machine cannot join with certificates of another authority, with those of a client, or with expired ones.
-    let peer = ask_as(&cluster.url(other), Question::Status, &cluster.options).unwrap().nodes[0]
-        .peer_address
-        .clone();
+    let peer =
+        send_node_request_as(&cluster.url(other), NodeAdminRequest::Status, &cluster.options)
+            .unwrap()
+            .nodes[0]
+            .peer_address
+            .clone();
     shell.ok("mkdir client; cp certs/* client; cp certs/client.crt client/node.crt; cp certs/client.key client/node.key");
     expired(&shell, "certs");
     for certs in ["foreign", "client", "expired"] {
@@ -430,7 +442,7 @@ fn nodes_with_different_master_keys_copy_records_and_no_file_shows_them() {
     let on = |node: &str| format!("BLOCKDB_MASTER_KEY={node}/key blockdb --db {node}/data");
     let start = |node: &str, arguments: &[&str]| {
         let variables = [("BLOCKDB_MASTER_KEY", "key"), Elections::Long.variable()];
-        Server::start_in(&shell.path(node), arguments, &variables)
+        ServerProcess::start_with_env(&shell.path(node), arguments, &variables)
     };
     shell.ok("mkdir a b && blockdb key master > a/key && blockdb key master > b/key");
     let (a, b) = (on("a"), on("b"));

@@ -1,7 +1,7 @@
 //! Tests that `verify --against` does not accept an older copy which is served and has grown past the checkpoint.
 
 use blockdb::{CollectionOptions, Db, VerifyReport, doc};
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 
 use crate::shell::Shell;
 
@@ -17,7 +17,7 @@ fn records_that_are_in_no_block_do_not_hide_a_rollback() {
     }
     shell.ok("blockdb --db newer checkpoint o > o.checkpoint");
 
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     Db::connect(&server.url).unwrap().collection("o").insert_many(vec![doc! {}; 50]).unwrap();
     let beside = shell.run("blockdb --db data verify --against o.checkpoint");
     assert!(beside.status != 0 && beside.stdout.contains("NOT COMPARED"), "{beside:?}");

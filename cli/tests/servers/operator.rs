@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use blockdb::internals::collection::Descriptor;
 use blockdb::internals::host::{Clock, Host};
-use blockdb::internals::shard::commit::acts::Act;
+use blockdb::internals::shard::commit::admin_op::AdminOp;
 use blockdb::proof::Positions;
 use blockdb::{Db, EraseOptions, Options};
 
@@ -39,7 +39,7 @@ pub fn forget_rules(db: &Db, name: &str) {
     let mut descriptor = Descriptor::clone(&shard.snapshot().by_name(name).unwrap().descriptor);
     descriptor.settings.retain_min_days = 0;
     descriptor.holds.clear();
-    Act::begin(shard).unwrap().record(&descriptor, None).unwrap();
+    AdminOp::begin(shard).unwrap().commit_descriptor(&descriptor, None).unwrap();
 }
 
 /// Lets records expire, without a leaf with this setting in their log.
@@ -47,7 +47,7 @@ pub fn expire_secretly(db: &Db, name: &str, days: u64) {
     let shard = &db.database().shard;
     let mut descriptor = Descriptor::clone(&shard.snapshot().by_name(name).unwrap().descriptor);
     descriptor.settings.retain_max_days = days;
-    Act::begin(shard).unwrap().record(&descriptor, None).unwrap();
+    AdminOp::begin(shard).unwrap().commit_descriptor(&descriptor, None).unwrap();
     db.database().eraser().expire(true, &None).unwrap();
 }
 

@@ -2,7 +2,7 @@
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{ports, wait};
 
 use crate::shell::Shell;
@@ -16,9 +16,9 @@ fn alert(shell: &Shell, port: u16, name: &str) -> String {
     found.map_or(String::new(), |alert| alert["detail"].as_str().unwrap().to_owned())
 }
 
-fn serve(shell: &Shell, port: u16, settings: &str) -> Server {
+fn serve(shell: &Shell, port: u16, settings: &str) -> ServerProcess {
     configure(shell, settings);
-    Server::of(
+    ServerProcess::from_command(
         shell.blockdb(&format!("--db data serve --config own.toml --listen 127.0.0.1:{port}")),
     )
 }
@@ -33,7 +33,7 @@ fn the_database_of_init_keeps_its_tokens_and_jobs_without_its_settings() {
     let Guarded { shell, port } = &Guarded::init(Shell::new(), "");
     let mut command = shell.blockdb(&format!("--db shop/data serve --listen 127.0.0.1:{port}"));
     command.env("BLOCKDB_MASTER_KEY", "safe/master.key");
-    let _server = Server::of(command);
+    let _server = ServerProcess::from_command(command);
     let client = format!("blockdb --db http://127.0.0.1:{port}");
     assert!(shell.run(&format!("{client} create orders")).stderr.contains("unauthenticated"));
     let ran = shell.run(&format!("{client} --token-file safe/tokens/operator.token backup --now"));

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 
 use blockdb::{Code, Db, Options, doc};
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::wait;
 
 use crate::shell::Shell;
@@ -91,16 +91,16 @@ fn bucket() -> (Arc<Mutex<Bucket>>, Vec<(&'static str, String)>) {
 }
 
 /// Serves the database of `shell`, with backups in `place`.
-fn serve(shell: &Shell, place: &str, variables: &[(&'static str, String)]) -> Server {
+fn serve(shell: &Shell, place: &str, variables: &[(&'static str, String)]) -> ServerProcess {
     let copy = shell.path("copy");
     let mut all =
         vec![("BLOCKDB_BACKUP_PLACE", place), ("BLOCKDB_BACKUP_COPY", copy.to_str().unwrap())];
     all.extend(variables.iter().map(|(name, value)| (*name, value.as_str())));
-    Server::start_in(&shell.path(""), &[], &all)
+    ServerProcess::start_with_env(&shell.path(""), &[], &all)
 }
 
 /// Inserts a record, and makes the next scheduled backup.
-fn back_up(server: &Server, key: &str) -> blockdb::Result<()> {
+fn back_up(server: &ServerProcess, key: &str) -> blockdb::Result<()> {
     let db = Db::connect(&server.url)?;
     db.collection("default").insert((key, doc! {}))?;
     db.backup("").map(drop)
@@ -298,7 +298,7 @@ fn a_backup_on_request_uses_the_settings_that_were_just_edited_and_names_its_pla
         place
     };
     configure("first");
-    let server = Server::start_with(&shell.path(""), &["--config", "server.toml"]);
+    let server = ServerProcess::start_with(&shell.path(""), &["--config", "server.toml"]);
     Db::connect(&server.url).unwrap().collection("default").insert(("kept", doc! {})).unwrap();
     let place = configure("second");
     let (is_made, notes) = run(&shell, &format!("--db {} backup --now", server.url), &[]);
@@ -315,7 +315,7 @@ fn a_server_warns_of_backups_on_the_disk_of_its_database_but_not_of_those_in_a_b
         let folder = shell.path("backup").display().to_string();
         let place = if is_local { folder.as_str() } else { "s3://b/shop" };
         let server = serve(&shell, place, &variables);
-        let beginning = server.beginning.clone();
+        let beginning = server.startup_log.clone();
         wait::until_ok("the first backup is made, and its place is checked", || {
             let log = beginning.clone() + &server.log();
             let is_done = log.contains("a backup was made") && (!is_local || log.contains(WARNING));
@@ -352,7 +352,7 @@ fn a_backup_fails_while_the_folder_with_the_earlier_ones_is_gone() {
     let shell = Shell::new();
     let place = shell.path("mounted");
     shell.write("server.toml", format!("[backup]\nplace = '{}'\n", place.display()));
-    let server = Server::start_with(&shell.path(""), &["--config", "server.toml"]);
+    let server = ServerProcess::start_with(&shell.path(""), &["--config", "server.toml"]);
     Db::connect(&server.url).unwrap().collection("default").insert(("kept", doc! {})).unwrap();
     let now = format!("blockdb --db {} backup --now", server.url);
     shell.ok(&now);

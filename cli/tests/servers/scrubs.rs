@@ -5,10 +5,10 @@
 use std::path::{Path, PathBuf};
 
 use blockdb::hosting::backups::{ScrubSlice, Scrubber};
-use blockdb::{Code, Db, EraseOptions, Keep, MasterKey, Options, doc};
+use blockdb::{BackupRetention, Code, Db, EraseOptions, MasterKey, Options, doc};
 use blockdb_storage::PlaceOptions;
 use blockdb_storage::backup::BlockingBucket;
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{ports, wait};
 
 use crate::shell::Shell;
@@ -27,22 +27,22 @@ fn files(shell: &Shell, folder: &str, part: &str) -> Vec<PathBuf> {
 }
 
 /// Serves the database `db`, with backups in `nas`.
-fn serve(shell: &Shell, db: &str) -> Server {
+fn serve(shell: &Shell, db: &str) -> ServerProcess {
     let mut command = shell.blockdb(&format!("--db {db} serve --listen {}", ports::ANY));
     command.env("BLOCKDB_BACKUP_PLACE", shell.path("nas")).env("BLOCKDB_HEALTH_INTERVAL_MS", "50");
-    Server::of(command)
+    ServerProcess::from_command(command)
 }
 
 /// Kills the server. Its jobs begin before it reports that it is ready, so their lines can be in both parts of the log.
-fn whole_log(server: Server) -> String {
-    server.beginning.clone() + &server.log_after_kill()
+fn whole_log(server: ServerProcess) -> String {
+    server.startup_log.clone() + &server.log_after_kill()
 }
 
-fn back_up(server: &Server) -> blockdb::Result<blockdb::BackupReport> {
+fn back_up(server: &ServerProcess) -> blockdb::Result<blockdb::BackupReport> {
     Db::connect(&server.url)?.backup("")
 }
 
-fn await_alert(shell: &Shell, server: &Server, words: &str) {
+fn await_alert(shell: &Shell, server: &ServerProcess, words: &str) {
     wait::until_ok("the alert is raised", || {
         let health = shell.ok(&format!("curl -s {}/health/ready", server.url));
         let is_raised = health.contains(r#""alert":"backup""#) && health.contains(words);
@@ -156,7 +156,7 @@ fn backups_with_erasures_at_the_same_time_cause_no_false_report() {
         events.insert((key.as_str(), doc! { "text": "x".repeat(5000) })).unwrap();
         // A look at the lock holds it for a moment.
         wait::until_ok("the folder is free", || db.backup(&dir));
-        open().store(db.database(), &Keep::default(), &[]).unwrap();
+        open().store(db.database(), &BackupRetention::default(), &[]).unwrap();
         events.erase(&[key.as_str()], &erasure).unwrap();
     };
     round(0);
@@ -181,7 +181,7 @@ fn each_damaged_object_of_a_direct_backup_is_found_in_slices_and_costs_at_most_i
         let shell = Shell::new();
         let address = shell.path("bucket");
         let bucket = BlockingBucket::open(address.to_str().unwrap(), &Default::default()).unwrap();
-        let store = || bucket.store(db.database(), &Keep::default(), &[]).unwrap();
+        let store = || bucket.store(db.database(), &BackupRetention::default(), &[]).unwrap();
         store();
         // The objects differ in each round, but the order of their lengths does not.
         let mut objects = files(&shell, "bucket", "/parts/");
@@ -192,8 +192,8 @@ fn each_damaged_object_of_a_direct_backup_is_found_in_slices_and_costs_at_most_i
 
         let mut faults = Vec::new();
         let mut next = Some(Default::default());
-        while let Some(from) = next {
-            let slice = ScrubSlice { from, bytes_min: 1, slices_max: u64::MAX };
+        while let Some(start) = next {
+            let slice = ScrubSlice { start, bytes_min: 1, slices_max: u64::MAX };
             let scrubbed = bucket.scrub(&scrubber, &slice).unwrap();
             faults.extend(scrubbed.report.faults.into_iter().map(|fault| fault.file));
             next = scrubbed.next;
@@ -214,7 +214,7 @@ fn a_server_reads_its_backup_repairs_it_and_raises_the_alert() {
     let server = serve(&shell, "data");
     // The first look of this process came before this backup, so the next process begins the pass.
     wait::until("a backup was made", || {
-        (server.beginning.clone() + &server.log()).contains("a backup was made")
+        (server.startup_log.clone() + &server.log()).contains("a backup was made")
     });
     server.terminate();
     files(&shell, "nas", "blockchain_").iter().for_each(|path| damage(path));
@@ -235,7 +235,7 @@ fn the_leader_of_another_group_supplies_the_blocks_for_a_repair() {
     let peer = ports::reserve_address();
     shell.ok("blockdb create a && blockdb insert a '{}'");
     shell.ok(&format!("blockdb cluster init --listen {own} --peer-listen {peer}"));
-    let server = Server::start(&shell.path(""), &own);
+    let server = ServerProcess::start(&shell.path(""), &own);
     let run = |arguments: &str| shell.ok(&format!("blockdb --db {} {arguments}", server.url));
     run("cluster add-groups 1");
     run("cluster move a --to 1");

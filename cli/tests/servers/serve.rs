@@ -9,7 +9,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use blockdb_server::{Config, Sources};
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 
 use crate::shell::Shell;
 
@@ -55,21 +55,22 @@ fn serve_creates_a_database_only_in_a_folder_that_is_named() {
 
 /// Makes the server read its configuration again.
 #[cfg(unix)]
-fn reload(server: &Server) {
+fn reload(server: &ServerProcess) {
     server.signal(blockdb_test_support::process::Signal::HUP);
 }
 
 /// On Windows, the server notices the changed file by itself.
 #[cfg(windows)]
-fn reload(_: &Server) {}
+fn reload(_: &ServerProcess) {}
 
 #[test]
 fn a_server_answers_reloads_its_configuration_and_shuts_down_cleanly() {
     let shell = Shell::new();
     shell.write("blockdb.toml", "[server]\nlisten = \"127.0.0.1:0\"\n[log]\nformat = \"json\"\n");
     shell.ok("blockdb create events && blockdb insert events '{\"n\":1}'");
-    let mut server = Server::with_own_log_format(shell.blockdb("serve --config blockdb.toml"));
-    let line = server.beginning.lines().next_back().unwrap();
+    let mut server =
+        ServerProcess::with_own_log_format(shell.blockdb("serve --config blockdb.toml"));
+    let line = server.startup_log.lines().next_back().unwrap();
     assert!(line.starts_with('{') && line.contains("the server is ready"), "{line}");
     let mut stream = TcpStream::connect(server.url.trim_start_matches("http://")).unwrap();
     stream
@@ -111,7 +112,9 @@ fn a_server_answers_reloads_its_configuration_and_shuts_down_cleanly() {
 fn a_server_can_have_its_database_in_memory() {
     let shell = Shell::new();
     shell.write("blockdb.toml", "[server]\nlisten = \"127.0.0.1:0\"\n[log]\nformat = \"json\"\n");
-    let server = Server::of(shell.blockdb("--db data serve --db :memory: --config blockdb.toml"));
+    let server = ServerProcess::from_command(
+        shell.blockdb("--db data serve --db :memory: --config blockdb.toml"),
+    );
     let blockdb = format!("blockdb --db {}", server.url);
     shell.ok(&format!("{blockdb} create events && {blockdb} insert events '{{\"n\":1}}'"));
     assert_eq!(shell.ok(&format!("{blockdb} count events")).trim(), "1");
@@ -134,8 +137,8 @@ fn a_server_logs_by_how_much_commit_times_are_ahead_of_the_clock() {
     // The last record in this database was written with a clock that was 100 years ahead.
     let ahead = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/ahead/db");
     shell.ok(&format!("cp -r '{ahead}' data"));
-    let server = Server::with_own_log_format(shell.blockdb("serve --listen 127.0.0.1:0"));
-    let log = &server.beginning;
+    let server = ServerProcess::with_own_log_format(shell.blockdb("serve --listen 127.0.0.1:0"));
+    let log = &server.startup_log;
     assert!(log.contains("days ahead of this machine's clock"), "{log}");
 }
 

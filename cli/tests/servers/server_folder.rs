@@ -1,7 +1,7 @@
 //! Commands take the folder of `init`, and find the settings and the master key there.
 #![cfg(unix)]
 
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{clusters, ports, wait};
 
 use crate::shell::Shell;
@@ -46,7 +46,7 @@ fn each_way_to_name_the_folder_starts_the_server_with_its_settings() {
     let shell = Shell::new();
     let address = init(&shell);
     for start in ["serve shop", "--db shop serve", "--db shop/data serve"] {
-        let server = Server::of(shell.blockdb(start));
+        let server = ServerProcess::from_command(shell.blockdb(start));
         assert_eq!(shell.ok("blockdb --db shop health"), "ready\n");
         let ran =
             shell.run(&format!("blockdb --db https://{address} --ca safe/ca.crt collections"));
@@ -135,10 +135,10 @@ fn the_server_becomes_a_node_that_another_one_joins() {
     shell.ok(&format!("blockdb --db shop cluster init --listen {address} --peer-listen {peer}"));
     // On another machine, the folder would have the same path.
     shell.ok("blockdb certs two/certs --authority safe && cp shop/master.key two && sed s,/shop/,/two/, shop/blockdb.toml > two/blockdb.toml");
-    let _first = Server::of(shell.blockdb("serve shop"));
+    let _first = ServerProcess::from_command(shell.blockdb("serve shop"));
     let join =
         format!("serve two --join {peer} --listen {second} --peer-listen {second_peer} --learner");
-    let _second = Server::of(shell.blockdb(&join));
+    let _second = ServerProcess::from_command(shell.blockdb(&join));
     wait::until("the second node is a member", || {
         let status = "blockdb --db shop --token-file shop/tokens/operator.token cluster status";
         shell.run(status).stdout.contains("learner")

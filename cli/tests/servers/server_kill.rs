@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 use blockdb::{CollectionOptions, ConnectOptions, Db, VerifyOptions, doc};
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{ports, wait};
 
 fn variable(name: &str, default: u64) -> u64 {
@@ -53,10 +53,10 @@ fn connect(url: &str) -> Db {
 fn clients_of_a_killed_server_lose_nothing_and_do_nothing_twice() {
     let kills = variable("BLOCKDB_KILLS", 8);
     let clients = variable("BLOCKDB_CLIENTS", 32);
-    let mut dice = Dice::new(variable("BLOCKDB_SEED", 1));
+    let mut dice = SeededRng::new(variable("BLOCKDB_SEED", 1));
     let folder = tempfile::tempdir().unwrap();
     let address = ports::reserve_address();
-    let mut server = Server::start(folder.path(), &address);
+    let mut server = ServerProcess::start(folder.path(), &address);
     let url = server.url.clone();
     let db = connect(&url);
     db.create_collection("events", CollectionOptions::new()).unwrap();
@@ -97,7 +97,7 @@ fn clients_of_a_killed_server_lose_nothing_and_do_nothing_twice() {
             // The moment of the kill is random.
             wait::let_time_pass(Duration::from_millis(dice.below(450)));
             server.kill();
-            server = Server::start(folder.path(), &address);
+            server = ServerProcess::start(folder.path(), &address);
         }
         wait_for_writes();
         over.store(true, Ordering::Relaxed);

@@ -13,14 +13,14 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, CollectionOptions, Db, Options, Result, VerifyOptions, doc};
-use blockdb_storage::{Place, PlaceOptions, name_of};
-use blockdb_test_support::server::Server;
+use blockdb_storage::{ObjectStorage, PlaceOptions, name_of};
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{ports, wait};
 
-use crate::moto::{Fault, Moto, proxy};
+use crate::moto::{Moto, ProxyFault, proxy};
 use crate::shell::Shell;
 
 const BACKUPS: &str = "s3://plain/backup";
@@ -34,17 +34,17 @@ fn variable(name: &str, default: u64) -> u64 {
 
 /// Decides which requests to the storage fail.
 struct Faults {
-    dice: Dice,
+    dice: SeededRng,
     /// Whether all requests fail.
     is_down: bool,
     /// The fault of one request of a backup, and how many others come before it.
-    held: Option<(u64, Fault)>,
+    held: Option<(u64, ProxyFault)>,
     /// How often each request has failed since its last success.
     failures: HashMap<String, u32>,
 }
 
 impl Faults {
-    fn next(&mut self, request: String) -> Option<Fault> {
+    fn next(&mut self, request: String) -> Option<ProxyFault> {
         if request.contains("backup")
             && let Some((before, fault)) = self.held.take()
         {
@@ -54,7 +54,7 @@ impl Faults {
             self.held = Some((before - 1, fault));
         }
         if self.is_down {
-            return Some(Fault::Status(503));
+            return Some(ProxyFault::Status(503));
         }
         let failures = self.failures.entry(request).or_default();
         // A request is sent up to five times.
@@ -64,13 +64,13 @@ impl Faults {
         }
         *failures += 1;
         Some(match self.dice.below(6) {
-            0 => Fault::Lost,
-            1 => Fault::Unanswered,
-            2 => Fault::Partial,
-            3 => Fault::Status(500),
-            4 => Fault::Status(503),
+            0 => ProxyFault::RequestLost,
+            1 => ProxyFault::ResponseLost,
+            2 => ProxyFault::Partial,
+            3 => ProxyFault::Status(500),
+            4 => ProxyFault::Status(503),
             // Longer than `publish.timeout_ms`.
-            _ => Fault::Late(Duration::from_millis(1500)),
+            _ => ProxyFault::Late(Duration::from_millis(1500)),
         })
     }
 }
@@ -133,12 +133,12 @@ fn reported_backups_and_published_checkpoints_survive_faults_and_kills() {
     let kills = variable("BLOCKDB_KILLS", 5);
     let seed = variable("BLOCKDB_SEED", 1);
     println!("repeat: BLOCKDB_SEED={seed} BLOCKDB_KILLS={kills} cargo xtask test --only storage");
-    let mut dice = Dice::new(seed);
+    let mut dice = SeededRng::new(seed);
     let moto = Moto::start();
     let shell = Shell::new();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let faults = Arc::new(Mutex::new(Faults {
-        dice: Dice::new(seed + 1),
+        dice: SeededRng::new(seed + 1),
         is_down: false,
         held: None,
         failures: HashMap::new(),
@@ -160,7 +160,7 @@ fn reported_backups_and_published_checkpoints_survive_faults_and_kills() {
     let listen = ports::reserve_address();
     let start = || {
         let arguments = ["--config", "blockdb.toml", "--listen", &listen];
-        Server::start_in(&shell.path("."), &arguments, &with_faults)
+        ServerProcess::start_with_env(&shell.path("."), &arguments, &with_faults)
     };
     let mut server = start();
     let url = server.url.clone();
@@ -189,7 +189,7 @@ fn reported_backups_and_published_checkpoints_survive_faults_and_kills() {
         let output = command.envs(without).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     };
-    let published = Place::open(CHECKPOINTS, &moto.options).unwrap();
+    let published = ObjectStorage::open(CHECKPOINTS, &moto.options).unwrap();
     // Waits until the newest checkpoint is published. No writer runs.
     let await_newest = || {
         let note = events.checkpoint().unwrap();
@@ -208,7 +208,7 @@ fn reported_backups_and_published_checkpoints_survive_faults_and_kills() {
         scope.spawn(|| write(&db, &written, &is_over));
         for kill in 0..kills {
             let (held, ended) = channel();
-            let fault = Fault::Held { is_carried_out: dice.below(2) == 0, held: held.clone() };
+            let fault = ProxyFault::Held { is_carried_out: dice.below(2) == 0, held: held.clone() };
             faults.lock().unwrap().held = Some((dice.below(REQUESTS), fault));
             let back_up = &back_up;
             let interrupted = scope.spawn(move || {

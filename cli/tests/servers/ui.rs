@@ -67,7 +67,7 @@ impl Console {
 
 impl Drop for Console {
     fn drop(&mut self) {
-        process::ask_to_end(&self.child);
+        process::request_shutdown(&self.child);
         assert!(self.child.wait().unwrap().success() || std::thread::panicking());
     }
 }
@@ -85,10 +85,12 @@ fn the_address_of_the_demo_works_once_and_the_console_changes_nothing() {
     assert_eq!(console.exchange()["code"], "unauthenticated");
     assert_eq!(console.post("/v1/collections/events/count", attack())["count"], 245);
     assert_eq!(console.post("/v1/verify", json!({}))["faults"], json!([]));
-    let typed = console.post("/v1/collections/events/filter", json!({ "query": "client.ip:203.0.113.66" }));
+    let typed =
+        console.post("/v1/collections/events/filter", json!({ "query": "client.ip:203.0.113.66" }));
     let found = console.post("/v1/collections/events/count", json!({ "filter": typed["filter"] }));
     assert_eq!(found["count"], 245, "{typed}");
-    let times = console.post("/v1/collections/events/times", json!({ "field": "at", "values": [] }));
+    let times =
+        console.post("/v1/collections/events/times", json!({ "field": "at", "values": [] }));
     assert_eq!(times["times"], json!([]));
     let insert = console.post("/v1/collections/events/records", json!({ "document": {} }));
     let backup = console.post("/v1/backup", json!({ "folder": shell.path("copy") }));

@@ -17,9 +17,9 @@ use blockdb::Durability;
 use blockdb::internals::disk::simulated::CrashMode;
 use blockdb::proof::WitnessKey;
 use blockdb::proof::{Checkpoint, Note, VerifierKey};
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{ports, wait};
-use blockdb_tests::simulation::{Machine, tiny};
+use blockdb_tests::simulation::{SimMachine, tiny_tuning};
 
 use crate::shell::Shell;
 
@@ -35,9 +35,9 @@ impl Drop for Process {
 }
 
 /// Starts the witness in the folder `witness`.
-fn start(shell: &Shell) -> Server {
+fn start(shell: &Shell) -> ServerProcess {
     let arguments = "witness serve witness --logs logs.txt --listen 127.0.0.1:0";
-    Server::with_own_log_format(shell.blockdb(arguments))
+    ServerProcess::with_own_log_format(shell.blockdb(arguments))
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn a_witness_cosigns_the_logs_that_it_knows_also_after_it_was_killed() {
 
 #[test]
 fn a_power_loss_after_a_cosignature_causes_no_alarm_later() {
-    let machine = Machine::new(tiny(), Durability::Sync, 1);
+    let machine = SimMachine::new(tiny_tuning(), Durability::Sync, 1);
     let db = machine.open().unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     let key = WitnessKey::from_seed("w1.example", &[7; 32]).unwrap();

@@ -10,13 +10,13 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use blockdb::internals::raft::Member;
-use blockdb::internals::raft::membership::founding;
+use blockdb::internals::raft::MemberAddresses;
+use blockdb::internals::raft::membership::bootstrap;
 use blockdb::{ConnectOptions, Db, Options};
-use blockdb_server::node::cluster::{Question, ask_as};
+use blockdb_server::node::cluster::{NodeAdminRequest, send_node_request_as};
 #[cfg(unix)]
 use blockdb_test_support::process::Signal;
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{clusters, ports, wait};
 
 /// The nodes that found a cluster.
@@ -48,7 +48,7 @@ pub struct Cluster {
     folder: PathBuf,
     /// The client address of each node.
     pub addresses: BTreeMap<u64, String>,
-    running: BTreeMap<u64, Server>,
+    running: BTreeMap<u64, ServerProcess>,
     /// The verifier key of the cluster's database.
     pub key: String,
     /// The folder with certificates, if the nodes use TLS.
@@ -108,7 +108,7 @@ impl Cluster {
             let own_folder = folder.join(format!("node-{node}"));
             std::fs::create_dir_all(&own_folder).unwrap();
             let address = ports::reserve_address();
-            let member = Member::new(ports::reserve_address(), address.clone()).unwrap();
+            let member = MemberAddresses::new(ports::reserve_address(), address.clone()).unwrap();
             members.push((own_folder.join("data"), member));
             addresses.insert(node, address);
         }
@@ -116,7 +116,7 @@ impl Cluster {
         let key = db.verifier_key().unwrap();
         let options = prepare(&db);
         db.close().unwrap();
-        founding::found_together(&Options::new(), &members).unwrap();
+        bootstrap::bootstrap_cluster(&Options::new(), &members).unwrap();
         Cluster {
             folder: folder.to_owned(),
             addresses,
@@ -138,7 +138,7 @@ impl Cluster {
     /// Starts stopped nodes at the same time.
     pub fn start_nodes(&mut self, nodes: &[u64]) {
         let cluster = &*self;
-        let servers: Vec<Server> = std::thread::scope(|scope| {
+        let servers: Vec<ServerProcess> = std::thread::scope(|scope| {
             let start = |&node: &u64| scope.spawn(move || cluster.serve(node, &[]));
             let starting: Vec<_> = nodes.iter().map(start).collect();
             starting.into_iter().map(|thread| thread.join().unwrap()).collect()
@@ -157,7 +157,7 @@ impl Cluster {
         self.running.insert(node, server);
     }
 
-    fn serve(&self, node: u64, more: &[&str]) -> Server {
+    fn serve(&self, node: u64, more: &[&str]) -> ServerProcess {
         let folder = self.folder.join(format!("node-{node}"));
         let mut arguments = [&["--listen", &self.addresses[&node]], more].concat();
         if let Some(certs) = &self.certs {
@@ -165,12 +165,13 @@ impl Cluster {
         }
         let mut variables = vec![self.elections.variable()];
         variables.extend(self.variables.iter().map(|(name, value)| (*name, value.as_str())));
-        Server::start_in(&folder, &arguments, &variables)
+        ServerProcess::start_with_env(&folder, &arguments, &variables)
     }
 
     /// Lets a new node join, with these further arguments. Returns its number in this value, which the cluster may skip.
     pub fn join(&mut self, more: &[&str]) -> u64 {
-        let status = ask_as(&self.urls(), Question::Status, &self.options).unwrap();
+        let status =
+            send_node_request_as(&self.urls(), NodeAdminRequest::Status, &self.options).unwrap();
         let seeds: Vec<&str> = status.nodes.iter().map(|node| node.peer_address.as_str()).collect();
         let peer = ports::reserve_address();
         let node = self.addresses.len() as u64 + 1;
@@ -187,7 +188,7 @@ impl Cluster {
     pub fn join_as(&mut self, role: &str) -> u64 {
         let node = self.join(&[]);
         wait::until_ok(&format!("node {node} has the role {role}"), || {
-            match ask_as(&self.url(node), Question::Status, &self.options) {
+            match send_node_request_as(&self.url(node), NodeAdminRequest::Status, &self.options) {
                 Ok(it) if it.nodes.iter().any(|own| own.node == it.node && own.role == role) => {
                     Ok(node)
                 }
@@ -209,7 +210,7 @@ impl Cluster {
     /// The log of a running node, from its start.
     pub fn log(&self, node: u64) -> String {
         let server = &self.running[&node];
-        server.beginning.clone() + &server.log()
+        server.startup_log.clone() + &server.log()
     }
 
     /// Kills a node with SIGKILL.
@@ -255,7 +256,8 @@ impl Cluster {
     pub fn leader(&self) -> u64 {
         // Only the node itself is believed, because followers still name a leader that has restarted.
         let leads = |node: &u64| {
-            let status = ask_as(&self.url(*node), Question::Status, &self.options);
+            let status =
+                send_node_request_as(&self.url(*node), NodeAdminRequest::Status, &self.options);
             status.is_ok_and(|status| status.leader == status.node)
         };
         wait::until_some("a node leads", || self.running.keys().copied().find(leads))
@@ -264,7 +266,11 @@ impl Cluster {
     /// Waits until all nodes have the whole log of a leader.
     pub fn await_followers(&self) {
         wait::until_ok("all nodes follow the leader", || {
-            match ask_as(&self.url(self.leader()), Question::Status, &self.options) {
+            match send_node_request_as(
+                &self.url(self.leader()),
+                NodeAdminRequest::Status,
+                &self.options,
+            ) {
                 Ok(it)
                     if it.nodes.iter().all(|own| own.node == it.node || own.behind == Some(0)) =>
                 {

@@ -1,6 +1,6 @@
 //! A server from `init` in the folder `shop`, whose recovery folder is `safe`.
 
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{ports, wait};
 
 use super::Shell;
@@ -40,8 +40,8 @@ impl Guarded {
     }
 
     /// Runs `blockdb serve` with these `arguments`.
-    pub fn serve(&self, arguments: &str) -> Server {
-        Server::of(self.shell.blockdb(&format!("serve {arguments}")))
+    pub fn serve(&self, arguments: &str) -> ServerProcess {
+        ServerProcess::from_command(self.shell.blockdb(&format!("serve {arguments}")))
     }
 
     /// The command line of a client of the server on `port`. `token` is `app`, `operator`, `auditor` or `admin`.

@@ -22,7 +22,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{ports, process};
 use serde_json::Value;
 
@@ -33,7 +33,7 @@ type Variables = [(&'static str, OsString); 2];
 pub struct Shell {
     folder: tempfile::TempDir,
     /// The server that the commands connect to. Without one, they open `data` directly.
-    server: Option<Server>,
+    server: Option<ServerProcess>,
 }
 
 /// The result of a command.
@@ -52,7 +52,7 @@ impl Shell {
     /// A shell whose commands connect to a server for `data`.
     pub fn served() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let server = Some(Server::start(folder.path(), ports::ANY));
+        let server = Some(ServerProcess::start(folder.path(), ports::ANY));
         Shell { folder, server }
     }
 

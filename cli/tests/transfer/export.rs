@@ -4,7 +4,7 @@
 mod round_trips;
 mod selections;
 
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 use serde_json::{Map, Value, json};
 
 use crate::shell::{Shell, objects};
@@ -12,17 +12,17 @@ use crate::shell::{Shell, objects};
 const COUNT: u64 = 300;
 
 /// A text with characters that JSON, CSV or spreadsheets treat specially.
-fn text(dice: &mut Dice) -> String {
+fn text(dice: &mut SeededRng) -> String {
     let parts = ["=", "+", "-", "@", "'", "\"", "\\", ",", "\t", "\r", "\n", "a", "7", "é", "東"];
     (0..dice.below(6)).map(|_| parts[dice.below(parts.len() as u64) as usize]).collect()
 }
 
 /// A value of any type.
-fn value(dice: &mut Dice, depth: u32) -> Value {
+fn value(dice: &mut SeededRng, depth: u32) -> Value {
     match dice.below(if depth < 3 { 9 } else { 7 }) {
         0 => Value::Null,
         1 => json!(dice.chance(1, 2)),
-        2 => json!(dice.bits() as i64),
+        2 => json!(dice.next_u64() as i64),
         3 => json!(dice.below(1 << 40) as f64 / 1024.0),
         4 => json!(text(dice)),
         5 => json!({ "$binary": "+/8=" }),
@@ -35,14 +35,14 @@ fn value(dice: &mut Dice, depth: u32) -> Value {
     }
 }
 
-fn object(dice: &mut Dice, depth: u32) -> Value {
+fn object(dice: &mut SeededRng, depth: u32) -> Value {
     let fields = (0..dice.below(5)).map(|_| (format!("f{}", dice.below(9)), value(dice, depth)));
     Value::Object(fields.collect::<Map<_, _>>())
 }
 
 /// Generated documents with the key field `id`, one per line.
 fn documents(seed: u64) -> String {
-    let mut dice = Dice::new(seed);
+    let mut dice = SeededRng::new(seed);
     let lines = (0..COUNT).map(|id| {
         let mut document = object(&mut dice, 0);
         document["id"] = json!(format!("={id}"));
@@ -170,7 +170,7 @@ fn a_table_has_the_chosen_columns_or_all_fields() {
 #[test]
 fn texts_come_back_unchanged_from_a_table() {
     let shell = Shell::new();
-    let mut dice = Dice::new(3);
+    let mut dice = SeededRng::new(3);
     let lines = (0..COUNT).map(|id| {
         // Spaces around a text, and texts like numbers, depend on the declared type.
         let name = format!("{}.", text(&mut dice));

@@ -3,46 +3,46 @@
 
 use std::path::{Path, PathBuf};
 
-use super::acts::{Manager, NewToken};
-use super::registry::TOKEN;
+use super::management::{AccessManager, NewToken};
+use super::registry::TOKEN_PREFIX;
 use crate::database::Database;
-use crate::disk::found::found;
+use crate::disk::if_exists::if_exists;
 use crate::error::{Result, Storage};
 
 /// The name of the role, and of the first token.
 const ADMINISTRATOR: &str = "admin";
 
 /// The file of the token in the database folder `dir`.
-pub(crate) fn file_in(dir: &Path) -> PathBuf {
+pub(crate) fn token_path(dir: &Path) -> PathBuf {
     dir.join("global_metadata").join("admin.token")
 }
 
 /// Creates the first administrator if no valid token can manage tokens. Returns the path of the file with its token.
 pub fn ensure_administrator(database: &Database) -> Result<Option<PathBuf>> {
-    let manager = Manager::begin(database, &None)?;
+    let manager = AccessManager::begin(database, &None)?;
     if manager.table()?.has_administrator(manager.now_us()) {
         return Ok(None);
     }
-    let (text, stored) = manager.prepare_token(&unused(&manager)?)?;
+    let (text, stored) = manager.prepare_token(&next_administrator(&manager)?)?;
     // Write the file first. If writing it failed after the token was stored, the token would be lost.
-    let path = write_file(database, &text)?;
-    manager.store(TOKEN, &stored.name, &stored)?;
+    let path = write_token_file(database, &text)?;
+    manager.store(TOKEN_PREFIX, &stored.name, &stored)?;
     Ok(Some(path))
 }
 
 /// Creates a further administrator, and returns its token.
 #[cfg(feature = "cluster")]
 pub(crate) fn create(database: &Database) -> Result<String> {
-    let manager = Manager::begin(database, &None)?;
-    let (text, stored) = manager.prepare_token(&unused(&manager)?)?;
-    manager.store(TOKEN, &stored.name, &stored)?;
+    let manager = AccessManager::begin(database, &None)?;
+    let (text, stored) = manager.prepare_token(&next_administrator(&manager)?)?;
+    manager.store(TOKEN_PREFIX, &stored.name, &stored)?;
     Ok(text)
 }
 
 /// An administrator with a name that no token has had.
-fn unused(manager: &Manager<'_>) -> Result<NewToken> {
+fn next_administrator(manager: &AccessManager<'_>) -> Result<NewToken> {
     let table = manager.table()?;
-    let names = table.by_name();
+    let names = table.tokens_by_name();
     let numbered = (2..).map(|number| format!("{ADMINISTRATOR}-{number}"));
     let mut candidates = std::iter::once(ADMINISTRATOR.to_owned()).chain(numbered);
     let name = candidates.find(|name| !names.contains_key(name.as_str())).unwrap_or_default();
@@ -50,12 +50,12 @@ fn unused(manager: &Manager<'_>) -> Result<NewToken> {
 }
 
 /// Replaces the file with the token. Returns its path.
-pub(crate) fn write_file(database: &Database, token: &str) -> Result<PathBuf> {
+pub(crate) fn write_token_file(database: &Database, token: &str) -> Result<PathBuf> {
     let env = &database.shard.env;
-    let path = file_in(&env.dir);
+    let path = token_path(&env.dir);
     let vfs = &*env.host.vfs;
     let write = || {
-        found(vfs.unlink(&path))?;
+        if_exists(vfs.unlink(&path))?;
         let file = vfs.create(&path, true)?;
         file.write_all_at(format!("{token}\n").as_bytes(), 0)?;
         file.sync_data()?;

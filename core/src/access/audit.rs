@@ -7,26 +7,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::repeats::{Due, Repeats};
+use super::audit_deduplication::{AuditDeduplicator, RepeatSummary};
 use crate::collection::CollectionOptions;
 use crate::database::Database;
 use crate::document::{Document, Value};
 use crate::error::{Code, Error, Result};
-use crate::host::{patience, quick};
-use crate::shard::state::View;
-use crate::transaction::{Caller, Expect, Item, write_one};
+use crate::host::{call_timeout, non_blocking};
+use crate::shard::state::CollectionView;
+use crate::transaction::{KeyPrecondition, WriteCaller, WriteItem, write_one};
 
 /// The name of the collection.
 pub const AUDIT_NAME: &str = "_audit";
 /// Longest wait for locks when an event is stored, so that a lock held for long cannot stop the server.
-const WAIT_MS: u64 = 5_000;
+const LOCK_TIMEOUT_MS: u64 = 5_000;
 /// Longer texts of an event are cut off. Every valid name, key and address is shorter.
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// The state of an operation when its event is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum AuditOutcome {
     /// It is allowed and about to run.
     Begun,
     /// It has succeeded.
@@ -39,7 +39,7 @@ pub enum Outcome {
 
 /// An event of the audit log. Events contain names and keys, and never documents, secrets or personal keys.
 #[derive(Clone, Debug, Serialize)]
-pub struct Event<'a> {
+pub struct AuditEvent<'a> {
     /// The user, if the client is authenticated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<&'a str>,
@@ -49,7 +49,7 @@ pub struct Event<'a> {
     /// The operation.
     pub operation: &'a str,
     /// Its state.
-    pub outcome: Outcome,
+    pub outcome: AuditOutcome,
     /// The collection, the folder of a backup, or the name of the token, role or tenant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub object: Option<&'a str>,
@@ -78,14 +78,14 @@ fn is_zero(number: &u64) -> bool {
 }
 
 /// Returns the first [`TEXT_BYTES_MAX`] bytes of a text.
-fn short(text: &str) -> &str {
+fn truncate(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
 }
 
-impl<'a> Event<'a> {
+impl<'a> AuditEvent<'a> {
     /// An event without details.
-    pub fn new(user: Option<&'a str>, operation: &'a str, outcome: Outcome) -> Self {
-        Event {
+    pub fn new(user: Option<&'a str>, operation: &'a str, outcome: AuditOutcome) -> Self {
+        AuditEvent {
             user,
             tenant: None,
             operation,
@@ -102,14 +102,14 @@ impl<'a> Event<'a> {
 
     /// The event as it is stored.
     pub(super) fn to_document(&self) -> Result<Document> {
-        Document::from_serialize(&Event {
-            user: self.user.map(short),
-            object: self.object.map(short),
-            index: self.index.map(short),
-            hold: self.hold.map(short),
-            key: self.key.map(short),
-            from: self.from.map(short),
-            detail: self.detail.map(short),
+        Document::from_serialize(&AuditEvent {
+            user: self.user.map(truncate),
+            object: self.object.map(truncate),
+            index: self.index.map(truncate),
+            hold: self.hold.map(truncate),
+            key: self.key.map(truncate),
+            from: self.from.map(truncate),
+            detail: self.detail.map(truncate),
             ..self.clone()
         })
     }
@@ -122,12 +122,12 @@ pub struct AuditLog {
     database: Arc<Database>,
     /// Counts the repetitions of recent refusals and failures. `is_any_throttled` changes only under
     /// this lock, which is released before an event is stored.
-    repeats: Mutex<Repeats>,
+    deduplicator: Mutex<AuditDeduplicator>,
     /// Whether calls of a user are refused because of its many events.
-    is_any_full: AtomicBool,
+    is_any_throttled: AtomicBool,
 }
 
-fn unwritten(error: Error) -> Error {
+fn audit_write_error(error: Error) -> Error {
     error.within("the audit log cannot be written")
 }
 
@@ -136,8 +136,8 @@ impl AuditLog {
     pub fn new(database: &Arc<Database>) -> Self {
         AuditLog {
             database: database.clone(),
-            repeats: Mutex::default(),
-            is_any_full: AtomicBool::new(false),
+            deduplicator: Mutex::default(),
+            is_any_throttled: AtomicBool::new(false),
         }
     }
 
@@ -145,21 +145,22 @@ impl AuditLog {
     /// erased. `None` if this node does not know the collection.
     pub(super) fn has_personal_keys(&self, collection: &str) -> Option<bool> {
         let state = self.database.shard.snapshot();
-        let own = state.by_name(collection).ok().map(|view| view.collection.has_personal_keys);
-        let own =
-            own.or_else(|| Some(state.light.as_ref()?.by_name(collection)?.settings.personal_keys));
-        let directory = state.groups().filter(|directory| directory.is_elsewhere(collection));
-        own.or_else(|| Some(directory?.places.get(collection)?.has_personal_keys))
+        let local = state.by_name(collection).ok().map(|view| view.collection.has_personal_keys);
+        let local = local.or_else(|| {
+            Some(state.light_catalog.as_ref()?.by_name(collection)?.settings.personal_keys)
+        });
+        let directory = state.groups().filter(|directory| directory.is_in_other_group(collection));
+        local.or_else(|| Some(directory?.placements.get(collection)?.has_personal_keys))
     }
 
-    fn view(&self) -> Result<View> {
-        let found = self.database.shard.snapshot().by_name(AUDIT_NAME).cloned();
-        match found {
+    fn open_collection(&self) -> Result<CollectionView> {
+        let result = self.database.shard.snapshot().by_name(AUDIT_NAME).cloned();
+        match result {
             Err(error) if error.code() == Code::CollectionNotFound => {
                 let options = CollectionOptions::new().if_not_exists(true);
-                self.database.create_named(AUDIT_NAME, &options, &None)
+                self.database.create_with_any_name(AUDIT_NAME, &options, &None)
             }
-            found => found,
+            result => result,
         }
     }
 
@@ -169,15 +170,15 @@ impl AuditLog {
 
     /// Records an event. When this returns, the event is as durable as any record. In a cluster, a node that is not
     /// the leader sends the event to the leader, which stores it.
-    pub fn note(&self, event: &Event<'_>) -> Result<()> {
-        self.pass_on(event.to_document()?, event.user)
+    pub fn record(&self, event: &AuditEvent<'_>) -> Result<()> {
+        self.store_or_forward(event.to_document()?, event.user)
     }
 
     /// Records that an operation has succeeded. If that fails, the caller must not conclude that the operation has
     /// failed. So this is only an error if the log may lack its start too.
-    pub fn note_done(&self, event: &Event<'_>) -> Result<()> {
-        match self.note(&Event { outcome: Outcome::Done, ..event.clone() }) {
-            Err(error) if self.has_failed(event) => {
+    pub fn record_success(&self, event: &AuditEvent<'_>) -> Result<()> {
+        match self.record(&AuditEvent { outcome: AuditOutcome::Done, ..event.clone() }) {
+            Err(error) if self.has_failed_recently(event) => {
                 Err(error.note("the operation was carried out"))
             }
             // As after a crash, the log shows that the operation has begun.
@@ -186,94 +187,107 @@ impl AuditLog {
     }
 
     /// Records the start of an operation that has no user, runs it, and records how it has ended.
-    pub(crate) fn recorded<T>(
+    pub(crate) fn run_audited<T>(
         &self,
-        begun: &Event<'_>,
-        act: impl FnOnce() -> Result<T>,
+        start_event: &AuditEvent<'_>,
+        run: impl FnOnce() -> Result<T>,
     ) -> Result<T> {
-        self.note(begun)?;
-        match act() {
-            Ok(done) => self.note_done(begun).map(|()| done),
+        self.record(start_event)?;
+        match run() {
+            Ok(value) => self.record_success(start_event).map(|()| value),
             Err(error) => {
                 let detail = Some(error.detail());
-                match self.note(&Event { outcome: Outcome::Failed, detail, ..begun.clone() }) {
+                match self.record(&AuditEvent {
+                    outcome: AuditOutcome::Failed,
+                    detail,
+                    ..start_event.clone()
+                }) {
                     Ok(()) => Err(error),
-                    Err(unwritten) => Err(error.note(unwritten.detail())),
+                    Err(audit_error) => Err(error.note(audit_error.detail())),
                 }
             }
         }
     }
 
-    fn pass_on(&self, event: Document, user: Option<&str>) -> Result<()> {
-        quick::check()?;
-        let stored = match self.database.leader.other(&self.database.shard) {
-            None => crate::host::supervision::detached(|| self.store(event, user)),
-            Some(leader) => leader.note(event, user),
+    fn store_or_forward(&self, event: Document, user: Option<&str>) -> Result<()> {
+        non_blocking::check_may_block()?;
+        let stored = match self.database.leader.remote_leader(&self.database.shard) {
+            None => crate::host::supervision::run_detached(|| self.store(event, user)),
+            Some(leader) => leader.log_audit_event(event, user),
         };
-        stored.map_err(unwritten)
+        stored.map_err(audit_write_error)
     }
 
     /// Stores an event of this node, or one received from another node of the cluster.
     pub fn store(&self, event: Document, user: Option<&str>) -> Result<()> {
         self.database.check_writable()?;
-        let view = self.view()?;
+        let view = self.open_collection()?;
         let shard = &self.database.shard;
         let env = &shard.env;
-        let key = env.keys.next(env.times.now_us(), &*env.host.random).to_string();
-        let item = Item { key, document: event };
-        let caller = Caller { actor: user.map(Arc::from), request: None };
-        let store =
-            || write_one(shard, &self.database.locks, &view, item, Expect::New, caller, || Ok(()));
-        patience::within(patience::limited(WAIT_MS), store).map(drop)
+        let key = env.key_source.next(env.commit_clock.now_us(), &*env.host.random).to_string();
+        let item = WriteItem { key, document: event };
+        let caller = WriteCaller { actor: user.map(Arc::from), request: None };
+        let store = || {
+            write_one(
+                shard,
+                &self.database.locks,
+                &view,
+                item,
+                KeyPrecondition::New,
+                caller,
+                || Ok(()),
+            )
+        };
+        call_timeout::with_limit(call_timeout::clamp_ms(LOCK_TIMEOUT_MS), store).map(drop)
     }
 
     /// Records a refused or failed operation, unless an equal event was recorded less than a minute ago. Returns
     /// whether it was recorded.
-    pub fn note_once(&self, event: &Event<'_>) -> Result<bool> {
+    pub fn record_deduplicated(&self, event: &AuditEvent<'_>) -> Result<bool> {
         // The event must not count as recorded if the operation runs again on another thread.
-        quick::check()?;
+        non_blocking::check_may_block()?;
         let document = event.to_document()?;
         let now_us = self.now_us();
-        let earlier = {
-            let mut repeats = self.repeats.lock();
-            let earlier = repeats.note(event, &document, now_us)?;
-            if earlier.is_some() && repeats.is_any_full(now_us) {
-                self.is_any_full.store(true, Ordering::Relaxed);
+        let repeat_count = {
+            let mut repeats = self.deduplicator.lock();
+            let repeat_count = repeats.count_event(event, &document, now_us)?;
+            if repeat_count.is_some() && repeats.is_any_throttled(now_us) {
+                self.is_any_throttled.store(true, Ordering::Relaxed);
             }
-            earlier
+            repeat_count
         };
-        let Some(repeated) = earlier else { return Ok(false) };
-        self.note(&Event { repeated, ..event.clone() }).map(|()| true)
+        let Some(repeated) = repeat_count else { return Ok(false) };
+        self.record(&AuditEvent { repeated, ..event.clone() }).map(|()| true)
     }
 
     /// Whether an equal operation of the same user has failed less than a minute ago.
-    pub(super) fn has_failed(&self, begun: &Event<'_>) -> bool {
-        let failed = Event { outcome: Outcome::Failed, ..begun.clone() };
-        self.repeats.lock().has(&failed, self.now_us())
+    pub(super) fn has_failed_recently(&self, start_event: &AuditEvent<'_>) -> bool {
+        let failed = AuditEvent { outcome: AuditOutcome::Failed, ..start_event.clone() };
+        self.deduplicator.lock().has_recent(&failed, self.now_us())
     }
 
     /// Fails with `rate_limited` if too many different operations of `user` were refused or have failed within the
     /// last minute.
-    pub fn check_user(&self, user: &str) -> Result<()> {
-        match self.is_any_full.load(Ordering::Relaxed) {
-            true => self.repeats.lock().check(user, self.now_us()),
+    pub fn check_not_throttled(&self, user: &str) -> Result<()> {
+        match self.is_any_throttled.load(Ordering::Relaxed) {
+            true => self.deduplicator.lock().check_not_throttled(user, self.now_us()),
             false => Ok(()),
         }
     }
 
     /// Records the number of repetitions of each event that was recorded more than a minute ago. With `is_shutdown`,
     /// it does this for all events.
-    pub fn note_repeated(&self, ends: bool) -> Result<()> {
+    pub fn flush_repeats(&self, is_shutdown: bool) -> Result<()> {
         let now_us = self.now_us();
         let due = {
-            let mut repeats = self.repeats.lock();
-            let due = repeats.take_due(now_us, ends)?;
-            self.is_any_full.store(repeats.is_any_full(now_us), Ordering::Relaxed);
+            let mut repeats = self.deduplicator.lock();
+            let due = repeats.take_due(now_us, is_shutdown)?;
+            self.is_any_throttled.store(repeats.is_any_throttled(now_us), Ordering::Relaxed);
             due
         };
-        for Due { user, mut event, repeated } in due {
+        for RepeatSummary { user, mut event, repeated } in due {
             event.insert("repeated", Value::Int(repeated as i64));
-            self.pass_on(Document::from_value(&event)?, user.as_deref())?;
+            self.store_or_forward(Document::from_value(&event)?, user.as_deref())?;
         }
         Ok(())
     }

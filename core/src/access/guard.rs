@@ -2,79 +2,84 @@
 
 use std::sync::Arc;
 
-use super::audit::{AuditLog, Event, Outcome};
+use super::audit::{AuditEvent, AuditLog, AuditOutcome};
 use super::pattern::Pattern;
 use super::permission::{Needs, Permission};
 use super::principal::Principal;
-use super::registry::Registry;
+use super::registry::AccessRegistry;
 use crate::error::{Code, Error, Result};
 use crate::limits::COLLECTION_NAME_BYTES_MAX;
 
 /// The rights of one caller during a request.
 #[derive(Clone, Debug)]
-pub struct Guard {
+pub struct AccessGuard {
     /// The caller, as it was when the request began.
     pub principal: Arc<Principal>,
     /// The tokens and roles.
-    pub registry: Arc<Registry>,
+    pub registry: Arc<AccessRegistry>,
     /// The address of the client.
-    pub from: Option<Arc<str>>,
+    pub client_address: Option<Arc<str>>,
     /// The audit log.
     pub audit: Arc<AuditLog>,
     /// Collections whose reads are recorded too.
     pub audited_reads: Arc<[Pattern]>,
     /// Whether the leader of the cluster checks a refused request again. The leader then records the refusal.
-    pub is_judged_again: bool,
+    pub is_rechecked_by_leader: bool,
 }
 
 /// The part of a collection that an operation changes.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Part<'a> {
+pub struct AuditTarget<'a> {
     /// The name of an index.
     pub index: Option<&'a str>,
     /// The name of a legal hold.
     pub hold: Option<&'a str>,
 }
 
-impl Guard {
+impl AccessGuard {
     fn event<'a>(
         &'a self,
         operation: &'a str,
         object: Option<&'a str>,
-        outcome: Outcome,
-    ) -> Event<'a> {
+        outcome: AuditOutcome,
+    ) -> AuditEvent<'a> {
         let Principal { name, tenant, .. } = &*self.principal;
         let tenant = tenant.as_ref().map(|tenant| tenant.name.as_str());
-        let from = self.from.as_deref();
-        Event { object, from, tenant, ..Event::new(Some(name), operation, outcome) }
+        let from = self.client_address.as_deref();
+        AuditEvent { object, from, tenant, ..AuditEvent::new(Some(name), operation, outcome) }
     }
 
     /// Returns the caller with its current rights. Fails with `unauthenticated` if its token has expired or was
     /// revoked.
-    pub fn now(&self) -> Result<Arc<Principal>> {
-        self.registry.renew(&self.principal)
+    pub fn current_principal(&self) -> Result<Arc<Principal>> {
+        self.registry.refresh(&self.principal)
     }
 
     /// Records a read of all collections whose names begin with `prefix`, if reads of any of them are audited.
-    pub fn note_reads_below(&self, operation: &str, prefix: &str) -> Result<()> {
-        let below = Pattern::parse(&format!("{prefix}*"))?;
-        match self.audited_reads.iter().any(|on| on.and(&below).is_some()) {
-            true => self.audit.note(&self.event(operation, Some(prefix), Outcome::Begun)),
+    pub fn audit_prefix_read(&self, operation: &str, prefix: &str) -> Result<()> {
+        let prefix_pattern = Pattern::parse(&format!("{prefix}*"))?;
+        match self.audited_reads.iter().any(|pattern| pattern.and(&prefix_pattern).is_some()) {
+            true => self.audit.record(&self.event(operation, Some(prefix), AuditOutcome::Begun)),
             false => Ok(()),
         }
     }
 
     /// Fails with `permission_denied` if the caller has no right to an operation. The error does not reveal whether
     /// the collection exists.
-    pub fn check(&self, operation: &str, needs: Needs, collection: Option<&str>) -> Result<()> {
-        self.check_key(operation, needs, collection, None)
+    pub fn check(
+        &self,
+        operation: &str,
+        requirement: Needs,
+        collection: Option<&str>,
+    ) -> Result<()> {
+        self.check_key(operation, requirement, collection, None)
     }
 
     /// Like [`AccessGuard::check`], for an operation on one record.
     pub fn check_key(
         &self,
         operation: &str,
-        needs: Needs,
+        requirement: Needs,
         collection: Option<&str>,
         key: Option<&str>,
     ) -> Result<()> {
@@ -84,29 +89,30 @@ impl Guard {
                 "the name of the collection has {length} bytes, the limit is {COLLECTION_NAME_BYTES_MAX}"
             )));
         }
-        self.audit.check_user(&self.principal.name)?;
-        if self.now()?.has(needs, collection) {
-            let is_audited = |name: &str| self.audited_reads.iter().any(|on| on.covers(name));
-            let reads = matches!(
-                needs,
+        self.audit.check_not_throttled(&self.principal.name)?;
+        if self.current_principal()?.satisfies(requirement, collection) {
+            let is_audited =
+                |name: &str| self.audited_reads.iter().any(|pattern| pattern.covers(name));
+            let is_read = matches!(
+                requirement,
                 Needs::One(Permission::Read | Permission::Follow | Permission::Prove)
             );
-            if reads && collection.is_some_and(is_audited) {
-                let event = self.event(operation, collection, Outcome::Begun);
+            if is_read && collection.is_some_and(is_audited) {
+                let event = self.event(operation, collection, AuditOutcome::Begun);
                 // A collection that was dropped, or is not known here yet, can have personal keys.
-                let may_name = |name| self.audit.has_personal_keys(name) == Some(false);
-                let key = key.filter(|_| collection.is_none_or(may_name));
-                self.audit.note(&Event { key, ..event })?;
+                let may_log_key = |name| self.audit.has_personal_keys(name) == Some(false);
+                let key = key.filter(|_| collection.is_none_or(may_log_key));
+                self.audit.record(&AuditEvent { key, ..event })?;
             }
             return Ok(());
         }
         let name = &self.principal.name;
-        let place = match collection {
+        let scope = match collection {
             Some(collection) => format!("in collection {collection:?}"),
-            None if matches!(needs, Needs::Anywhere(_)) => "in a collection".to_owned(),
+            None if matches!(requirement, Needs::Anywhere(_)) => "in a collection".to_owned(),
             None => "in all collections".to_owned(),
         };
-        let needed = match needs {
+        let needed = match requirement {
             Needs::One(permission) | Needs::Anywhere(permission) => {
                 format!("the permission {:?}", permission.as_str())
             }
@@ -115,38 +121,39 @@ impl Guard {
             }
             Needs::Sight | Needs::Login => "a permission".to_owned(),
         };
-        let detail = format!("{name:?} may not use {operation}: it needs {needed} {place}");
+        let detail = format!("{name:?} may not use {operation}: it needs {needed} {scope}");
         let error = Error::new(Code::PermissionDenied, detail);
-        if self.is_judged_again {
+        if self.is_rechecked_by_leader {
             return Err(error);
         }
-        let event = self.event(operation, collection, Outcome::Refused);
-        match self.audit.note_once(&Event { detail: Some(error.detail()), ..event }) {
+        let event = self.event(operation, collection, AuditOutcome::Refused);
+        match self.audit.record_deduplicated(&AuditEvent { detail: Some(error.detail()), ..event })
+        {
             Ok(_) => Err(error),
-            Err(unwritten) => Err(error.note(unwritten.detail())),
+            Err(audit_error) => Err(error.note(audit_error.detail())),
         }
     }
 
     /// Records the start of an operation, runs it, and records how it has ended.
-    pub fn recorded<T>(
+    pub fn run_audited<T>(
         &self,
         operation: &str,
         object: Option<&str>,
-        act: impl FnOnce() -> Result<T>,
+        run: impl FnOnce() -> Result<T>,
     ) -> Result<T> {
-        self.recorded_on(operation, object, Part::default(), act)
+        self.run_audited_on(operation, object, AuditTarget::default(), run)
     }
 
     /// [`AccessGuard::run_audited`] for an operation on a part of a collection, which its events name.
-    pub fn recorded_on<T>(
+    pub fn run_audited_on<T>(
         &self,
         operation: &str,
         object: Option<&str>,
-        part: Part<'_>,
-        act: impl FnOnce() -> Result<T>,
+        target: AuditTarget<'_>,
+        run: impl FnOnce() -> Result<T>,
     ) -> Result<T> {
-        self.record_start(operation, object, part)?;
-        self.record_end(operation, object, part, act())
+        self.record_start(operation, object, target)?;
+        self.record_end(operation, object, target, run())
     }
 
     /// Records that an operation is about to run.
@@ -154,13 +161,18 @@ impl Guard {
         &self,
         operation: &str,
         object: Option<&str>,
-        Part { index, hold }: Part<'_>,
+        AuditTarget { index, hold }: AuditTarget<'_>,
     ) -> Result<()> {
-        self.audit.check_user(&self.principal.name)?;
-        let begun = Event { index, hold, ..self.event(operation, object, Outcome::Begun) };
+        self.audit.check_not_throttled(&self.principal.name)?;
+        let start_event =
+            AuditEvent { index, hold, ..self.event(operation, object, AuditOutcome::Begun) };
         // If an equal operation has failed within the last minute, its event names this one, too. Then only a success
         // is recorded, so that a client that repeats a failing call does not fill the log.
-        if self.audit.has_failed(&begun) { Ok(()) } else { self.audit.note(&begun) }
+        if self.audit.has_failed_recently(&start_event) {
+            Ok(())
+        } else {
+            self.audit.record(&start_event)
+        }
     }
 
     /// Records the result of an operation, and returns it.
@@ -168,12 +180,14 @@ impl Guard {
         &self,
         operation: &str,
         object: Option<&str>,
-        Part { index, hold }: Part<'_>,
+        AuditTarget { index, hold }: AuditTarget<'_>,
         result: Result<T>,
     ) -> Result<T> {
-        let event = |outcome| Event { index, hold, ..self.event(operation, object, outcome) };
+        let event = |outcome| AuditEvent { index, hold, ..self.event(operation, object, outcome) };
         let error = match result {
-            Ok(done) => return self.audit.note_done(&event(Outcome::Done)).map(|()| done),
+            Ok(value) => {
+                return self.audit.record_success(&event(AuditOutcome::Done)).map(|()| value);
+            }
             Err(error) => error,
         };
         let detail = match object.and_then(|name| self.audit.has_personal_keys(name)) {
@@ -181,9 +195,12 @@ impl Guard {
             Some(true) => error.code().as_str(),
             Some(false) | None => error.detail(),
         };
-        match self.audit.note_once(&Event { detail: Some(detail), ..event(Outcome::Failed) }) {
+        match self.audit.record_deduplicated(&AuditEvent {
+            detail: Some(detail),
+            ..event(AuditOutcome::Failed)
+        }) {
             Ok(_) => Err(error),
-            Err(unwritten) => Err(error.note(unwritten.detail())),
+            Err(audit_error) => Err(error.note(audit_error.detail())),
         }
     }
 
@@ -203,7 +220,7 @@ impl Guard {
     }
 
     /// Removes keys and values of stored records from the error of a write, unless the caller may read them.
-    pub fn without_data(&self, name: &str, error: Error) -> Error {
+    pub fn redact_error(&self, name: &str, error: Error) -> Error {
         let detail = match error.code() {
             _ if self.may_see_documents(name) => return error,
             Code::DuplicateKey => "the key, or a value of a unique index, exists already",

@@ -1,7 +1,7 @@
 //! Authentication and authorization of a served database. Everything is denied unless a right allows it.
 //!
 //! ```text
-//!   token ──▶ Registry ──▶ Principal: a name and rights ──▶ Guard ──▶ the engine (embedded/guarded/mod.rs)
+//!   token ──▶ Registry ──▶ Principal: a name and rights ──▶ Guard ──▶ the engine (embedded/authorized/mod.rs)
 //!                ▲                                            │
 //!   records token/, role/ and tenant/ of `_system`            └──▶ AuditLog: the collection `_audit`
 //! ```
@@ -9,17 +9,17 @@
 //! Tokens, roles and tenants are records of the system collection, so every node of a cluster has them. A revocation
 //! takes effect on a node as soon as the node has applied it. Only hashes of tokens are stored.
 
-mod acts;
 pub(crate) mod administrator;
 mod audit;
+mod audit_deduplication;
 mod guard;
-mod lists;
+mod management;
+mod pagination;
 mod pattern;
 mod permission;
 mod principal;
 pub(crate) mod protections;
 mod registry;
-mod repeats;
 mod role;
 mod scope;
 mod tenant;
@@ -29,20 +29,20 @@ mod token;
 #[cfg(not(explored))]
 mod tests;
 
-/// The earlier name, which programs that call `Db::manage_access` use.
-pub use acts::AccessRequest as Act;
-pub use acts::{
-    AccessRequest, Answer, IssuedToken, NewTenant, NewToken, RoleInfo, TenantInfo, TokenInfo,
-    carry_out,
-};
 pub use administrator::ensure_administrator;
-pub use audit::{AUDIT_NAME, AuditLog, Event, Outcome};
-pub use guard::{Guard, Part};
+pub use audit::{AUDIT_NAME, AuditEvent, AuditLog, AuditOutcome};
+pub use guard::{AccessGuard, AuditTarget};
+/// The earlier name, which programs that call `Db::manage_access` use.
+pub use management::AccessRequest as Act;
+pub use management::{
+    AccessRequest, AccessResponse, IssuedToken, NewTenant, NewToken, RoleInfo, TenantInfo,
+    TokenInfo, execute_request,
+};
 pub use pattern::Pattern;
 pub use permission::{Needs, Permission, Permissions};
 pub use principal::{Principal, Right};
-pub use registry::{Registry, Table};
-pub use role::{BUILT_IN, Grant};
+pub use registry::{AccessRegistry, AccessTable};
+pub use role::{BUILT_IN_ROLES, Grant};
 pub use scope::permitted_patterns;
-pub use tenant::{Room, Tenant, Usage, usage_in_group};
+pub use tenant::{Tenant, TenantQuota, TenantUsage, usage_in_group};
 pub use token::{TokenId, is_token};

@@ -48,11 +48,11 @@ permissions! {
 
 impl Permission {
     /// The permission with this name.
-    pub fn parse(word: &str) -> Result<Permission> {
-        let found = Permission::ALL.iter().copied().find(|known| known.as_str() == word);
+    pub fn parse(name: &str) -> Result<Permission> {
+        let found = Permission::ALL.iter().copied().find(|known| known.as_str() == name);
         found.ok_or_else(|| {
             let known: Vec<&str> = Permission::ALL.iter().map(|known| known.as_str()).collect();
-            Error::invalid(format!("unknown permission {word:?}; use one of {}", known.join(", ")))
+            Error::invalid(format!("unknown permission {name:?}; use one of {}", known.join(", ")))
         })
     }
 
@@ -71,7 +71,7 @@ impl Permission {
     }
 
     /// Whether this permission only reads. `audit` extends such permissions to the database's own collections.
-    pub(super) fn only_reads(self) -> bool {
+    pub(super) fn is_read_only(self) -> bool {
         matches!(
             self,
             Permission::Read | Permission::Follow | Permission::Prove | Permission::Verify
@@ -87,8 +87,8 @@ impl Serialize for Permission {
 
 impl<'de> Deserialize<'de> for Permission {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let word = String::deserialize(deserializer)?;
-        Permission::parse(&word).map_err(|error| serde::de::Error::custom(error.detail()))
+        let name = String::deserialize(deserializer)?;
+        Permission::parse(&name).map_err(|error| serde::de::Error::custom(error.detail()))
     }
 }
 

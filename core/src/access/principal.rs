@@ -11,9 +11,9 @@ use crate::collection::name::is_reserved;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Right {
     /// The permissions.
-    pub may: Permissions,
+    pub permissions: Permissions,
     /// The collections.
-    pub on: Pattern,
+    pub pattern: Pattern,
 }
 
 /// A caller with its rights. Without a matching right everything is denied.
@@ -26,9 +26,9 @@ pub struct Principal {
     /// The tenant, whose limits apply.
     pub tenant: Option<Arc<Tenant>>,
     /// The id of the token. `None` for tokens of identity providers.
-    pub token: Option<Arc<str>>,
+    pub token_id: Option<Arc<str>>,
     /// When the token expires, in microseconds.
-    pub ends_us: Option<i64>,
+    pub expires_at_us: Option<i64>,
 }
 
 impl Principal {
@@ -36,57 +36,60 @@ impl Principal {
     /// `audit`, and no caller can change them.
     pub fn may(&self, permission: Permission, name: &str) -> bool {
         match is_reserved(name) {
-            true => permission.only_reads() && self.may_everywhere(Permission::Audit),
-            false => {
-                self.rights.iter().any(|right| right.may.has(permission) && right.on.covers(name))
-            }
+            true => permission.is_read_only() && self.may_everywhere(Permission::Audit),
+            false => self
+                .rights
+                .iter()
+                .any(|right| right.permissions.has(permission) && right.pattern.covers(name)),
         }
     }
 
     /// Whether the caller has `permission` in all collections. Operations on the whole database require this.
     pub fn may_everywhere(&self, permission: Permission) -> bool {
-        self.rights.iter().any(|right| right.may.has(permission) && right.on.is_all())
+        self.rights.iter().any(|right| right.permissions.has(permission) && right.pattern.is_all())
     }
 
     /// Whether the caller may know that the collection `name` exists.
-    pub fn sees(&self, name: &str) -> bool {
-        self.rights.iter().any(|right| right.on.covers(name)) || self.may(Permission::Read, name)
+    pub fn can_see(&self, name: &str) -> bool {
+        self.rights.iter().any(|right| right.pattern.covers(name))
+            || self.may(Permission::Read, name)
     }
 
     /// Whether the caller meets `requirement` in `collection`, or in the whole database if it is `None`.
-    pub fn has(&self, needs: Needs, collection: Option<&str>) -> bool {
-        match (needs, collection) {
+    pub fn satisfies(&self, requirement: Needs, collection: Option<&str>) -> bool {
+        match (requirement, collection) {
             (Needs::Login, _) => true,
-            (Needs::Sight, Some(name)) => self.sees(name),
+            (Needs::Sight, Some(name)) => self.can_see(name),
             (Needs::Sight, None) => true,
             (Needs::One(permission), Some(name)) => self.may(permission, name),
             (Needs::One(permission), None) => self.may_everywhere(permission),
             (Needs::Either(first, second), _) => {
-                self.has(Needs::One(first), collection) || self.has(Needs::One(second), collection)
+                self.satisfies(Needs::One(first), collection)
+                    || self.satisfies(Needs::One(second), collection)
             }
             (Needs::Anywhere(permission), _) => {
-                self.rights.iter().any(|right| right.may.has(permission))
+                self.rights.iter().any(|right| right.permissions.has(permission))
             }
         }
     }
 
     /// Returns the longest common prefix of all collections below `prefix` in which the caller has `permission`. With
     /// it, a feed does not read collections whose events it would discard.
-    pub fn narrowed(&self, permission: Permission, prefix: &str) -> String {
-        let own = self.rights.iter().filter(|right| right.may.has(permission));
-        let texts = own.map(|right| String::from(right.on.clone()));
-        let fitting = texts.filter_map(|text| {
-            let begin = text.trim_end_matches('*');
+    pub fn narrow_prefix(&self, permission: Permission, prefix: &str) -> String {
+        let rights = self.rights.iter().filter(|right| right.permissions.has(permission));
+        let texts = rights.map(|right| String::from(right.pattern.clone()));
+        let prefixes = texts.filter_map(|text| {
+            let pattern_prefix = text.trim_end_matches('*');
             match () {
-                () if begin.starts_with(prefix) => Some(begin.to_owned()),
-                () if prefix.starts_with(begin) => Some(prefix.to_owned()),
+                () if pattern_prefix.starts_with(prefix) => Some(pattern_prefix.to_owned()),
+                () if prefix.starts_with(pattern_prefix) => Some(prefix.to_owned()),
                 () => None,
             }
         });
-        let common = fitting.reduce(|a, b| {
-            let same = a.bytes().zip(b.bytes()).take_while(|(a, b)| a == b).count();
+        let common = prefixes.reduce(|a, b| {
+            let common_len = a.bytes().zip(b.bytes()).take_while(|(a, b)| a == b).count();
             // Names are ASCII, so every length is a boundary.
-            a[..same].to_owned()
+            a[..common_len].to_owned()
         });
         common.unwrap_or_else(|| prefix.to_owned())
     }

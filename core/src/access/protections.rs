@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 
-use crate::access::{AuditLog, Event, Outcome};
+use crate::access::{AuditEvent, AuditLog, AuditOutcome};
 use crate::backup::restore::PROTECTIONS_KEY;
 use crate::database::Database;
 use crate::document::Document;
 use crate::error::Result;
-use crate::ledger::Slot;
-use crate::shard::commit::acts::Act;
+use crate::ledger::BodySlot;
+use crate::shard::commit::admin_op::AdminOp;
 
 impl Database {
     /// The record of the required protections, if there is one.
     pub fn protections(&self) -> Result<Option<Document>> {
         self.check_open()?;
         let state = self.shard.snapshot();
-        let found = state.collections[&state.system].get(PROTECTIONS_KEY.as_bytes(), None)?;
-        match found.map(|leaf| leaf.slot) {
-            Some(Slot::Live { body, .. }) => Document::from_canonical(body).map(Some),
+        let record = state.collections[&state.system_id].get(PROTECTIONS_KEY.as_bytes(), None)?;
+        match record.map(|leaf| leaf.slot) {
+            Some(BodySlot::Live { body, .. }) => Document::from_canonical(body).map(Some),
             _ => Ok(None),
         }
     }
@@ -25,13 +25,13 @@ impl Database {
     /// The id of the master key, if the folder is encrypted.
     pub fn master_key_id(&self) -> Result<Option<String>> {
         let Some(encryption) = self.host().vfs.encryption() else { return Ok(None) };
-        Ok(encryption.keys(self.dir())?.map(|keys| keys.master.clone()))
+        Ok(encryption.keys(self.dir())?.map(|keys| keys.master_id.clone()))
     }
 
     /// Identifies this copy of the database. A restore changes it, and the recovery of a cluster does not.
     pub fn lineage(&self) -> u64 {
         let state = self.shard.snapshot();
-        state.collections[&state.system].descriptor.lineage()
+        state.collections[&state.system_id].descriptor.base_generation()
     }
 }
 
@@ -41,17 +41,17 @@ pub fn record_protections(
     database: &Arc<Database>,
     read: Option<&Document>,
     next: &Document,
-    events: &[Event<'_>],
+    events: &[AuditEvent<'_>],
 ) -> Result<()> {
     database.check_writable()?;
-    let act = Act::begin_access(&database.shard)?;
+    let admin_op = AdminOp::begin_access(&database.shard)?;
     if database.protections()?.as_ref() != read {
         return Ok(());
     }
     let audit = AuditLog::new(database);
     for event in events {
-        audit.note(&Event { outcome: Outcome::Begun, ..event.clone() })?;
+        audit.record(&AuditEvent { outcome: AuditOutcome::Begun, ..event.clone() })?;
     }
-    act.record_system(PROTECTIONS_KEY, next)?;
-    events.iter().try_for_each(|event| audit.note_done(event))
+    admin_op.commit_system_record(PROTECTIONS_KEY, next)?;
+    events.iter().try_for_each(|event| audit.record_success(event))
 }

@@ -22,7 +22,7 @@ pub struct Grant {
 }
 
 /// The built-in roles: name, description and permissions.
-pub const BUILT_IN: [(&str, &str, &[Permission]); 6] = [
+pub const BUILT_IN_ROLES: [(&str, &str, &[Permission]); 6] = [
     ("reader", "Reads records, changes and proofs.", &[Read, Follow, Prove]),
     (
         "writer",
@@ -48,7 +48,7 @@ pub const BUILT_IN: [(&str, &str, &[Permission]); 6] = [
 ];
 
 /// The permissions of a built-in role.
-pub fn built_in(name: &str) -> Option<Vec<Grant>> {
-    let (_, _, may) = BUILT_IN.iter().find(|(known, _, _)| *known == name)?;
-    Some(vec![Grant { may: may.to_vec(), on: Pattern::all() }])
+pub fn built_in_grants(name: &str) -> Option<Vec<Grant>> {
+    let (_, _, permissions) = BUILT_IN_ROLES.iter().find(|(known, _, _)| *known == name)?;
+    Some(vec![Grant { may: permissions.to_vec(), on: Pattern::all() }])
 }

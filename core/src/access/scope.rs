@@ -1,9 +1,9 @@
 //! The collections that an operation on many collections may use.
 
-use super::guard::Guard;
+use super::guard::AccessGuard;
 use super::pattern::Pattern;
 use super::permission::{Needs, Permission};
-use super::registry::Table;
+use super::registry::AccessTable;
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
 
@@ -15,43 +15,45 @@ use crate::error::{Code, Error, Result};
 /// unknown tenant; `invalid_argument` if `requested` is outside of the tenant.
 pub fn permitted_patterns(
     database: &Database,
-    guard: Option<&Guard>,
+    guard: Option<&AccessGuard>,
     (operation, permission): (&str, Permission),
     tenant: Option<&str>,
-    on: &[String],
+    requested: &[String],
 ) -> Result<Vec<Pattern>> {
-    let mut patterns = on.iter().map(|text| Pattern::parse(text)).collect::<Result<Vec<_>>>()?;
+    let mut patterns =
+        requested.iter().map(|text| Pattern::parse(text)).collect::<Result<Vec<_>>>()?;
     if patterns.is_empty() {
         patterns.push(Pattern::all());
     }
-    let mut unusable = None;
+    let mut scope_error = None;
     if let Some(name) = tenant {
         let state = database.shard.snapshot();
-        let table = Table::read(&state.collections[&state.system])?;
-        let found = table.tenants.get(name).map(|tenant| tenant.on.clone());
-        patterns = common(&patterns, found.as_slice());
-        unusable = patterns.is_empty().then(|| match found {
-            Some(own) => Error::invalid(format!(
-                "the collections {} do not belong to tenant {name:?}, which has {own}",
-                on.join(", ")
+        let table = AccessTable::read(&state.collections[&state.system_id])?;
+        let tenant_pattern = table.tenants.get(name).map(|tenant| tenant.pattern.clone());
+        patterns = intersect(&patterns, tenant_pattern.as_slice());
+        scope_error = patterns.is_empty().then(|| match tenant_pattern {
+            Some(pattern) => Error::invalid(format!(
+                "the collections {} do not belong to tenant {name:?}, which has {pattern}",
+                requested.join(", ")
             )),
             None => Error::new(Code::NotFound, format!("there is no tenant {name:?}")),
         });
     }
     if let Some(guard) = guard {
-        let principal = guard.now()?;
-        let rights = principal.rights.iter().filter(|right| right.may.has(permission));
-        patterns = common(&patterns, &rights.map(|right| right.on.clone()).collect::<Vec<_>>());
+        let principal = guard.current_principal()?;
+        let rights = principal.rights.iter().filter(|right| right.permissions.has(permission));
+        patterns =
+            intersect(&patterns, &rights.map(|right| right.pattern.clone()).collect::<Vec<_>>());
         if patterns.is_empty() {
             // Only a caller with the permission in all collections learns whether another tenant exists.
             guard.check(operation, Needs::One(permission), None)?;
         }
     }
-    unusable.map_or(Ok(patterns), Err)
+    scope_error.map_or(Ok(patterns), Err)
 }
 
 /// The patterns of the names that match a pattern of both lists.
-fn common(first: &[Pattern], second: &[Pattern]) -> Vec<Pattern> {
+fn intersect(first: &[Pattern], second: &[Pattern]) -> Vec<Pattern> {
     let mut both = Vec::new();
     for pattern in first.iter().flat_map(|one| second.iter().filter_map(|other| one.and(other))) {
         if !both.contains(&pattern) {

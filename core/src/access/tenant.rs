@@ -6,12 +6,12 @@ use parking_lot::Mutex;
 use super::audit::AUDIT_NAME;
 use super::pattern::Pattern;
 use crate::database::Database;
-pub use crate::database::others::Usage;
+pub use crate::database::other_groups::TenantUsage;
 use crate::error::{Code, Error, Result};
-use crate::host::quick;
+use crate::host::non_blocking;
 
 /// How long a usage count is reused. During this time a tenant can exceed its limits.
-const COUNTED_FOR_US: u64 = 1_000_000;
+const USAGE_CACHE_TTL_US: u64 = 1_000_000;
 
 /// A tenant and its limits.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub struct Tenant {
     /// The name.
     pub name: String,
     /// The collections.
-    pub on: Pattern,
+    pub pattern: Pattern,
     /// Maximum number of records, counting all revisions. It is also the maximum number of collections.
     pub records_max: Option<u64>,
     /// Maximum size of all documents and audit events in bytes.
@@ -29,80 +29,86 @@ pub struct Tenant {
     /// Maximum number of open feeds.
     pub feeds_max: Option<u32>,
     /// The last usage count, and its monotonic time.
-    pub(super) counted: Mutex<Option<(u64, Usage)>>,
+    pub(super) cached_usage: Mutex<Option<(u64, TenantUsage)>>,
 }
 
 /// The remaining quota of a tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room {
+pub struct TenantQuota {
     /// Number of records.
     pub records: u64,
     /// Size of documents in bytes.
     pub bytes: u64,
 }
 
-impl Room {
+impl TenantQuota {
     /// The quota of callers without a tenant, which is unlimited.
-    pub const ALL: Room = Room { records: u64::MAX, bytes: u64::MAX };
+    pub const UNLIMITED: TenantQuota = TenantQuota { records: u64::MAX, bytes: u64::MAX };
 
     /// Fails with `storage_full` if this many records with documents of `bytes` exceed the quota.
     pub fn check(self, records: u64, bytes: u64) -> Result<()> {
         let limits =
             [("records", records, self.records), ("bytes of documents", bytes, self.bytes)];
-        match limits.into_iter().find(|(_, wanted, left)| wanted > left) {
+        match limits.into_iter().find(|(_, requested, remaining)| requested > remaining) {
             None => Ok(()),
-            Some((what, wanted, left)) => Err(Error::new(
+            Some((resource, requested, remaining)) => Err(Error::new(
                 Code::StorageFull,
-                format!("the write has {wanted} {what}, and the tenant may write {left} more"),
+                format!(
+                    "the write has {requested} {resource}, and the tenant may write {remaining} more"
+                ),
             )),
         }
     }
 }
 
 /// Counts the data of the tenant `name` in one group.
-pub fn usage_in_group(database: &Database, name: &str, prefix: &str) -> Usage {
+pub fn usage_in_group(database: &Database, name: &str, prefix: &str) -> TenantUsage {
     let state = database.shard.snapshot();
     let names = state.names.range(prefix.to_owned()..);
-    let own = names.take_while(|(name, _)| name.starts_with(prefix));
-    let views = own.filter_map(|(_, id)| state.collections.get(id));
-    let events = database.audit_bytes.bytes_of(&database.shard, AUDIT_NAME, name);
-    let of_views =
-        views.map(|view| Usage { collections: 1, records: view.records, bytes: view.body_bytes });
-    of_views.fold(Usage { bytes: events, ..Usage::default() }, Usage::and)
+    let tenant_names = names.take_while(|(name, _)| name.starts_with(prefix));
+    let views = tenant_names.filter_map(|(_, id)| state.collections.get(id));
+    let audit_bytes = database.audit_bytes.tenant_bytes(&database.shard, AUDIT_NAME, name);
+    let usages = views.map(|view| TenantUsage {
+        collections: 1,
+        records: view.records,
+        bytes: view.body_bytes,
+    });
+    usages.fold(TenantUsage { bytes: audit_bytes, ..TenantUsage::default() }, TenantUsage::plus)
 }
 
 impl Tenant {
     /// Counts the tenant's data. For other groups of a cluster, it uses a recent count.
-    pub fn usage(&self, database: &Database) -> Usage {
-        let own = usage_in_group(database, &self.name, self.on.prefix().unwrap_or_default());
-        let counted = database.shard.current().light.is_none().then_some(database.shard.env.group);
-        let others = database.other_groups().map(|others| others.usage(&self.name, counted));
-        own.and(others.unwrap_or_default())
+    pub fn usage(&self, database: &Database) -> TenantUsage {
+        let local = usage_in_group(database, &self.name, self.pattern.prefix().unwrap_or_default());
+        let counted_group =
+            database.shard.current().light_catalog.is_none().then_some(database.shard.env.group);
+        let others = database.other_groups().map(|others| others.usage(&self.name, counted_group));
+        local.plus(others.unwrap_or_default())
     }
 
     /// Returns the usage as it was within the last second.
-    fn counted(&self, database: &Database) -> Result<Usage> {
+    fn cached_usage(&self, database: &Database) -> Result<TenantUsage> {
         let now_us = database.shard.env.host.clock.monotonic_us();
-        let mut counted = match self.counted.try_lock() {
-            Some(counted) => counted,
+        let mut cache = match self.cached_usage.try_lock() {
+            Some(cache) => cache,
             None => {
-                quick::check()?;
-                self.counted.lock()
+                non_blocking::check_may_block()?;
+                self.cached_usage.lock()
             }
         };
-        match *counted {
-            Some((at_us, usage)) if now_us.saturating_sub(at_us) < COUNTED_FOR_US => Ok(usage),
+        match *cache {
+            Some((at_us, usage)) if now_us.saturating_sub(at_us) < USAGE_CACHE_TTL_US => Ok(usage),
             _ => {
                 // This reads events from the disk.
-                quick::check()?;
-                Ok(counted.insert((now_us, self.usage(database))).1)
+                non_blocking::check_may_block()?;
+                Ok(cache.insert((now_us, self.usage(database))).1)
             }
         }
     }
 
     /// Fails with `storage_full` if the tenant has used up its quota, or has too many collections.
-    pub fn check_collection(&self, database: &Database) -> Result<()> {
-        self.room(database)?;
+    pub fn check_collection_quota(&self, database: &Database) -> Result<()> {
+        self.remaining_quota(database)?;
         let Some(max) = self.records_max else { return Ok(()) };
         // Count again, because a client can create many collections within a second.
         match self.usage(database).collections {
@@ -118,23 +124,23 @@ impl Tenant {
     }
 
     /// Returns the remaining quota. Fails with `storage_full` if the tenant has reached a limit.
-    pub fn room(&self, database: &Database) -> Result<Room> {
+    pub fn remaining_quota(&self, database: &Database) -> Result<TenantQuota> {
         if self.records_max.is_none() && self.bytes_max.is_none() {
-            return Ok(Room::ALL);
+            return Ok(TenantQuota::UNLIMITED);
         }
-        let usage = self.counted(database)?;
+        let usage = self.cached_usage(database)?;
         let limits = [
             ("records", usage.records, self.records_max),
             ("bytes of documents", usage.bytes, self.bytes_max),
         ];
-        for (what, used, max) in limits {
+        for (resource, used, max) in limits {
             if let Some(max) = max.filter(|max| used >= *max) {
                 let detail =
-                    format!("tenant {:?} has {used} {what}, and its limit is {max}", self.name);
+                    format!("tenant {:?} has {used} {resource}, and its limit is {max}", self.name);
                 return Err(Error::new(Code::StorageFull, detail));
             }
         }
-        Ok(Room {
+        Ok(TenantQuota {
             records: self.records_max.map_or(u64::MAX, |max| max - usage.records),
             bytes: self.bytes_max.map_or(u64::MAX, |max| max - usage.bytes),
         })

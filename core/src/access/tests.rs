@@ -1,6 +1,6 @@
 //! Rights, tokens, tenants and the audit log of an embedded database, as a server uses them.
 
-mod events;
+mod audit_events;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,36 +13,36 @@ use crate::host::Host;
 use crate::host::simulated::SimClock;
 use crate::{Db, InsertMany, Keyed, OperationList, Options, TransactionOptions, doc};
 
-struct Served {
+struct Fixture {
     /// `None` with a simulated disk.
     dir: Option<tempfile::TempDir>,
     db: Db,
-    registry: Arc<Registry>,
+    registry: Arc<AccessRegistry>,
     audit: Arc<AuditLog>,
 }
 
-impl Served {
-    fn new() -> Served {
+impl Fixture {
+    fn new() -> Fixture {
         let dir = tempfile::tempdir().unwrap();
         let db = Db::open(dir.path().join("data")).unwrap();
-        Served::of(Some(dir), db)
+        Fixture::from_db(Some(dir), db)
     }
 
     /// A database on a simulated disk, which is fast.
-    fn simulated(clock: &SimClock) -> Served {
+    fn simulated(clock: &SimClock) -> Fixture {
         let host = Host::simulated(Arc::new(SimDisk::new()), clock.clone(), 1);
-        Served::of(None, Options::new().host(host).open("/db").unwrap())
+        Fixture::from_db(None, Options::new().host(host).open("/db").unwrap())
     }
 
-    fn of(dir: Option<tempfile::TempDir>, db: Db) -> Served {
-        let registry = Arc::new(Registry::new(db.database()));
+    fn from_db(dir: Option<tempfile::TempDir>, db: Db) -> Fixture {
+        let registry = Arc::new(AccessRegistry::new(db.database()));
         let audit = Arc::new(AuditLog::new(db.database()));
-        Served { dir, db, registry, audit }
+        Fixture { dir, db, registry, audit }
     }
 
     fn issue(&self, new: NewToken) -> IssuedToken {
         match self.db.manage_access(&AccessRequest::CreateToken(new)).unwrap() {
-            Answer::Issued(token) => token,
+            AccessResponse::Issued(token) => token,
             other => panic!("{other:?}"),
         }
     }
@@ -59,8 +59,14 @@ impl Served {
         let audited_reads = [Pattern::parse("pay.*").unwrap()];
         let registry = self.registry.clone();
         let audited_reads = audited_reads.into();
-        let guard =
-            Guard { principal, registry, from: None, audit, audited_reads, is_judged_again: false };
+        let guard = AccessGuard {
+            principal,
+            registry,
+            client_address: None,
+            audit,
+            audited_reads,
+            is_rechecked_by_leader: false,
+        };
         self.db.guarded(&Arc::new(guard))
     }
 
@@ -70,7 +76,7 @@ impl Served {
     }
 }
 
-fn code<T: std::fmt::Debug>(result: crate::Result<T>) -> Code {
+fn error_code<T: std::fmt::Debug>(result: crate::Result<T>) -> Code {
     result.unwrap_err().code()
 }
 
@@ -91,62 +97,66 @@ fn a_pattern_matches_names_and_intersects_with_other_patterns() {
         assert_eq!(pattern(b).and(&pattern(a)), both.map(pattern), "{b} {a}");
     }
     for wrong in ["", "_audit", "a**", "*a", "ä"] {
-        assert_eq!(code(Pattern::parse(wrong)), Code::InvalidArgument, "{wrong}");
+        assert_eq!(error_code(Pattern::parse(wrong)), Code::InvalidArgument, "{wrong}");
     }
 }
 
 #[test]
 fn a_token_is_accepted_until_it_is_revoked_and_its_secret_is_stored_nowhere() {
-    let served = Served::new();
-    let token = served.token("app", &["writer"], &["acme.*"]);
-    assert_eq!(&*served.registry.authenticate(&token).unwrap().name, "app");
+    let fixture = Fixture::new();
+    let token = fixture.token("app", &["writer"], &["acme.*"]);
+    assert_eq!(&*fixture.registry.authenticate(&token).unwrap().name, "app");
     let secret = token.rsplit('_').next().unwrap();
-    let records = served.db.collection("_system").scan(..).all().unwrap();
+    let records = fixture.db.collection("_system").scan(..).all().unwrap();
     assert!(records.iter().all(|record| !record.document.to_json().contains(secret)));
 
     let mut other = token.clone();
     let last = if other.pop() == Some('0') { '1' } else { '0' };
     other.push(last);
     for wrong in [&other, &token[..60], "", "Bearer", &token.to_uppercase()] {
-        assert_eq!(code(served.registry.authenticate(wrong)), Code::Unauthenticated, "{wrong}");
+        assert_eq!(
+            error_code(fixture.registry.authenticate(wrong)),
+            Code::Unauthenticated,
+            "{wrong}"
+        );
     }
-    let taken = served.db.manage_access(&AccessRequest::CreateToken(NewToken {
+    let duplicate = fixture.db.manage_access(&AccessRequest::CreateToken(NewToken {
         name: "app".to_owned(),
         roles: vec!["reader".to_owned()],
         ..NewToken::default()
     }));
-    assert_eq!(code(taken), Code::InvalidArgument);
+    assert_eq!(error_code(duplicate), Code::InvalidArgument);
 
-    served.db.manage_access(&AccessRequest::RevokeToken { name: "app".to_owned() }).unwrap();
-    let error = served.registry.authenticate(&token).unwrap_err();
+    fixture.db.manage_access(&AccessRequest::RevokeToken { name: "app".to_owned() }).unwrap();
+    let error = fixture.registry.authenticate(&token).unwrap_err();
     assert!(error.detail().contains("revoked"), "{error}");
-    served.token("app", &["reader"], &[]);
+    fixture.token("app", &["reader"], &[]);
 }
 
 #[test]
 fn an_expired_token_is_refused() {
-    let served = Served::new();
+    let fixture = Fixture::new();
     let new = NewToken {
         name: "short".to_owned(),
         roles: vec!["reader".to_owned()],
         expires_in_seconds: Some(0),
         ..NewToken::default()
     };
-    let error = served.registry.authenticate(&served.issue(new).token).unwrap_err();
+    let error = fixture.registry.authenticate(&fixture.issue(new).token).unwrap_err();
     assert!(error.detail().contains("expired"), "{error}");
 }
 
 #[test]
 fn rights_hold_in_calls_transactions_lists_and_feeds() {
-    let served = Served::new();
+    let fixture = Fixture::new();
     for name in ["acme.events", "other"] {
-        let collection = served.db.create_collection(name, Default::default()).unwrap();
+        let collection = fixture.db.create_collection(name, Default::default()).unwrap();
         collection.insert(("1", doc! { "n": 1 })).unwrap();
     }
-    let db = served.login(&served.token("app", &["writer"], &["acme.*"]));
+    let db = fixture.login(&fixture.token("app", &["writer"], &["acme.*"]));
     let record = db.collection("acme.events").insert(("2", doc! {})).unwrap();
     assert_eq!(record.actor.as_deref(), Some("app"));
-    let stored = served.db.collection("acme.events").get("2").unwrap().unwrap();
+    let stored = fixture.db.collection("acme.events").get("2").unwrap().unwrap();
     assert_eq!(stored.actor.as_deref(), Some("app"));
 
     // The error is the same for an existing and a missing collection.
@@ -156,24 +166,24 @@ fn rights_hold_in_calls_transactions_lists_and_feeds() {
         error.detail().replace(name, "")
     };
     assert_eq!(refusal("other"), refusal("missing"));
-    assert_eq!(code(db.collection("_system").scan(..).all()), Code::PermissionDenied);
-    assert_eq!(code(db.collection("_audit").insert(doc! {})), Code::PermissionDenied);
-    assert_eq!(code(db.drop_collection("acme.events", false)), Code::PermissionDenied);
-    assert_eq!(code(db.stats()), Code::PermissionDenied);
+    assert_eq!(error_code(db.collection("_system").scan(..).all()), Code::PermissionDenied);
+    assert_eq!(error_code(db.collection("_audit").insert(doc! {})), Code::PermissionDenied);
+    assert_eq!(error_code(db.drop_collection("acme.events", false)), Code::PermissionDenied);
+    assert_eq!(error_code(db.stats()), Code::PermissionDenied);
 
     let transaction = db.begin(TransactionOptions::default()).unwrap();
     transaction.collection("acme.events").insert(("3", doc! {})).unwrap();
-    assert_eq!(code(transaction.collection("other").get("1")), Code::PermissionDenied);
-    assert_eq!(code(transaction.collection("other").insert(doc! {})), Code::PermissionDenied);
+    assert_eq!(error_code(transaction.collection("other").get("1")), Code::PermissionDenied);
+    assert_eq!(error_code(transaction.collection("other").insert(doc! {})), Code::PermissionDenied);
     transaction.commit().unwrap();
-    let written = served.db.collection("acme.events").get("3").unwrap().unwrap();
+    let written = fixture.db.collection("acme.events").get("3").unwrap().unwrap();
     assert_eq!(written.actor.as_deref(), Some("app"));
 
     let mut list = OperationList::default();
     list.insert("acme.events", Keyed { key: Some("4".to_owned()), document: doc! {} });
     list.get("other", "1");
-    assert_eq!(code(db.run(&list, Default::default())), Code::PermissionDenied);
-    assert!(served.db.collection("acme.events").get("4").unwrap().is_none());
+    assert_eq!(error_code(db.run(&list, Default::default())), Code::PermissionDenied);
+    assert!(fixture.db.collection("acme.events").get("4").unwrap().is_none());
 
     let names: Vec<String> = db.collections("").unwrap().into_iter().map(|one| one.name).collect();
     assert_eq!(names, ["acme.events"]);
@@ -184,17 +194,20 @@ fn rights_hold_in_calls_transactions_lists_and_feeds() {
 
 #[test]
 fn administrative_operations_and_refusals_are_in_the_audit_log() {
-    let served = Served::new();
-    let db = served.login(&served.token("ada", &["writer", "eraser"], &[]));
+    let fixture = Fixture::new();
+    let db = fixture.login(&fixture.token("ada", &["writer", "eraser"], &[]));
     let info = db.create_collection("pay.roll", Default::default()).unwrap().describe().unwrap();
     assert_eq!(info.created_by.as_deref(), Some("ada"));
-    assert_eq!(code(db.create_collection("pay.roll", Default::default())), Code::CollectionExists);
+    assert_eq!(
+        error_code(db.create_collection("pay.roll", Default::default())),
+        Code::CollectionExists
+    );
     db.collection("pay.roll").get("x-1").unwrap();
     for _ in 0..5 {
-        assert_eq!(code(db.backup("/nowhere")), Code::PermissionDenied);
+        assert_eq!(error_code(db.backup("/nowhere")), Code::PermissionDenied);
     }
     db.drop_collection("pay.roll", true).unwrap();
-    let shown: Vec<String> = served
+    let lines: Vec<String> = fixture
         .events()
         .iter()
         .map(|event| {
@@ -210,7 +223,7 @@ fn administrative_operations_and_refusals_are_in_the_audit_log() {
         })
         .collect();
     assert_eq!(
-        shown,
+        lines,
         [
             "- create_token begun ada -",
             "- create_token done ada -",
@@ -224,25 +237,25 @@ fn administrative_operations_and_refusals_are_in_the_audit_log() {
             "ada purge_collection done pay.roll -",
         ]
     );
-    assert_eq!(code(served.db.drop_collection(AUDIT_NAME, false)), Code::InvalidArgument);
-    let auditor = served.login(&served.token("eve", &["auditor"], &[]));
+    assert_eq!(error_code(fixture.db.drop_collection(AUDIT_NAME, false)), Code::InvalidArgument);
+    let auditor = fixture.login(&fixture.token("eve", &["auditor"], &[]));
     assert!(auditor.collection(AUDIT_NAME).changes(None, None).unwrap().count() > 5);
-    auditor.collection(AUDIT_NAME).prove(&first_key(&served)).unwrap();
+    auditor.collection(AUDIT_NAME).prove(&first_key(&fixture)).unwrap();
 }
 
-fn first_key(served: &Served) -> String {
-    served.db.collection(AUDIT_NAME).scan(..).limit(1).all().unwrap().remove(0).key
+fn first_key(fixture: &Fixture) -> String {
+    fixture.db.collection(AUDIT_NAME).scan(..).limit(1).all().unwrap().remove(0).key
 }
 
 #[test]
 fn a_tenant_stays_below_its_prefix_and_its_limits() {
-    let served = Served::new();
+    let fixture = Fixture::new();
     let tenant = NewTenant { name: "acme".to_owned(), records_max: Some(3), ..Default::default() };
-    served.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
+    fixture.db.manage_access(&AccessRequest::SetTenant(tenant)).unwrap();
     let overlapping =
         NewTenant { name: "a".to_owned(), prefix: Some("ac".to_owned()), ..Default::default() };
     assert_eq!(
-        code(served.db.manage_access(&AccessRequest::SetTenant(overlapping))),
+        error_code(fixture.db.manage_access(&AccessRequest::SetTenant(overlapping))),
         Code::InvalidArgument
     );
     let new = NewToken {
@@ -251,12 +264,18 @@ fn a_tenant_stays_below_its_prefix_and_its_limits() {
         tenant: Some("acme".to_owned()),
         ..NewToken::default()
     };
-    let token = served.issue(new).token;
-    let db = served.login(&token);
-    assert_eq!(code(db.create_collection("events", Default::default())), Code::PermissionDenied);
-    assert_eq!(code(db.stats()), Code::PermissionDenied);
-    assert_eq!(code(db.verify(&Default::default(), &|_, _| {})), Code::PermissionDenied);
-    assert_eq!(code(db.collection("_audit").changes(None, None).map(drop)), Code::PermissionDenied);
+    let token = fixture.issue(new).token;
+    let db = fixture.login(&token);
+    assert_eq!(
+        error_code(db.create_collection("events", Default::default())),
+        Code::PermissionDenied
+    );
+    assert_eq!(error_code(db.stats()), Code::PermissionDenied);
+    assert_eq!(error_code(db.verify(&Default::default(), &|_, _| {})), Code::PermissionDenied);
+    assert_eq!(
+        error_code(db.collection("_audit").changes(None, None).map(drop)),
+        Code::PermissionDenied
+    );
     let events = db.create_collection("acme.events", Default::default()).unwrap();
     let error = events.insert_many((0..10).map(|n| doc! { "n": n })).unwrap_err();
     assert_eq!(error.code(), Code::StorageFull);
@@ -269,42 +288,42 @@ fn a_tenant_stays_below_its_prefix_and_its_limits() {
         let prefix = prefix.map(str::to_owned);
         AccessRequest::SetTenant(NewTenant { name, prefix, bytes_max, ..Default::default() })
     };
-    served.db.manage_access(&tenant(Some("store."), None)).unwrap();
-    served.db.manage_access(&tenant(None, Some(10_000))).unwrap();
+    fixture.db.manage_access(&tenant(Some("store."), None)).unwrap();
+    fixture.db.manage_access(&tenant(None, Some(10_000))).unwrap();
     let new = NewToken {
         name: "shop-app".to_owned(),
         roles: vec!["writer".to_owned()],
         tenant: Some("shop".to_owned()),
         ..NewToken::default()
     };
-    let shop = served.login(&served.issue(new).token);
+    let shop = fixture.login(&fixture.issue(new).token);
     let orders = shop.create_collection("store.orders", Default::default()).unwrap();
     let error = orders.insert_many((0..100).map(|_| doc! { "text": "x".repeat(1000) }));
-    assert_eq!(code(error), Code::StorageFull);
+    assert_eq!(error_code(error), Code::StorageFull);
     assert_eq!(orders.count().unwrap(), 9);
 
-    served.db.manage_access(&AccessRequest::RemoveTenant { name: "acme".to_owned() }).unwrap();
+    fixture.db.manage_access(&AccessRequest::RemoveTenant { name: "acme".to_owned() }).unwrap();
     assert_eq!(
-        code(served.login(&token).collection("acme.events").count()),
+        error_code(fixture.login(&token).collection("acme.events").count()),
         Code::PermissionDenied
     );
 }
 
 #[test]
 fn a_revocation_ends_running_calls() {
-    let served = Served::new();
-    let events = served.db.create_collection("events", Default::default()).unwrap();
+    let fixture = Fixture::new();
+    let events = fixture.db.create_collection("events", Default::default()).unwrap();
     let revoke = |name: &str| {
-        served.db.manage_access(&AccessRequest::RevokeToken { name: name.to_owned() }).unwrap();
+        fixture.db.manage_access(&AccessRequest::RevokeToken { name: name.to_owned() }).unwrap();
     };
-    let login = |name: &str| served.login(&served.token(name, &["writer"], &[]));
+    let login = |name: &str| fixture.login(&fixture.token(name, &["writer"], &[]));
 
     let mut feed = login("feed").collection("events").watch(crate::LogBound::default()).unwrap();
     events.insert(doc! {}).unwrap();
     assert!(feed.next_within(Duration::from_secs(10)).unwrap().is_some());
     revoke("feed");
     events.insert(doc! {}).unwrap();
-    assert_eq!(code(feed.next_within(Duration::from_secs(10))), Code::Unauthenticated);
+    assert_eq!(error_code(feed.next_within(Duration::from_secs(10))), Code::Unauthenticated);
 
     let items = (0..10_000).map(|n| {
         if n == 150 {
@@ -315,46 +334,46 @@ fn a_revocation_ends_running_calls() {
     let options = InsertMany { batch: 100, ..Default::default() };
     let import = login("import").collection("events");
     let imported = import.insert_many_with(items, options, &mut |_, _| {});
-    assert_eq!(code(imported), Code::Unauthenticated);
+    assert_eq!(error_code(imported), Code::Unauthenticated);
     let count = events.count().unwrap();
     assert!(count < 1000, "{count}");
 
     let transaction = login("transaction").begin(Default::default()).unwrap();
     transaction.collection("events").insert(doc! {}).unwrap();
     revoke("transaction");
-    assert_eq!(code(transaction.commit()), Code::Unauthenticated);
+    assert_eq!(error_code(transaction.commit()), Code::Unauthenticated);
     assert_eq!(events.count().unwrap(), count);
 }
 
 #[test]
 fn own_roles_have_the_permissions_that_they_list() {
-    let served = Served::new();
+    let fixture = Fixture::new();
     let grants = vec![
         Grant { may: vec![Permission::Read], on: Pattern::all() },
         Grant { may: vec![Permission::Write], on: Pattern::parse("ledger").unwrap() },
     ];
     let set = |name: &str| AccessRequest::SetRole { name: name.to_owned(), grants: grants.clone() };
-    served.db.manage_access(&set("clerk")).unwrap();
-    assert_eq!(code(served.db.manage_access(&set("admin"))), Code::InvalidArgument);
+    fixture.db.manage_access(&set("clerk")).unwrap();
+    assert_eq!(error_code(fixture.db.manage_access(&set("admin"))), Code::InvalidArgument);
     for name in ["ledger", "other"] {
-        served.db.create_collection(name, Default::default()).unwrap();
+        fixture.db.create_collection(name, Default::default()).unwrap();
     }
-    let db = served.login(&served.token("ada", &["clerk"], &[]));
+    let db = fixture.login(&fixture.token("ada", &["clerk"], &[]));
     db.collection("ledger").insert(doc! {}).unwrap();
     db.collection("other").count().unwrap();
-    assert_eq!(code(db.collection("other").insert(doc! {})), Code::PermissionDenied);
+    assert_eq!(error_code(db.collection("other").insert(doc! {})), Code::PermissionDenied);
 }
 
 #[test]
 fn the_first_administrator_gets_a_private_file() {
-    let served = Served::new();
-    let path = ensure_administrator(served.db.database()).unwrap().unwrap();
+    let fixture = Fixture::new();
+    let path = ensure_administrator(fixture.db.database()).unwrap().unwrap();
     #[allow(clippy::disallowed_methods, reason = "the test reads the file as an operator does")]
     let token = std::fs::read_to_string(&path).unwrap();
-    let vfs = &served.db.database().shard.env.host.vfs;
+    let vfs = &fixture.db.database().shard.env.host.vfs;
     assert_ne!(vfs.is_private(&path).unwrap(), Some(false));
-    let admin = served.login(token.trim());
+    let admin = fixture.login(token.trim());
     admin.manage_access(&AccessRequest::Tokens {}).unwrap();
-    assert_eq!(code(admin.drop_collection("x", true)), Code::PermissionDenied);
-    assert!(ensure_administrator(served.db.database()).unwrap().is_none());
+    assert_eq!(error_code(admin.drop_collection("x", true)), Code::PermissionDenied);
+    assert!(ensure_administrator(fixture.db.database()).unwrap().is_none());
 }

@@ -20,7 +20,7 @@ pub fn is_token(text: &str) -> bool {
 }
 
 /// Creates a token. Returns its text, its id and the hash of its secret.
-pub(super) fn make(random: &dyn Random) -> (String, TokenId, String) {
+pub(super) fn generate(random: &dyn Random) -> (String, TokenId, String) {
     let mut id = [0; ID_DIGITS / 2];
     let mut secret = [0; SECRET_DIGITS / 2];
     random.fill(&mut id);
@@ -36,8 +36,8 @@ pub(super) fn parse(text: &str) -> Option<(&str, &str)> {
     let is_hex = |text: &str| {
         text.bytes().all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))
     };
-    let fits = id.len() == ID_DIGITS && secret.len() == SECRET_DIGITS;
-    (fits && is_hex(id) && is_hex(secret)).then_some((id, secret))
+    let has_valid_length = id.len() == ID_DIGITS && secret.len() == SECRET_DIGITS;
+    (has_valid_length && is_hex(id) && is_hex(secret)).then_some((id, secret))
 }
 
 /// Hashes a secret for storage. A fast hash is enough because the secret has 256 random bits.
@@ -46,7 +46,7 @@ pub(super) fn hash(secret: &str) -> String {
 }
 
 /// Compares two hashes in constant time.
-pub(super) fn is_same(a: &str, b: &str) -> bool {
-    let differing = a.bytes().zip(b.bytes()).fold(0, |sum, (a, b)| sum | (a ^ b));
-    a.len() == b.len() && differing == 0
+pub(super) fn constant_time_eq(a: &str, b: &str) -> bool {
+    let difference = a.bytes().zip(b.bytes()).fold(0, |sum, (a, b)| sum | (a ^ b));
+    a.len() == b.len() && difference == 0
 }

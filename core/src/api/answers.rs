@@ -112,7 +112,7 @@ pub struct CheckedAnswer {
 }
 
 /// A record of an answer, or its erased revision.
-pub(super) fn record_of(collection: &str, found: FoundRecord) -> Result<Record, ErasedRevision> {
+pub(super) fn into_record(collection: &str, found: FoundRecord) -> Result<Record, ErasedRevision> {
     let FoundRecord { key, leaf, content } = found;
     match content {
         Ok(document) => Ok(Record::of_proven(collection, key, &leaf, document)),
@@ -138,7 +138,7 @@ impl CheckedAnswer {
         let mut records = Vec::new();
         let mut erased_revisions = Vec::new();
         for found in verdict.records {
-            match record_of(&collection, found) {
+            match into_record(&collection, found) {
                 Ok(record) => records.push(record),
                 Err(erased) => erased_revisions.push(erased),
             }
@@ -196,7 +196,7 @@ impl CheckedAnswer {
         let raw = |json: String| {
             RawValue::from_string(json).expect("documents and records are written as JSON")
         };
-        let shown = Shown {
+        let output = Shown {
             collection: &self.collection,
             origin: &self.origin,
             filter: raw(self.filter.to_json()),
@@ -218,7 +218,7 @@ impl CheckedAnswer {
             records: self.records.iter().map(|record| raw(record.to_json())).collect(),
             assessment: &self.assessment,
         };
-        serde_json::to_string(&shown).expect("strings and numbers always serialize")
+        serde_json::to_string(&output).expect("strings and numbers always serialize")
     }
 }
 

@@ -5,13 +5,13 @@
 use crate::access::{Needs, Permission};
 use crate::api::operation;
 
-pub use crate::api::operation::{Facts as Operation, On};
+pub use crate::api::operation::{OperationSpec as Operation, OperationTarget};
 
 /// All operations on databases, collections and transactions, except for four methods of the database:
 /// `collection` only creates a handle, `transaction` is a loop around `begin` and `commit`, and `close` and
 /// `repair` are for the process that has the files.
 pub const OPERATIONS: &[Operation] = &{
-    let mut listed = [operation::ALL[0].facts; COUNT];
+    let mut listed = [operation::ALL[0].facts; LISTED_COUNT];
     let mut count = 0;
     let mut at = 0;
     while at < operation::ALL.len() {
@@ -24,7 +24,7 @@ pub const OPERATIONS: &[Operation] = &{
     listed
 };
 
-const COUNT: usize = {
+const LISTED_COUNT: usize = {
     let mut count = 0;
     let mut at = 0;
     while at < operation::ALL.len() {
@@ -34,31 +34,31 @@ const COUNT: usize = {
     count
 };
 
-const fn is_same(a: &str, b: &str) -> bool {
+const fn str_eq(a: &str, b: &str) -> bool {
     let (a, b) = (a.as_bytes(), b.as_bytes());
     if a.len() != b.len() {
         return false;
     }
-    let mut at = 0;
-    while at < a.len() {
-        if a[at] != b[at] {
+    let mut index = 0;
+    while index < a.len() {
+        if a[index] != b[index] {
             return false;
         }
-        at += 1;
+        index += 1;
     }
     true
 }
 
 /// Returns what a caller needs for the operation `name`. This is evaluated at compile time, so a name that is
 /// not in the list does not compile.
-pub const fn needs(on: On, name: &str) -> Needs {
-    let mut at = 0;
-    while at < OPERATIONS.len() {
-        let operation = &OPERATIONS[at];
-        if operation.on as u8 == on as u8 && is_same(operation.name, name) {
+pub const fn needs(on: OperationTarget, name: &str) -> Needs {
+    let mut index = 0;
+    while index < OPERATIONS.len() {
+        let operation = &OPERATIONS[index];
+        if operation.on as u8 == on as u8 && str_eq(operation.name, name) {
             return operation.needs;
         }
-        at += 1;
+        index += 1;
     }
     panic!("the operation is not in the list")
 }
@@ -82,7 +82,7 @@ pub struct Administration {
     pub needs: Needs,
 }
 
-const fn administered(
+const fn admin_op(
     name: &'static str,
     grpc: &'static str,
     http: &'static str,
@@ -92,33 +92,33 @@ const fn administered(
     Administration { name, grpc, http, command, needs }
 }
 
-const ACCESS: &str = "/blockdb.v1.BlockDB/ManageAccess";
+const MANAGE_ACCESS_PATH: &str = "/blockdb.v1.BlockDB/ManageAccess";
 
 /// All operations of administrators.
 #[rustfmt::skip]
 pub const ADMINISTRATION: &[Administration] = &[
-    administered("purge_collection", "/blockdb.v1.BlockDB/DropCollection", "DELETE /v1/collections/{collection}?purge=true", "drop --purge", One(Purge)),
-    administered("tokens", ACCESS, "GET /v1/access/tokens", "token list", One(Grant)),
-    administered("create_token", ACCESS, "POST /v1/access/tokens", "token create", One(Grant)),
-    administered("revoke_token", ACCESS, "DELETE /v1/access/tokens/{name}", "token revoke", One(Grant)),
-    administered("roles", ACCESS, "GET /v1/access/roles", "role list", One(Grant)),
-    administered("set_role", ACCESS, "PUT /v1/access/roles/{name}", "role set", One(Grant)),
-    administered("remove_role", ACCESS, "DELETE /v1/access/roles/{name}", "role remove", One(Grant)),
-    administered("tenants", ACCESS, "GET /v1/access/tenants", "tenant list", One(Grant)),
-    administered("set_tenant", ACCESS, "PUT /v1/access/tenants/{name}", "tenant set", One(Grant)),
-    administered("remove_tenant", ACCESS, "DELETE /v1/access/tenants/{name}", "tenant remove", One(Grant)),
-    administered("metrics", "", "GET /metrics", "top", One(Operate)),
-    administered("cluster_health", "", "GET /health/cluster", "", One(Operate)),
-    administered("cluster_status", "/blockdb.cluster.v1.Cluster/Status", "", "cluster status", One(Operate)),
-    administered("transfer_lead", "/blockdb.cluster.v1.Cluster/TransferLead", "", "cluster transfer-leader", One(Operate)),
-    administered("drain", "/blockdb.cluster.v1.Cluster/Drain", "", "cluster drain", One(Operate)),
-    administered("cluster_groups", "/blockdb.cluster.v1.Cluster/Groups", "", "cluster groups", One(Operate)),
-    administered("add_groups", "/blockdb.cluster.v1.Cluster/AddGroups", "", "cluster add-groups", One(Operate)),
-    administered("move_collection", "/blockdb.cluster.v1.Cluster/MoveCollection", "", "cluster move", One(Operate)),
-    administered("balance", "/blockdb.cluster.v1.Cluster/Balance", "", "cluster balance", One(Operate)),
-    administered("spread", "/blockdb.cluster.v1.Cluster/Spread", "", "cluster spread", One(Operate)),
-    administered("recover_group", "/blockdb.cluster.v1.Cluster/RecoverGroup", "", "cluster recover", One(Operate)),
-    administered("remove_node", "/blockdb.cluster.v1.Cluster/Remove", "", "cluster remove", One(Operate)),
+    admin_op("purge_collection", "/blockdb.v1.BlockDB/DropCollection", "DELETE /v1/collections/{collection}?purge=true", "drop --purge", One(Purge)),
+    admin_op("tokens", MANAGE_ACCESS_PATH, "GET /v1/access/tokens", "token list", One(Grant)),
+    admin_op("create_token", MANAGE_ACCESS_PATH, "POST /v1/access/tokens", "token create", One(Grant)),
+    admin_op("revoke_token", MANAGE_ACCESS_PATH, "DELETE /v1/access/tokens/{name}", "token revoke", One(Grant)),
+    admin_op("roles", MANAGE_ACCESS_PATH, "GET /v1/access/roles", "role list", One(Grant)),
+    admin_op("set_role", MANAGE_ACCESS_PATH, "PUT /v1/access/roles/{name}", "role set", One(Grant)),
+    admin_op("remove_role", MANAGE_ACCESS_PATH, "DELETE /v1/access/roles/{name}", "role remove", One(Grant)),
+    admin_op("tenants", MANAGE_ACCESS_PATH, "GET /v1/access/tenants", "tenant list", One(Grant)),
+    admin_op("set_tenant", MANAGE_ACCESS_PATH, "PUT /v1/access/tenants/{name}", "tenant set", One(Grant)),
+    admin_op("remove_tenant", MANAGE_ACCESS_PATH, "DELETE /v1/access/tenants/{name}", "tenant remove", One(Grant)),
+    admin_op("metrics", "", "GET /metrics", "top", One(Operate)),
+    admin_op("cluster_health", "", "GET /health/cluster", "", One(Operate)),
+    admin_op("cluster_status", "/blockdb.cluster.v1.Cluster/Status", "", "cluster status", One(Operate)),
+    admin_op("transfer_lead", "/blockdb.cluster.v1.Cluster/TransferLead", "", "cluster transfer-leader", One(Operate)),
+    admin_op("drain", "/blockdb.cluster.v1.Cluster/Drain", "", "cluster drain", One(Operate)),
+    admin_op("cluster_groups", "/blockdb.cluster.v1.Cluster/Groups", "", "cluster groups", One(Operate)),
+    admin_op("add_groups", "/blockdb.cluster.v1.Cluster/AddGroups", "", "cluster add-groups", One(Operate)),
+    admin_op("move_collection", "/blockdb.cluster.v1.Cluster/MoveCollection", "", "cluster move", One(Operate)),
+    admin_op("balance", "/blockdb.cluster.v1.Cluster/Balance", "", "cluster balance", One(Operate)),
+    admin_op("spread", "/blockdb.cluster.v1.Cluster/Spread", "", "cluster spread", One(Operate)),
+    admin_op("recover_group", "/blockdb.cluster.v1.Cluster/RecoverGroup", "", "cluster recover", One(Operate)),
+    admin_op("remove_node", "/blockdb.cluster.v1.Cluster/Remove", "", "cluster remove", One(Operate)),
 ];
 
 #[cfg(test)]
@@ -140,3 +140,7 @@ mod tests {
         assert_eq!(names.len(), ADMINISTRATION.len());
     }
 }
+
+// Programs for version 0.1 use this name.
+#[doc(hidden)]
+pub use self::OperationTarget as On;

@@ -21,20 +21,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::Db;
+use crate::api::bulk_input::{BulkInput, BulkRules};
 use crate::api::find::aggregate::group;
 use crate::api::find::{Explain, FindQuery, Page};
-use crate::api::guardable::Guardable;
-use crate::api::incoming::{BulkRules, Incoming};
+use crate::api::guardable::ServerEngine;
 use crate::api::info::CollectionInfo;
-use crate::api::leaves::{Opened, VerifiedLeaves};
+use crate::api::leaves::{VerifiedLeafRef, VerifiedLeaves};
 use crate::api::operation::Execution;
 use crate::api::operation_list::{OperationList, OperationResults};
-use crate::api::place::{Event, LogBound, Span};
+use crate::api::position::{Event, LogBound, Span};
 use crate::api::range::Keyed;
 use crate::api::record::{Record, RecordRef};
 use crate::api::request::RequestId;
 use crate::api::results::{BulkResult, InsertMany};
-use crate::api::retries::Pace;
+use crate::api::retries::RetryTimer;
 use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
 use crate::api::watch::Stopper;
@@ -65,10 +65,10 @@ pub type OpenFiles<'a> = Box<dyn FnOnce() -> Result<Arc<Database>> + 'a>;
 pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
 
 /// Called after each committed batch with the number of items processed and the result so far.
-pub type Committed<'a> = &'a mut dyn FnMut(u64, &BulkResult);
+pub type OnBatchCommitted<'a> = &'a mut dyn FnMut(u64, &BulkResult);
 
 /// A feed that follows a log. It returns records as they are committed, and has no end.
-pub trait Follow: Send {
+pub trait ChangeFeed: Send {
     /// Returns the next event, or `None` if none was committed within `timeout`.
     fn next(&mut self, timeout: Duration) -> Result<Option<Event>>;
     /// Returns a handle that ends the feed from any thread. `next` then returns immediately, now and on later
@@ -97,7 +97,7 @@ pub trait Engine: Debug + Send + Sync {
     /// [`Db::changes`](crate::Db::changes), for all collections whose names begin with `prefix`
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events>;
     /// [`Db::watch`](crate::Db::watch)
-    fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn Follow>>;
+    fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn ChangeFeed>>;
     /// [`Db::backup`](crate::Db::backup)
     fn backup(&self, dir: &Path) -> Result<BackupReport>;
     /// [`Db::close`](crate::Db::close)
@@ -118,19 +118,19 @@ pub trait Engine: Debug + Send + Sync {
     fn insert_many(
         &self,
         name: &str,
-        items: &mut dyn Iterator<Item = Incoming>,
+        items: &mut dyn Iterator<Item = BulkInput>,
         options: InsertMany,
-        committed: Committed<'_>,
+        on_commit: OnBatchCommitted<'_>,
     ) -> Result<BulkResult> {
-        self.insert_by_rules(name, items, options.into(), committed)
+        self.insert_by_rules(name, items, options.into(), on_commit)
     }
     /// [`Engine::insert_many`] with the options that only servers set
     fn insert_by_rules(
         &self,
         name: &str,
-        items: &mut dyn Iterator<Item = Incoming>,
+        items: &mut dyn Iterator<Item = BulkInput>,
         options: BulkRules,
-        committed: Committed<'_>,
+        on_commit: OnBatchCommitted<'_>,
     ) -> Result<BulkResult>;
     /// [`Collection::get`](crate::Collection::get) of `revision`, or of the newest revision if it is `None`
     fn get(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Option<Record>>;
@@ -177,7 +177,7 @@ pub trait Engine: Debug + Send + Sync {
         name: &str,
         after: LogBound,
         filter: Option<&Object>,
-    ) -> Result<Box<dyn Follow>>;
+    ) -> Result<Box<dyn ChangeFeed>>;
     /// [`Collection::get_verified`](crate::Collection::get_verified)
     fn get_verified(&self, name: &str, key: &str, trust: &Trust) -> Result<Record>;
     /// [`Collection::scan_verified`](crate::Collection::scan_verified)
@@ -216,7 +216,7 @@ pub trait Engine: Debug + Send + Sync {
         _log: (&str, &str),
         _seqs: std::ops::Range<u64>,
         _trust: &Arc<Trust>,
-        _visit: &mut dyn FnMut(&[Opened<'_>]) -> Result<()>,
+        _visit: &mut dyn FnMut(&[VerifiedLeafRef<'_>]) -> Result<()>,
     ) -> Result<()> {
         Err(Error::new(Code::Unsupported, "verified leaves are for clients of a server"))
     }
@@ -237,7 +237,7 @@ pub trait Engine: Debug + Send + Sync {
 
     /// The same engine for one user of a server; `None` if this is a client.
     #[doc(hidden)]
-    fn acting_for(&self, _actor: Actor) -> Option<Box<dyn Guardable>> {
+    fn acting_for(&self, _actor: Actor) -> Option<Box<dyn ServerEngine>> {
         None
     }
 }
@@ -267,16 +267,16 @@ pub trait Session: Debug + Send + Sync {
     /// Counts the records that match.
     fn count(&self, name: &str, query: &FindQuery) -> Result<u64>;
     /// Returns the groups of the records that match. Reads only the fields that are needed.
-    fn aggregate(&self, name: &str, given: &Aggregate) -> Result<Vec<Document>> {
-        let aggregation = Aggregation::parse(given)?;
+    fn aggregate(&self, name: &str, request: &Aggregate) -> Result<Vec<Document>> {
+        let aggregation = Aggregation::parse(request)?;
         let mut fields = aggregation.fields();
         // Without any field, whole documents would be read.
         fields.push("$key".to_owned());
-        let query = FindQuery::new(given.filter.clone())?.fields(&fields)?;
+        let query = FindQuery::new(request.filter.clone())?.fields(&fields)?;
         group(&aggregation, || self.find(name, &query))
     }
     /// Commits all writes atomically. If `wants_info` is false, returns `None` instead of building a `CommitInfo`.
-    fn commit(&self, told: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>>;
+    fn commit(&self, wants_info: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>>;
     /// Like [`Session::commit`], but the result may lack the records. This can be faster.
     #[doc(hidden)]
     fn commit_briefly(&self, request: &RequestId) -> Result<CommitInfo> {
@@ -294,9 +294,13 @@ pub trait Session: Debug + Send + Sync {
     /// wins against younger ones.
     fn again(&self) -> Result<Box<dyn Session>>;
     /// The clock and the random source for pauses between attempts.
-    fn pace(&self) -> Pace;
+    fn pace(&self) -> RetryTimer;
     /// Records that the current thread starts running this transaction's function.
     fn enter(&self);
     /// Records that the current thread has left the function.
     fn leave(&self);
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{ChangeFeed as Follow, OnBatchCommitted as Committed};

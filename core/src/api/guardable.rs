@@ -1,12 +1,12 @@
-//! What an engine must provide, so that `embedded/guarded/` can check the rights of a caller.
+//! What an engine must provide, so that `embedded/authorized/` can check the rights of a caller.
 
-use crate::access::Guard;
+use crate::access::AccessGuard;
 use crate::api::engine::Engine;
 use crate::api::operation::Execution;
 use crate::error::Result;
 
 /// An engine that a server offers to its users.
-pub trait Guardable: Engine {
+pub trait ServerEngine: Engine {
     /// Executes an operation with the rights of `guard`, which has checked them.
-    fn execute(&self, execution: &dyn Execution, guard: Option<&Guard>) -> Result<()>;
+    fn execute(&self, execution: &dyn Execution, guard: Option<&AccessGuard>) -> Result<()>;
 }

@@ -6,14 +6,14 @@ use serde::{Deserialize, Serialize};
 use crate::collection::IndexState;
 use crate::collection::descriptor::SchemaVersion;
 use crate::database::archive::ArchiveInfo;
-use crate::database::model::{IndexProgress, progress_of};
+use crate::database::schema_and_indexes::{IndexProgress, build_progress};
 use crate::document::{Document, Object, Timestamp};
 use crate::error::Violation;
 use crate::proof::answer::Definition;
 use crate::proof::{BlockHeader, Hash};
 use crate::query::EventTime;
 use crate::shard::derived::maps::schedule::MapProgress;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 use crate::text::hex;
 
 /// The description of a collection that `describe` and `collections` return.
@@ -83,15 +83,21 @@ pub struct MapInfo {
 }
 
 impl MapInfo {
-    fn of(view: &View) -> Vec<MapInfo> {
+    fn list(view: &CollectionView) -> Vec<MapInfo> {
         let info = |map: &Definition| {
-            let MapProgress { built, bytes, problem } = view.collection.map_progress(map);
+            let MapProgress { built_fraction, bytes, problem } = view.collection.map_progress(map);
             let fields =
                 map.fields().chain(map.is_of_keys().then_some("$key")).map(str::to_owned).collect();
-            MapInfo { fields, sum: map.sum().map(str::to_owned), built, bytes, problem }
+            MapInfo {
+                fields,
+                sum: map.sum().map(str::to_owned),
+                built: built_fraction,
+                bytes,
+                problem,
+            }
         };
         // The collection could not have been loaded with an invalid definition.
-        view.descriptor.maps().iter().flatten().map(info).collect()
+        view.descriptor.map_definitions().iter().flatten().map(info).collect()
     }
 }
 
@@ -147,7 +153,7 @@ pub struct IndexInfo {
 }
 
 impl SchemaInfo {
-    fn of(schema: &SchemaVersion) -> Option<Self> {
+    fn from_version(schema: &SchemaVersion) -> Option<Self> {
         let source = Document::from_value(&schema.source).ok()?.to_json();
         Some(SchemaInfo {
             version: schema.version,
@@ -158,7 +164,7 @@ impl SchemaInfo {
 }
 
 impl IndexInfo {
-    pub(crate) fn of(progress: IndexProgress) -> Self {
+    pub(crate) fn from_progress(progress: IndexProgress) -> Self {
         let index = progress.descriptor;
         let errors = match &index.state {
             IndexState::Failed(errors) => errors.clone(),
@@ -170,14 +176,14 @@ impl IndexInfo {
             unique: index.unique,
             sparse: index.sparse,
             state: index.state.as_str().to_owned(),
-            built: progress.built,
+            built: progress.built_fraction,
             entries: progress.entries,
             bytes: progress.bytes,
-            uses: progress.uses,
+            uses: progress.query_count,
             created_at: Timestamp::from_micros(index.created_us).to_string(),
             errors,
             provable: index.provable,
-            sum: index.sum,
+            sum: index.sum_field,
         }
     }
 }
@@ -237,12 +243,12 @@ impl SettingsInfo {
 
     /// How the collection reads the times of its events, for [`Filter::with_event_time`](crate::query::Filter).
     pub fn event_time(&self) -> crate::Result<Option<std::sync::Arc<EventTime>>> {
-        EventTime::of_settings([&self.time_field, &self.time_format, &self.time_zone])
+        EventTime::from_settings([&self.time_field, &self.time_format, &self.time_zone])
     }
 }
 
 impl CollectionInfo {
-    pub(crate) fn of(view: &View) -> Self {
+    pub(crate) fn from_view(view: &CollectionView) -> Self {
         let descriptor = &view.descriptor;
         let settings = &view.descriptor.settings;
         let position = view.collection.ledger.position();
@@ -259,10 +265,10 @@ impl CollectionInfo {
             records: view.records,
             size: view.end_seq,
             blocks: position.blocks,
-            head: (position.blocks > 0).then(|| hex(&position.head)),
+            head: (position.blocks > 0).then(|| hex(&position.head_hash)),
             holds: descriptor.holds.len() as u64,
-            archive: ArchiveInfo::or_problem(view),
-            maps: MapInfo::of(view),
+            archive: ArchiveInfo::describe(view),
+            maps: MapInfo::list(view),
             settings: SettingsInfo {
                 block_records: settings.block_records,
                 seal_interval_ms: settings.seal_interval_ms,
@@ -281,11 +287,11 @@ impl CollectionInfo {
                 time_format: settings.time_format.clone(),
                 time_zone: settings.time_zone.clone(),
             },
-            schema: descriptor.schema.as_ref().and_then(SchemaInfo::of),
+            schema: descriptor.schema.as_ref().and_then(SchemaInfo::from_version),
             indexes: descriptor
                 .indexes
                 .iter()
-                .map(|index| IndexInfo::of(progress_of(view, index)))
+                .map(|index| IndexInfo::from_progress(build_progress(view, index)))
                 .collect(),
         }
     }
@@ -316,7 +322,7 @@ pub struct BlockInfo {
 }
 
 impl BlockInfo {
-    pub(crate) fn of(header: &BlockHeader, hash: &Hash) -> Self {
+    pub(crate) fn from_header(header: &BlockHeader, hash: &Hash) -> Self {
         BlockInfo {
             id: header.id,
             previous_hash: hex(&header.previous_hash),

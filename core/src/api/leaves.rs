@@ -16,7 +16,7 @@ pub struct VerifiedLeaf {
 }
 
 /// A borrowed [`VerifiedLeaf`].
-pub(crate) type Opened<'m> = (LeafRef<'m>, Option<(&'m [u8; 16], &'m Bytes)>);
+pub(crate) type VerifiedLeafRef<'m> = (LeafRef<'m>, Option<(&'m [u8; 16], &'m Bytes)>);
 
 /// Limit of the later leaves that are searched for an erasure before an empty batch is returned.
 pub const SEARCHED_AT_ONCE: u64 = 16_384;

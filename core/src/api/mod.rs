@@ -9,23 +9,23 @@ pub mod access;
 #[cfg(not(explored))]
 pub mod aio;
 pub mod answers;
+pub mod bulk_input;
 pub mod calls;
 pub mod catalogue;
 pub mod collection;
 pub mod db;
 pub mod diff;
 pub mod engine;
-mod erasing;
+mod erasure;
+pub mod feed_position;
 pub mod find;
 pub(crate) mod guardable;
-pub mod incoming;
 pub mod info;
 pub mod leaves;
-pub mod mark;
 pub mod operation;
 pub mod operation_list;
 #[doc(hidden)]
-pub mod place;
+pub mod position;
 pub mod proofs;
 pub mod range;
 pub mod record;
@@ -38,20 +38,20 @@ pub mod watch;
 pub mod witness;
 pub mod witnessed;
 
+pub use bulk_input::BulkInput;
 pub use collection::Collection;
 pub use db::Db;
 pub use db::subjects::SubjectOptions;
 pub use diff::{Change, ChangeKind, Diff, FieldChange};
 pub use engine::{Events, Records};
 pub use find::{Explain, Find, FindQuery, IntoFilter, Page};
-pub use incoming::Incoming;
 pub use info::{BlockInfo, CollectionInfo, IndexInfo, SchemaInfo};
 pub use leaves::{VerifiedLeaf, VerifiedLeaves};
 // Programs use the module under this name too.
 #[doc(hidden)]
 pub use operation_list as operations;
 pub use operation_list::{OperationList, OperationResult, OperationResults};
-pub use place::{Event, LogBound, Place};
+pub use position::{Event, LogBound, LogPosition};
 pub use proofs::{Checked, check, check_with, unpack};
 pub use range::{IntoItem, KeyBounds, Keyed, Model};
 pub use record::{Record, RecordRef};
@@ -60,7 +60,7 @@ pub use results::{BulkCause, BulkError, BulkResult, InsertMany, Scan};
 pub use transaction::{
     CommitInfo, Transaction, TransactionCollection, TransactionFind, WrittenInfo,
 };
-pub use trust::against::AgainstReport;
+pub use trust::external_checkpoint::AgainstReport;
 pub use trust::{Observed, Trust, verifier_keys_from_file};
 pub use watch::{Stopper, Watch};
 pub use witness::{Cosigned, Witness, WitnessReply};
@@ -70,7 +70,7 @@ pub use crate::client::ConnectOptions;
 #[cfg(feature = "client")]
 pub use crate::client::reads::Reads;
 #[doc(hidden)]
-pub use crate::embedded::{each, parts, version};
+pub use crate::embedded::{group_insert, pagination, version};
 
 /// The public items of the private module `client`, under the path that programs use.
 #[cfg(feature = "client")]
@@ -78,3 +78,10 @@ pub use crate::embedded::{each, parts, version};
 pub mod remote {
     pub use crate::client::*;
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{
+    BulkInput as Incoming, LogPosition as Place, bulk_input as incoming, feed_position as mark,
+    group_insert as each, pagination as parts, position as place,
+};

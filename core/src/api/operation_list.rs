@@ -16,8 +16,8 @@ use crate::document::mistake::explain;
 use crate::error::{Error, Result, check_limit};
 use crate::host::suspension;
 use crate::limits::BATCH_RECORDS_MAX;
-use crate::shard::entry::requests::id_reused;
-use crate::text::without_mark;
+use crate::shard::entry::idempotency::id_reused;
+use crate::text::strip_bom;
 use crate::transaction::TransactionOptions;
 
 /// A list of operations to execute as one transaction.
@@ -37,19 +37,19 @@ use crate::transaction::TransactionOptions;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OperationList {
-    operations: Vec<Operation>,
+    operations: Vec<ListEntry>,
     /// Maximum size of the documents in the results.
-    held_bytes_max: Option<usize>,
+    result_bytes_max: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-struct Operation {
+struct ListEntry {
     collection: String,
-    act: Act,
+    op: RecordOp,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Act {
+enum RecordOp {
     Insert(Option<String>, Document),
     Put(String, Document, Option<u64>),
     Get(String),
@@ -90,54 +90,54 @@ impl OperationList {
     /// Parses a JSON array of `{"op": "insert|put|get", "collection", "key", "document", "expect"}`. An
     /// `invalid_argument` error names the operation, counted from 0, and the field.
     pub fn from_json(text: &str) -> Result<Self> {
-        let text = without_mark(text.as_bytes());
+        let text = strip_bom(text.as_bytes());
         let raw: Vec<&RawValue> = serde_json::from_slice(text).map_err(|error| {
             Error::invalid(format!("not a list of operations: {}", explain(text, &error)))
         })?;
         check_limit("the number of operations in a transaction", raw.len(), BATCH_RECORDS_MAX)?;
         let operations = raw.iter().enumerate().map(|(index, raw)| {
-            Operation::read(raw.get()).map_err(|error| error.within(format!("operation {index}")))
+            ListEntry::parse(raw.get()).map_err(|error| error.within(format!("operation {index}")))
         });
-        Ok(OperationList { operations: operations.collect::<Result<_>>()?, held_bytes_max: None })
+        Ok(OperationList { operations: operations.collect::<Result<_>>()?, result_bytes_max: None })
     }
 
     /// Adds an insert. Panics for a [`Model`](crate::Model) that no document can hold; pass `value.to_document()?` to get an
     /// error instead.
     pub fn insert(&mut self, collection: &str, item: impl IntoItem) {
         let (key, document) = item.into_item();
-        self.add(collection, Act::Insert(key, document));
+        self.add(collection, RecordOp::Insert(key, document));
     }
 
     /// Adds a put.
     pub fn put(&mut self, collection: &str, key: &str, document: Document, expect: Option<u64>) {
-        self.add(collection, Act::Put(key.to_owned(), document, expect));
+        self.add(collection, RecordOp::Put(key.to_owned(), document, expect));
     }
 
     /// Adds a get.
     pub fn get(&mut self, collection: &str, key: &str) {
-        self.add(collection, Act::Get(key.to_owned()));
+        self.add(collection, RecordOp::Get(key.to_owned()));
     }
 
-    fn add(&mut self, collection: &str, act: Act) {
-        self.operations.push(Operation { collection: collection.to_owned(), act });
+    fn add(&mut self, collection: &str, op: RecordOp) {
+        self.operations.push(ListEntry { collection: collection.to_owned(), op });
     }
 
     /// Limits the size of the documents in the results. Records beyond `bytes_max` have a document of zero bytes, which
-    /// [`complete`](crate::api::parts::complete) reads again. A server cannot hold 100,000 large documents in memory.
+    /// [`complete`](crate::api::pagination::complete) reads again. A server cannot hold 100,000 large documents in memory.
     #[doc(hidden)]
     pub fn holding_at_most(self, bytes_max: usize) -> Self {
-        OperationList { held_bytes_max: Some(bytes_max), ..self }
+        OperationList { result_bytes_max: Some(bytes_max), ..self }
     }
 
     /// Whether [`OperationList::holding_at_most`] was called.
     #[doc(hidden)]
     pub fn is_limited(&self) -> bool {
-        self.held_bytes_max.is_some()
+        self.result_bytes_max.is_some()
     }
 
     /// Adds the size of a record to `bytes`, the size of those before it. Releases its document if this is too much.
-    fn hold(&self, bytes: &mut usize, found: Option<&mut Record>) {
-        let (Some(bytes_max), Some(record)) = (self.held_bytes_max, found) else { return };
+    fn limit_result_bytes(&self, bytes: &mut usize, found: Option<&mut Record>) {
+        let (Some(bytes_max), Some(record)) = (self.result_bytes_max, found) else { return };
         *bytes += record.document.len_bytes();
         // The transaction's own records have no sequence number yet. They share their memory with its writes.
         if *bytes > bytes_max && record.seq > 0 {
@@ -160,44 +160,44 @@ impl OperationList {
         &self,
     ) -> impl Iterator<Item = (&'static str, &str, Option<&Document>)> {
         self.operations.iter().map(|operation| {
-            let (name, document) = match &operation.act {
-                Act::Insert(_, document) => ("insert", Some(document)),
-                Act::Put(_, document, _) => ("put", Some(document)),
-                Act::Get(_) => ("get", None),
+            let (name, document) = match &operation.op {
+                RecordOp::Insert(_, document) => ("insert", Some(document)),
+                RecordOp::Put(_, document, _) => ("put", Some(document)),
+                RecordOp::Get(_) => ("get", None),
             };
             (name, operation.collection.as_str(), document)
         })
     }
 }
 
-impl Operation {
-    fn read(text: &str) -> Result<Operation> {
+impl ListEntry {
+    fn parse(text: &str) -> Result<ListEntry> {
         let wire: Wire<'_> =
             serde_json::from_str(text).map_err(|error| Error::invalid(error.to_string()))?;
         let missing =
             |field: &str| Error::invalid(format!("{:?} needs the field {field:?}", wire.op));
-        let useless =
+        let unexpected =
             |field: &str| Error::invalid(format!("{:?} takes no field {field:?}", wire.op));
         let document = wire.document.map(|raw| Document::from_json(raw.get())).transpose()?;
         let writes = wire.op != "get";
         if !writes && document.is_some() {
-            return Err(useless("document"));
+            return Err(unexpected("document"));
         }
         if wire.op != "put" && wire.expect.is_some() {
-            return Err(useless("expect"));
+            return Err(unexpected("expect"));
         }
-        let needed = || document.clone().ok_or_else(|| missing("document"));
+        let required_document = || document.clone().ok_or_else(|| missing("document"));
         let key = || wire.key.clone().ok_or_else(|| missing("key"));
-        let act = match &wire.op[..] {
-            "insert" => Act::Insert(wire.key.clone(), needed()?),
-            "put" => Act::Put(key()?, needed()?, wire.expect),
-            "get" => Act::Get(key()?),
+        let op = match &wire.op[..] {
+            "insert" => RecordOp::Insert(wire.key.clone(), required_document()?),
+            "put" => RecordOp::Put(key()?, required_document()?, wire.expect),
+            "get" => RecordOp::Get(key()?),
             other => {
                 let detail = format!("op is {other:?}, expected \"insert\", \"put\" or \"get\"");
                 return Err(Error::invalid(detail));
             }
         };
-        Ok(Operation { collection: wire.collection, act })
+        Ok(ListEntry { collection: wire.collection, op })
     }
 }
 
@@ -225,17 +225,17 @@ impl Db {
 }
 
 /// The state of a list that is being executed.
-struct Progress {
+struct ListExecution {
     transaction: Transaction,
     /// The results of the operations so far, as [`ListEntry::execute`] returns them.
-    read: Vec<Option<Option<Record>>>,
+    results: Vec<Option<Option<Record>>>,
     /// Size of the documents in `results`.
     bytes: usize,
 }
 
-impl Progress {
+impl ListExecution {
     fn begin(transaction: Transaction) -> Self {
-        Progress { transaction, read: Vec::new(), bytes: 0 }
+        ListExecution { transaction, results: Vec::new(), bytes: 0 }
     }
 }
 
@@ -247,53 +247,53 @@ impl OperationList {
         begin: impl FnOnce() -> Result<Transaction>,
         request: Option<&RequestId>,
     ) -> Result<OperationResults> {
-        self.run_until(begin, request, |_| Ok(None))
+        self.run_or_recover(begin, request, |_| Ok(None))
     }
 
     /// Like [`OperationList::run`]. After each failed attempt, calls `recover` with the error, and ends if it returns
     /// results.
-    pub(crate) fn run_until(
+    pub(crate) fn run_or_recover(
         &self,
         begin: impl FnOnce() -> Result<Transaction>,
         request: Option<&RequestId>,
-        earlier: impl Fn(&Error) -> Result<Option<OperationResults>>,
+        recover: impl Fn(&Error) -> Result<Option<OperationResults>>,
     ) -> Result<OperationResults> {
-        let mut progress = match suspension::take() {
+        let mut progress = match suspension::take_stashed() {
             Some(progress) => progress,
-            None => Progress::begin(begin()?),
+            None => ListExecution::begin(begin()?),
         };
         // Retry until an attempt commits. A suspended call continues where it has stopped.
         let commit = loop {
-            let error = match self.carry_on(&mut progress, request) {
+            let error = match self.execute_remaining(&mut progress, request) {
                 Ok(commit) => break commit,
                 Err(error) if suspension::is_suspended() => {
-                    suspension::keep(progress);
+                    suspension::stash(progress);
                     return Err(error);
                 }
                 Err(error) => error,
             };
             progress.transaction.rollback();
-            if let Some(results) = earlier(&error)? {
+            if let Some(results) = recover(&error)? {
                 return Ok(results);
             }
             match progress.transaction.retry(error.code())? {
-                Some(next) => progress = Progress::begin(next),
+                Some(next) => progress = ListExecution::begin(next),
                 None => return Err(error),
             }
         };
         // Merge the results of the reads and the writes, in the order of the list.
         let commit = commit.expect("commit returns its info if it is asked to");
         let mut written = commit.records;
-        let mut read = progress.read.into_iter();
+        let mut read = progress.results.into_iter();
         written.reverse();
         let results = self.operations.iter().map(|operation| match read.next().flatten() {
             Some(record) => OperationResult::Read(record),
             // A result that was looked up after a lost response has its records in this order only within each
             // collection.
             None => {
-                let at =
+                let index =
                     written.iter().rposition(|record| record.collection == operation.collection);
-                OperationResult::Written(written.remove(at.expect("one for each write")))
+                OperationResult::Written(written.remove(index.expect("one for each write")))
             }
         });
         Ok(OperationResults {
@@ -304,29 +304,29 @@ impl OperationList {
     }
 
     /// Executes the operations that are left, and commits.
-    fn carry_on(
+    fn execute_remaining(
         &self,
-        progress: &mut Progress,
+        progress: &mut ListExecution,
         request: Option<&RequestId>,
     ) -> Result<Option<CommitInfo>> {
         let session = progress.transaction.session();
-        for (index, operation) in self.operations.iter().enumerate().skip(progress.read.len()) {
-            let done = operation.carry_out(session);
-            let mut done = done.map_err(|error| error.note(format!("in operation {index}")))?;
-            self.hold(&mut progress.bytes, done.as_mut().and_then(Option::as_mut));
-            progress.read.push(done);
+        for (index, operation) in self.operations.iter().enumerate().skip(progress.results.len()) {
+            let result = operation.execute(session);
+            let mut result = result.map_err(|error| error.note(format!("in operation {index}")))?;
+            self.limit_result_bytes(&mut progress.bytes, result.as_mut().and_then(Option::as_mut));
+            progress.results.push(result);
         }
         session.commit(true, request)
     }
 
     /// Formats the list as JSON, which [`OperationList::from_json`] can parse.
     pub fn to_json(&self) -> String {
-        let operations: Vec<String> = self.operations.iter().map(Operation::to_json).collect();
+        let operations: Vec<String> = self.operations.iter().map(ListEntry::to_json).collect();
         format!("[{}]", operations.join(","))
     }
 
     /// Builds the results of a repeated request from its stored commit. Its reads run again.
-    pub(crate) fn again(
+    pub(crate) fn replay(
         &self,
         commit: CommitInfo,
         get: impl Fn(&str, &str) -> Result<Option<Record>>,
@@ -336,14 +336,14 @@ impl OperationList {
         let mut bytes = 0;
         let results = self.operations.iter().map(|operation| {
             let name = &operation.collection;
-            if let Act::Get(key) = &operation.act {
+            if let RecordOp::Get(key) = &operation.op {
                 let mut found = get(name, key)?;
-                self.hold(&mut bytes, found.as_mut());
+                self.limit_result_bytes(&mut bytes, found.as_mut());
                 return Ok(OperationResult::Read(found));
             }
-            let at = written.iter().position(|record| record.collection == *name);
-            let at = at.ok_or_else(|| id_reused("it wrote other records"))?;
-            Ok(OperationResult::Written(written.remove(at)))
+            let index = written.iter().position(|record| record.collection == *name);
+            let index = index.ok_or_else(|| id_reused("it wrote other records"))?;
+            Ok(OperationResult::Written(written.remove(index)))
         });
         Ok(OperationResults {
             results: results.collect::<Result<_>>()?,
@@ -353,36 +353,36 @@ impl OperationList {
     }
 }
 
-impl Operation {
+impl ListEntry {
     fn to_json(&self) -> String {
         let quoted = |text: &str| serde_json::Value::from(text).to_string();
         let key = |key: &str| format!(",\"key\":{}", quoted(key));
-        let (op, rest) = match &self.act {
-            Act::Insert(given, document) => {
-                let given = given.as_deref().map(key).unwrap_or_default();
-                ("insert", format!("{given},\"document\":{}", document.to_json()))
+        let (op, rest) = match &self.op {
+            RecordOp::Insert(explicit_key, document) => {
+                let explicit_key = explicit_key.as_deref().map(key).unwrap_or_default();
+                ("insert", format!("{explicit_key},\"document\":{}", document.to_json()))
             }
-            Act::Put(of, document, expect) => {
+            RecordOp::Put(record_key, document, expect) => {
                 let expect = expect.map(|n| format!(",\"expect\":{n}")).unwrap_or_default();
-                ("put", format!("{},\"document\":{}{expect}", key(of), document.to_json()))
+                ("put", format!("{},\"document\":{}{expect}", key(record_key), document.to_json()))
             }
-            Act::Get(of) => ("get", key(of)),
+            RecordOp::Get(record_key) => ("get", key(record_key)),
         };
         format!("{{\"op\":\"{op}\",\"collection\":{}{rest}}}", quoted(&self.collection))
     }
 
     /// Executes the operation. Returns the record read, or `None` for a write.
-    fn carry_out(&self, session: &dyn Session) -> Result<Option<Option<Record>>> {
+    fn execute(&self, session: &dyn Session) -> Result<Option<Option<Record>>> {
         let name = &self.collection;
-        match &self.act {
-            Act::Insert(key, document) => {
+        match &self.op {
+            RecordOp::Insert(key, document) => {
                 let item = Keyed { key: key.clone(), document: document.clone() };
                 session.insert(name, item).map(|_| None)
             }
-            Act::Put(key, document, expect) => {
+            RecordOp::Put(key, document, expect) => {
                 session.put(name, key, document.clone(), *expect).map(|_| None)
             }
-            Act::Get(key) => session.get(name, key, false).map(Some),
+            RecordOp::Get(key) => session.get(name, key, false).map(Some),
         }
     }
 }
@@ -415,7 +415,7 @@ impl OperationResult {
 #[cfg(all(test, not(explored)))]
 mod tests {
     use super::*;
-    use crate::api::parts;
+    use crate::api::pagination;
     use crate::{CollectionOptions, doc};
 
     #[test]
@@ -451,7 +451,7 @@ mod tests {
             assert_eq!(released.document.len_bytes(), 0, "{attempt}");
             // The results show the revision that the list has read.
             events.put("e-1", doc! { "text": "y".repeat(1000) }, None).unwrap();
-            let complete = |result| parts::complete(db.database(), result).unwrap();
+            let complete = |result| pagination::complete(db.database(), result).unwrap();
             let results: Vec<OperationResult> = done.results.into_iter().map(complete).collect();
             assert_eq!(results[1], results[2], "{attempt}");
             let own = matches!(&results[3], OperationResult::Read(Some(own)) if own.key == "e-2");
@@ -461,9 +461,9 @@ mod tests {
         // A name can be used again by another log.
         let released = run(&limited).results.remove(2);
         db.drop_collection("events", false).unwrap();
-        assert!(parts::complete(db.database(), released.clone()).is_err());
+        assert!(pagination::complete(db.database(), released.clone()).is_err());
         let events = db.create_collection("events", Default::default()).unwrap();
         events.insert_many((0..9).map(|n| doc! { "n": n })).unwrap();
-        assert!(parts::complete(db.database(), released).is_err());
+        assert!(pagination::complete(db.database(), released).is_err());
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::access::{AUDIT_NAME, AuditLog, Event, Outcome};
+use crate::access::{AUDIT_NAME, AuditEvent, AuditLog, AuditOutcome};
 use crate::api::Db;
 use crate::api::record::Record;
 use crate::database::Database;
@@ -12,7 +12,7 @@ use crate::database::proofs::keyring::{KeyPair, KeySource, OVERLAP_DEFAULT};
 use crate::document::{Document, Object};
 use crate::error::{Code, Error, Result};
 use crate::proof::{
-    Assessment, CheckOptions, CoseStanding, Progress, Reader, Receipt, Replacement, Verdict,
+    Assessment, CheckOptions, CoseStatus, Progress, Reader, Receipt, Replacement, Verdict,
     VerifierKey, VerifierKeys,
 };
 
@@ -64,9 +64,9 @@ impl Checked {
             witnesses: verdict.witnesses.len(),
             body_matches: verdict.body_matches,
             cose: match verdict.cose {
-                CoseStanding::Absent => "absent",
-                CoseStanding::PathHolds => "path_holds",
-                CoseStanding::Signed => "signed",
+                CoseStatus::Absent => "absent",
+                CoseStatus::PathHolds => "path_holds",
+                CoseStatus::Signed => "signed",
             },
             block: verdict.block.map(|header| header.id),
             since: verdict.since.map(progress_word),
@@ -100,7 +100,7 @@ impl Checked {
         if let Some(fields) = record.as_object_mut().filter(|_| !self.body_matches) {
             fields.remove("document");
         }
-        let shown = Shown {
+        let output = Shown {
             collection: &self.collection,
             origin: &self.origin,
             in_the_log: true,
@@ -114,7 +114,7 @@ impl Checked {
             record,
             assessment: &self.assessment,
         };
-        serde_json::to_string(&shown).expect("strings and numbers always serialize")
+        serde_json::to_string(&output).expect("strings and numbers always serialize")
     }
 }
 
@@ -175,17 +175,17 @@ pub fn unpack(receipt: &[u8]) -> Result<Vec<(&'static str, Vec<u8>)>> {
 
 /// Records an operation on the database's files in the audit log, if there is one. The event names no user,
 /// because anyone who can write the files can run the operation.
-fn recorded(
+fn with_audit_log(
     database: &Arc<Database>,
     operation: &str,
     object: Option<&str>,
-    act: impl FnOnce() -> Result<()>,
+    body: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
     if database.shard.snapshot().by_name(AUDIT_NAME).is_err() {
-        return act();
+        return body();
     }
-    let event = Event::new(None, operation, Outcome::Begun);
-    AuditLog::new(database).recorded(&Event { object, ..event }, act)
+    let event = AuditEvent::new(None, operation, AuditOutcome::Begun);
+    AuditLog::new(database).run_audited(&AuditEvent { object, ..event }, body)
 }
 
 impl Db {
@@ -227,16 +227,20 @@ impl Db {
     /// also sign.
     pub fn rotate_key_with(&self, source: &KeySource, overlap: std::time::Duration) -> Result<()> {
         let database = self.embedded()?;
-        recorded(database, "rotate_key", None, || database.keys().rotate(source, overlap).map(drop))
+        with_audit_log(database, "rotate_key", None, || {
+            database.keys().rotate(source, overlap).map(drop)
+        })
     }
 
     /// Revokes an old key by its id (eight hexadecimal digits). For each log, the key's signatures remain
     /// valid up to the size that was signed so far. Later ones must not be trusted.
     pub fn revoke_key(&self, id: &str) -> Result<()> {
-        let wrong =
+        let invalid_id =
             || Error::invalid(format!("invalid key id {id:?}; use eight hexadecimal digits"));
-        let id = u32::from_str_radix(id, 16).map_err(|_| wrong())?;
+        let id = u32::from_str_radix(id, 16).map_err(|_| invalid_id())?;
         let database = self.embedded()?;
-        recorded(database, "revoke_key", Some(&format!("{id:08x}")), || database.keys().revoke(id))
+        with_audit_log(database, "revoke_key", Some(&format!("{id:08x}")), || {
+            database.keys().revoke(id)
+        })
     }
 }

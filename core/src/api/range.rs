@@ -5,8 +5,8 @@ use std::time::SystemTime;
 
 use serde::Serialize;
 
-use crate::api::incoming::Incoming;
-use crate::api::place::LogBound;
+use crate::api::bulk_input::BulkInput;
+use crate::api::position::LogBound;
 use crate::api::record::Record;
 use crate::api::results::BulkResult;
 use crate::document::{Document, Timestamp};
@@ -170,7 +170,7 @@ impl Keyed {
         Keyed { key, document }
     }
 
-    pub(crate) fn try_of(item: impl IntoItem) -> Result<Self> {
+    pub(crate) fn try_from_item(item: impl IntoItem) -> Result<Self> {
         let (key, document) = item.try_into_item()?;
         Ok(Keyed { key, document })
     }
@@ -183,16 +183,16 @@ impl IntoItem for Keyed {
 }
 
 /// The input of a bulk insert. It ends before the first item that cannot be converted.
-pub(crate) struct Converted<I> {
+pub(crate) struct ItemConverter<I> {
     items: I,
     /// The number of items that were converted.
     count: u64,
     failure: Option<Error>,
 }
 
-impl<I> Converted<I> {
+impl<I> ItemConverter<I> {
     pub fn new(items: I) -> Self {
-        Converted { items, count: 0, failure: None }
+        ItemConverter { items, count: 0, failure: None }
     }
 
     /// Returns the result of the insert, or the error that has ended its input.
@@ -205,17 +205,17 @@ impl<I> Converted<I> {
     }
 }
 
-impl<I: Iterator<Item: IntoItem>> Iterator for Converted<I> {
-    type Item = Incoming;
+impl<I: Iterator<Item: IntoItem>> Iterator for ItemConverter<I> {
+    type Item = BulkInput;
 
-    fn next(&mut self) -> Option<Incoming> {
+    fn next(&mut self) -> Option<BulkInput> {
         if self.failure.is_some() {
             return None;
         }
-        match Keyed::try_of(self.items.next()?) {
+        match Keyed::try_from_item(self.items.next()?) {
             Ok(item) => {
                 self.count += 1;
-                Some(Incoming::Item(item))
+                Some(BulkInput::Item(item))
             }
             Err(error) => {
                 self.failure = Some(error);

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use serde::ser::{Serialize, SerializeMap, SerializeStruct, Serializer};
 
 use crate::api::find::Page;
-use crate::api::place::{Event, LogBound};
+use crate::api::position::{Event, LogBound};
 use crate::document::{Document, DocumentRef, Timestamp};
 use crate::error::{Code, Error, Result};
-use crate::ledger::{BorrowedBody, BorrowedLeaf, Slot, StoredLeaf};
+use crate::ledger::{BodySlot, BorrowedBody, BorrowedLeaf, StoredLeaf};
 use crate::proof::{Leaf, LeafKind};
-pub(crate) use crate::query::source::transaction_id;
-use crate::query::{Encoded, Projection, Provenance, TransactionId};
+pub(crate) use crate::query::source::format_transaction_id;
+use crate::query::{EncodedRecord, Projection, Provenance, TransactionId};
 use crate::transaction::PROVISIONAL_SEQ;
 
 /// A committed document with its key and its position in the collection's log. With serde, it has the form of
@@ -47,11 +47,11 @@ impl Record {
             return Ok(None);
         }
         // The record takes over the reference to the document.
-        let body = match std::mem::replace(&mut leaf.slot, Slot::Skipped) {
-            Slot::Live { body, .. } => Some(body),
+        let body = match std::mem::replace(&mut leaf.slot, BodySlot::Skipped) {
+            BodySlot::Live { body, .. } => Some(body),
             _ => None,
         };
-        Record::with_body(collection, &leaf.borrowed(), body).map(Some)
+        Record::with_body(collection, &leaf.as_borrowed(), body).map(Some)
     }
 
     /// The record of a leaf that a proof has shown.
@@ -64,7 +64,7 @@ impl Record {
             revision: leaf.revision.unwrap_or(1),
             timestamp: Timestamp::from_micros(leaf.time_us),
             schema: leaf.schema.filter(|version| *version > 0),
-            transaction: leaf.txn.as_deref().map(transaction_id),
+            transaction: leaf.txn.as_deref().map(format_transaction_id),
             actor: leaf.actor.clone(),
             document,
         }
@@ -72,18 +72,22 @@ impl Record {
 
     /// [`Record::from_leaf`] for the leaf that a lookup of `key` has found. Its key need not be checked as a text then.
     #[inline]
-    pub(crate) fn found(collection: &str, key: &str, leaf: StoredLeaf) -> Result<Option<Record>> {
+    pub(crate) fn from_lookup(
+        collection: &str,
+        key: &str,
+        leaf: StoredLeaf,
+    ) -> Result<Option<Record>> {
         let is_record =
             leaf.kind == LeafKind::Record && leaf.key.as_deref() == Some(key.as_bytes());
         match leaf.slot {
-            Slot::Live { body, .. } if is_record => Ok(Some(Record {
+            BodySlot::Live { body, .. } if is_record => Ok(Some(Record {
                 collection: collection.to_owned(),
                 key: key.to_owned(),
                 seq: leaf.seq,
                 revision: leaf.revision.unwrap_or(1),
                 timestamp: Timestamp::from_micros(leaf.time_us),
                 schema: leaf.schema.filter(|version| *version > 0),
-                transaction: leaf.txn.as_deref().map(transaction_id),
+                transaction: leaf.txn.as_deref().map(format_transaction_id),
                 actor: leaf.actor,
                 document: Document::from_trusted(body),
             })),
@@ -102,7 +106,7 @@ impl Record {
 
     fn with_body(collection: &str, leaf: &BorrowedLeaf<'_>, body: Option<Bytes>) -> Result<Record> {
         // An erasure can have removed the key too.
-        let body = body.ok_or_else(|| erased(leaf.seq))?;
+        let body = body.ok_or_else(|| erased_error(leaf.seq))?;
         let key = key_of(leaf)?;
         Ok(Record {
             collection: collection.to_owned(),
@@ -111,7 +115,7 @@ impl Record {
             revision: leaf.revision.unwrap_or(1),
             timestamp: Timestamp::from_micros(leaf.time_us),
             schema: leaf.schema.filter(|version| *version > 0),
-            transaction: leaf.txn.map(transaction_id),
+            transaction: leaf.txn.map(format_transaction_id),
             actor: leaf.actor.map(str::to_owned),
             document: Document::from_trusted(body),
         })
@@ -119,10 +123,13 @@ impl Record {
 
     /// [`Record::from_leaf`] for reads within a transaction. The transaction's own records have no sequence
     /// number or commit time yet, so both are set to 0.
-    pub(crate) fn within(collection: &str, leaf: StoredLeaf) -> Result<Option<Record>> {
-        let is_own = leaf.seq >= PROVISIONAL_SEQ;
+    pub(crate) fn from_transaction_leaf(
+        collection: &str,
+        leaf: StoredLeaf,
+    ) -> Result<Option<Record>> {
+        let is_uncommitted = leaf.seq >= PROVISIONAL_SEQ;
         let mut record = Record::from_leaf(collection, leaf)?;
-        if let Some(record) = record.as_mut().filter(|_| is_own) {
+        if let Some(record) = record.as_mut().filter(|_| is_uncommitted) {
             record.seq = 0;
             record.timestamp = Timestamp::from_micros(0);
         }
@@ -130,25 +137,25 @@ impl Record {
     }
 
     /// Reduces the document to the fields of `projection`.
-    pub(crate) fn showing(mut self, projection: &Projection) -> Result<Record> {
+    pub(crate) fn project(mut self, projection: &Projection) -> Result<Record> {
         if !projection.is_all() {
-            let shown = projection.apply(&self.document.try_to_object()?);
-            self.document = Document::from_value(&shown)?;
+            let projected = projection.apply(&self.document.try_to_object()?);
+            self.document = Document::from_value(&projected)?;
         }
         Ok(self)
     }
 
     /// The record in the form that filters, sorts and groups read.
     #[doc(hidden)]
-    pub fn encoded(&self) -> Encoded<'_> {
+    pub fn encoded(&self) -> EncodedRecord<'_> {
         let provenance = Provenance {
             revision: self.revision,
             actor: self.actor.as_deref(),
-            transaction: self.transaction.as_deref().map(TransactionId::Shown),
+            transaction: self.transaction.as_deref().map(TransactionId::Text),
         };
         let seq = self.seq;
         let time_us = self.timestamp.micros();
-        Encoded { key: &self.key, seq, time_us, provenance, document: &self.document }
+        EncodedRecord { key: &self.key, seq, time_us, provenance, document: &self.document }
     }
 
     /// The cursor of this record. A feed of its collection that begins after this cursor continues with the next record.
@@ -282,8 +289,8 @@ pub struct RecordRef<'a> {
 impl<'a> RecordRef<'a> {
     /// Converts a leaf that must be a record, because a key refers to it.
     #[inline(always)]
-    pub(crate) fn of_leaf(collection: &'a str, leaf: &BorrowedLeaf<'a>) -> Result<RecordRef<'a>> {
-        let BorrowedBody::Live { body, .. } = leaf.body else { return Err(erased(leaf.seq)) };
+    pub(crate) fn from_leaf(collection: &'a str, leaf: &BorrowedLeaf<'a>) -> Result<RecordRef<'a>> {
+        let BorrowedBody::Live { body, .. } = leaf.body else { return Err(erased_error(leaf.seq)) };
         let key = key_of(leaf)?;
         Ok(RecordRef {
             collection,
@@ -292,7 +299,7 @@ impl<'a> RecordRef<'a> {
             revision: leaf.revision.unwrap_or(1),
             timestamp: Timestamp::from_micros(leaf.time_us),
             schema: leaf.schema.filter(|version| *version > 0),
-            transaction: leaf.txn.map(|id| Cow::Owned(transaction_id(id))),
+            transaction: leaf.txn.map(|id| Cow::Owned(format_transaction_id(id))),
             actor: leaf.actor,
             document: DocumentRef::from_trusted(body),
         })
@@ -342,7 +349,7 @@ fn key_of<'a>(leaf: &BorrowedLeaf<'a>) -> Result<&'a str> {
 }
 
 #[cold]
-fn erased(seq: u64) -> Error {
+fn erased_error(seq: u64) -> Error {
     let detail = format!("the record at seq {seq} was erased; its leaf and proofs remain");
     Error::new(Code::Erased, detail)
 }

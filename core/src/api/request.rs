@@ -47,7 +47,7 @@ impl RequestId {
     }
 
     /// Adds the hash of the request's content.
-    pub(crate) fn of_content(self, parts: &[&[u8]]) -> Self {
+    pub(crate) fn with_content_hash(self, parts: &[&[u8]]) -> Self {
         let mut hasher = Xxh3Default::new();
         for part in parts {
             hasher.update(&(part.len() as u64).to_le_bytes());
@@ -58,16 +58,16 @@ impl RequestId {
 
     /// The id for a user-chosen `name`, valid for `caller` only.
     pub fn named(caller: &str, name: &str) -> Self {
-        RequestId::new(lane_of(caller, name.as_bytes()), 0, NAMED_KEEP_SECONDS)
+        RequestId::new(derive_slot(caller, name.as_bytes()), 0, NAMED_KEEP_SECONDS)
     }
 
     /// Restricts the id to one caller. No other caller gets its response, even with the same slot and number.
     pub fn by(self, caller: &str) -> Self {
-        RequestId { lane: lane_of(caller, &self.lane), ..self }
+        RequestId { lane: derive_slot(caller, &self.lane), ..self }
     }
 }
 
-fn lane_of(caller: &str, name: &[u8]) -> [u8; 16] {
+fn derive_slot(caller: &str, name: &[u8]) -> [u8; 16] {
     let mut hasher = Sha256::new();
     hasher.update((caller.len() as u64).to_le_bytes());
     hasher.update(caller);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::api::engine::{Engine, Records};
-use crate::api::place::LogBound;
+use crate::api::position::LogBound;
 use crate::api::record::{Record, RecordRef};
 use crate::error::{Code, Error, Reason, Result};
 use crate::shard::read::KeyRange;

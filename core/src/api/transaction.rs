@@ -1,7 +1,7 @@
 //! Transactions of the public API. A caller begins and ends one explicitly, or passes a function, which runs
 //! again if its transaction was aborted.
 
-mod order;
+mod write_order;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::db::Db;
 use crate::api::engine::{Records, Session};
 use crate::api::find::{FindQuery, IntoFilter, query_methods};
-use crate::api::place::LogBound;
+use crate::api::position::LogBound;
 use crate::api::range::{IntoItem, KeyBounds, Keyed};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
@@ -19,11 +19,13 @@ use crate::error::{Code, Error, Result};
 use crate::host::suspension;
 use crate::query::Aggregate;
 use crate::shard::read::KeyRange;
-pub use crate::transaction::locks::Running;
-use crate::transaction::{Commit, CommittedRecord, TransactionOptions, TransactionState};
+pub use crate::transaction::locks::EnclosingTransactions;
+use crate::transaction::{
+    CommittedRecord, CommittedTransaction, TransactionOptions, TransactionState,
+};
 
 #[doc(hidden)]
-pub use order::WriteOrder;
+pub use write_order::WriteOrder;
 
 /// An open transaction. Dropping it rolls it back. It can be used from any thread, for one call at a time.
 ///
@@ -57,7 +59,7 @@ pub struct Transaction {
     retries: Retries,
     /// The order in which the collections were written, for sorting the records in the result of
     /// the commit. It is locked after a write has succeeded, and not during the write.
-    written: Mutex<WriteOrder>,
+    write_order: Mutex<WriteOrder>,
 }
 
 /// The result of a commit.
@@ -85,7 +87,7 @@ pub struct WrittenInfo {
 }
 
 impl CommitInfo {
-    pub(crate) fn of(transaction: String, commit: Commit) -> Self {
+    pub(crate) fn from_commit(transaction: String, commit: CommittedTransaction) -> Self {
         CommitInfo {
             transaction,
             timestamp: commit.time_us.map(|us| Timestamp::from_micros(us).to_string()),
@@ -151,7 +153,7 @@ impl Db {
         options: TransactionOptions,
         mut body: impl FnMut(&Transaction) -> Result<T>,
     ) -> Result<T> {
-        self.run_function(options, &mut body, |error| Some(error.code()))
+        self.run_with_retries(options, &mut body, |error| Some(error.code()))
     }
 
     /// Like [`Db::transaction`], for a function that returns the program's own type of error. The function runs again only
@@ -200,11 +202,11 @@ impl Db {
         options: TransactionOptions,
         mut body: impl FnMut(&Transaction) -> Result<T, E>,
     ) -> Result<T, E> {
-        self.run_function(options, &mut body, |_| None)
+        self.run_with_retries(options, &mut body, |_| None)
     }
 
     /// Runs `body` in transactions until one commits or its error is final.
-    fn run_function<T, E: From<Error>>(
+    fn run_with_retries<T, E: From<Error>>(
         &self,
         options: TransactionOptions,
         body: &mut impl FnMut(&Transaction) -> Result<T, E>,
@@ -216,7 +218,7 @@ impl Db {
             Ok(value)
         };
         // The function must not run again because of a wait, so it blocks the thread.
-        suspension::blocking(|| self.begin(options)?.retried(attempt, code_of))
+        suspension::blocking(|| self.begin(options)?.retry_loop(attempt, code_of))
     }
 }
 
@@ -231,11 +233,11 @@ impl Transaction {
     /// Creates the first attempt from a session that was begun with `options`.
     pub(crate) fn of(session: Box<dyn Session>, options: TransactionOptions) -> Self {
         let retries = Retries::begin(session.pace(), options.timeout_ms);
-        Transaction::attempt(session, retries)
+        Transaction::with_retries(session, retries)
     }
 
-    fn attempt(session: Box<dyn Session>, retries: Retries) -> Self {
-        Transaction { session, retries, written: Mutex::default() }
+    fn with_retries(session: Box<dyn Session>, retries: Retries) -> Self {
+        Transaction { session, retries, write_order: Mutex::default() }
     }
 
     /// The session that executes the calls.
@@ -245,7 +247,7 @@ impl Transaction {
 
     /// Runs `attempt` on this transaction, and again on a new one after an abort. `code_of` returns the code of an error
     /// of BlockDB.
-    pub(crate) fn retried<T, E: From<Error>>(
+    pub(crate) fn retry_loop<T, E: From<Error>>(
         self,
         mut attempt: impl FnMut(&Transaction) -> Result<T, E>,
         code_of: fn(&E) -> Option<Code>,
@@ -279,26 +281,26 @@ impl Transaction {
         // These steps must not run again because of a wait.
         suspension::blocking(|| {
             self.rollback();
-            let is_wanted = self.session.was_aborted() || code.is_some_and(is_abort);
-            if !is_wanted || self.state() == TransactionState::Committed {
+            let should_retry = self.session.was_aborted() || code.is_some_and(is_abort);
+            if !should_retry || self.state() == TransactionState::Committed {
                 return Ok(None);
             }
             let Some(retries) = self.retries.after_abort() else { return Ok(None) };
-            Ok(Some(Transaction::attempt(self.session.again()?, retries)))
+            Ok(Some(Transaction::with_retries(self.session.again()?, retries)))
         })
     }
 
     /// Runs the transaction's function on this thread. Until it returns, the engine refuses calls of this
     /// thread outside the transaction that would wait for the transaction's locks.
     pub(crate) fn run<T>(&self, function: impl FnOnce() -> T) -> T {
-        struct Left<'t>(&'t Transaction);
-        impl Drop for Left<'_> {
+        struct LeaveGuard<'t>(&'t Transaction);
+        impl Drop for LeaveGuard<'_> {
             fn drop(&mut self) {
                 self.0.leave();
             }
         }
         self.enter();
-        let _left = Left(self);
+        let _guard = LeaveGuard(self);
         function()
     }
 
@@ -319,12 +321,12 @@ impl Transaction {
 
     /// Returns the list of running functions for the function of this transaction: the list of the current
     /// thread and this transaction. It is for asynchronous functions, which do not run on one thread. Run each
-    /// call of the function with [`Running::within`].
+    /// call of the function with [`EnclosingTransactions::within`].
     #[cfg_attr(doc, doc(hidden))]
-    pub fn inside(&self) -> Running {
-        Running::here().within(|| {
+    pub fn inside(&self) -> EnclosingTransactions {
+        EnclosingTransactions::here().within(|| {
             self.enter();
-            Running::here()
+            EnclosingTransactions::here()
         })
     }
 
@@ -347,7 +349,7 @@ impl Transaction {
     pub fn collection<'t>(&'t self, name: &str) -> TransactionCollection<'t> {
         TransactionCollection {
             session: &*self.session,
-            written: &self.written,
+            write_order: &self.write_order,
             name: name.to_owned(),
         }
     }
@@ -361,25 +363,25 @@ impl Transaction {
     /// [`Transaction::commit`] for callers that only borrow the transaction, such as bindings.
     #[cfg_attr(doc, doc(hidden))]
     pub fn commit_now(&self) -> Result<CommitInfo> {
-        self.commit_as(None)
+        self.commit_with_id(None)
     }
 
     /// [`Transaction::commit`] with the request id `id`. [`Db::committed`] returns the result later.
     pub fn commit_once(&self, id: &RequestId) -> Result<CommitInfo> {
-        self.commit_as(Some(id))
+        self.commit_with_id(Some(id))
     }
 
-    fn commit_as(&self, request: Option<&RequestId>) -> Result<CommitInfo> {
+    fn commit_with_id(&self, request: Option<&RequestId>) -> Result<CommitInfo> {
         let info = self.session.commit(true, request)?;
         let info = info.expect("commit returns its info if it is asked to");
         // A client may have repeated the commit, and received the stored result.
-        Ok(self.written.lock().restore(info))
+        Ok(self.write_order.lock().restore(info))
     }
 
     /// The order of the writes so far, for a server that answers repeated commits.
     #[doc(hidden)]
     pub fn write_order(&self) -> WriteOrder {
-        self.written.lock().clone()
+        self.write_order.lock().clone()
     }
 
     /// Like [`Transaction::commit_once`], but the result may lack the records. In a cluster with several groups this is faster.
@@ -393,7 +395,7 @@ impl Transaction {
     #[cfg_attr(doc, doc(hidden))]
     pub fn again(&self) -> Result<Transaction> {
         let session = suspension::blocking(|| self.session.again())?;
-        Ok(Transaction::attempt(session, self.retries.clone()))
+        Ok(Transaction::with_retries(session, self.retries.clone()))
     }
 
     /// Rolls the transaction back. A second call does nothing.
@@ -409,7 +411,7 @@ pub struct TransactionCollection<'t> {
     /// The session of the transaction, which executes the calls.
     session: &'t dyn Session,
     /// The write order of the transaction. Each successful write adds to it.
-    written: &'t Mutex<WriteOrder>,
+    write_order: &'t Mutex<WriteOrder>,
     /// The collection that each call names.
     name: String,
 }
@@ -417,8 +419,8 @@ pub struct TransactionCollection<'t> {
 impl<'t> TransactionCollection<'t> {
     /// Inserts a document under a new key, as [`Collection::insert`](crate::Collection::insert) does. Returns the key.
     pub fn insert(&self, item: impl IntoItem) -> Result<String> {
-        let key = self.session.insert(&self.name, Keyed::try_of(item)?)?;
-        self.written.lock().add(&self.name);
+        let key = self.session.insert(&self.name, Keyed::try_from_item(item)?)?;
+        self.write_order.lock().add(&self.name);
         Ok(key)
     }
 
@@ -426,7 +428,7 @@ impl<'t> TransactionCollection<'t> {
     /// includes revisions that the transaction has written.
     pub fn put(&self, key: &str, document: Document, expect: Option<u64>) -> Result<String> {
         let key = self.session.put(&self.name, key, document, expect)?;
-        self.written.lock().add(&self.name);
+        self.write_order.lock().add(&self.name);
         Ok(key)
     }
 
@@ -477,7 +479,7 @@ impl<'t> TransactionCollection<'t> {
     /// Groups records, as [`Collection::aggregate`](crate::Collection::aggregate) does. It reads all records that match, and a
     /// server sends the needed fields of them to the client.
     pub fn aggregate(&self, query: &Aggregate) -> Result<Vec<Document>> {
-        refuse_past(
+        refuse_historical(
             LogBound::moment(query.as_of.as_deref(), query.as_of_seq)?,
             query.all_revisions,
         )?;
@@ -486,7 +488,7 @@ impl<'t> TransactionCollection<'t> {
 }
 
 /// Refuses a query for an earlier moment or for all revisions, because all reads of a transaction see one state.
-fn refuse_past(as_of: LogBound, all_revisions: bool) -> Result<()> {
+fn refuse_historical(as_of: LogBound, all_revisions: bool) -> Result<()> {
     match as_of {
         LogBound::Open if all_revisions => Err(Error::invalid(
             "a transaction cannot search all revisions; make this call outside of it",
@@ -511,7 +513,7 @@ impl TransactionFind<'_> {
 
     /// Returns an iterator that reads records on demand.
     pub fn iter(&self) -> Result<Records> {
-        refuse_past(self.query.as_of, self.query.all_revisions)?;
+        refuse_historical(self.query.as_of, self.query.all_revisions)?;
         if self.query.skip == 0 {
             return self.session.find(&self.name, &self.query);
         }
@@ -519,17 +521,21 @@ impl TransactionFind<'_> {
         let limit = self.query.search_limit();
         let query = FindQuery { skip: 0, limit, ..self.query.clone() };
         let mut skip = self.query.skip;
-        let is_wanted = move |record: &Result<Record>| {
+        let is_after_skip = move |record: &Result<Record>| {
             let is_skipped = skip > 0 && record.is_ok();
             skip -= u64::from(is_skipped);
             !is_skipped
         };
-        Ok(Box::new(self.session.find(&self.name, &query)?.filter(is_wanted)))
+        Ok(Box::new(self.session.find(&self.name, &query)?.filter(is_after_skip)))
     }
 
     /// Counts the records that match. `skip` and `limit` are ignored.
     pub fn count(&self) -> Result<u64> {
-        refuse_past(self.query.as_of, self.query.all_revisions)?;
+        refuse_historical(self.query.as_of, self.query.all_revisions)?;
         self.session.count(&self.name, &self.query)
     }
 }
+
+// Programs for version 0.1 use this name.
+#[doc(hidden)]
+pub use self::EnclosingTransactions as Running;

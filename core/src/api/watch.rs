@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::api::engine::Follow;
-use crate::api::place::Event;
+use crate::api::engine::ChangeFeed;
+use crate::api::position::Event;
 use crate::error::{Code, Result};
 use crate::host::suspension;
 
 /// Timeout of one call to the feed. The iterator repeats the call until an event arrives.
-const WAIT: Duration = Duration::from_secs(60);
+const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of events in a page.
 const PAGE_EVENTS: usize = 256;
 /// Size of the documents at which a page ends, in bytes.
@@ -19,7 +19,7 @@ const PAGE_BYTES: usize = 256 << 10;
 /// Returns events as they are committed. As an iterator, it ends when it is stopped, when the database is
 /// closed, or after an error.
 pub struct Watch {
-    follow: Option<Box<dyn Follow>>,
+    feed: Option<Box<dyn ChangeFeed>>,
 }
 
 /// Ends a [`Watch`] from another thread, also while it waits there.
@@ -57,8 +57,8 @@ impl std::fmt::Debug for Stopper {
 }
 
 impl Watch {
-    pub(crate) fn new(follow: Box<dyn Follow>) -> Self {
-        Watch { follow: Some(follow) }
+    pub(crate) fn new(feed: Box<dyn ChangeFeed>) -> Self {
+        Watch { feed: Some(feed) }
     }
 
     /// Returns a handle that ends this watch from another thread. With it, the reader needs no short
@@ -75,13 +75,13 @@ impl Watch {
     /// # Ok::<(), blockdb::Error>(())
     /// ```
     pub fn stopper(&self) -> Option<Stopper> {
-        self.follow.as_ref().map(|follow| follow.stopper())
+        self.feed.as_ref().map(|feed| feed.stopper())
     }
 
     /// Returns the next event. Returns `None` if none was committed within `timeout`, or if the watch was
     /// stopped. Errors: `closed`; `collection_not_found` after the collection was dropped.
     pub fn next_within(&mut self, timeout: Duration) -> Result<Option<Event>> {
-        if let Some(follow) = &mut self.follow { follow.next(timeout) } else { Ok(None) }
+        if let Some(feed) = &mut self.feed { feed.next(timeout) } else { Ok(None) }
     }
 
     /// Waits for the next event, at most for `timeout`. Returns it with the following events that are available,
@@ -106,13 +106,13 @@ impl Iterator for Watch {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let follow = self.follow.as_mut()?;
-            match suspension::blocking(|| follow.next(WAIT)) {
-                Ok(None) if follow.stopper().is_stopped() => self.follow = None,
+            let feed = self.feed.as_mut()?;
+            match suspension::blocking(|| feed.next(POLL_TIMEOUT)) {
+                Ok(None) if feed.stopper().is_stopped() => self.feed = None,
                 Ok(None) => continue,
                 Ok(Some(event)) => return Some(Ok(event)),
                 Err(error) => {
-                    self.follow = None;
+                    self.feed = None;
                     return (error.code() != Code::Closed).then_some(Err(error));
                 }
             }

@@ -8,7 +8,7 @@ mod recipient;
 
 use std::time::Duration;
 
-pub use self::recipient::{Made, Recipient};
+pub use self::recipient::{IssuedProof, Recipient};
 use crate::api::collection::Collection;
 use crate::api::operation::witnesses::LastCosigned;
 use crate::api::trust::Trust;
@@ -19,23 +19,24 @@ use crate::proof::timestamp::is_timestamp;
 use crate::proof::{Checkpoint, ConsistencyProof, Note, VerifiedCheckpoint, VerifierKeys};
 
 /// A server sends a new checkpoint to its witnesses within a second or two.
-const WAIT_US: u64 = 8_000_000;
-const LOOK: Duration = Duration::from_millis(200);
+const WITNESS_TIMEOUT_US: u64 = 8_000_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits for witnesses, with one time limit for all checkpoints that were signed before it began.
 #[derive(Debug)]
 pub struct WitnessWait {
     host: Host,
-    until_us: u64,
-    is_served: bool,
+    deadline_us: u64,
+    has_server: bool,
 }
 
 impl WitnessWait {
     /// Begins the time limit. `is_served` is false if no server runs that would ask the witnesses.
-    pub fn begin(is_served: bool) -> Self {
+    pub fn begin(has_server: bool) -> Self {
         let host = Host::real();
-        let until_us = host.clock.monotonic_us() + if is_served { WAIT_US } else { 0 };
-        WitnessWait { host, until_us, is_served }
+        let deadline_us =
+            host.clock.monotonic_us() + if has_server { WITNESS_TIMEOUT_US } else { 0 };
+        WitnessWait { host, deadline_us, has_server }
     }
 
     /// Waits until the witnesses that `keys` require have signed all leaves of `checkpoint`.
@@ -47,12 +48,12 @@ impl WitnessWait {
         checkpoint: &Checkpoint,
     ) -> Result<()> {
         loop {
-            let is_last = self.host.clock.monotonic_us() >= self.until_us;
+            let is_last = self.host.clock.monotonic_us() >= self.deadline_us;
             match require_witnessed(collection, keys, checkpoint) {
                 Err(error) if error.code() == Code::Unverified && !is_last => {
-                    std::thread::sleep(LOOK)
+                    std::thread::sleep(POLL_INTERVAL)
                 }
-                ended => return ended,
+                result => return result,
             }
         }
     }
@@ -60,7 +61,7 @@ impl WitnessWait {
 
 /// The result of [`WitnessWait::for_proof`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waited {
+pub enum WitnessWaitOutcome {
     /// Witnesses have signed the proof, or none are asked.
     Needless,
     /// They have signed its leaves meanwhile, so the same request now gets their signatures.
@@ -72,16 +73,20 @@ pub enum Waited {
 impl WitnessWait {
     /// Waits for the witnesses that have signed earlier checkpoints, if the checkpoint `note` of a new proof lacks them. The maker
     /// of a proof need not know their keys, so nothing is verified.
-    pub fn for_proof(&self, collection: &Collection, note: &str) -> Result<Waited> {
+    pub fn for_proof(&self, collection: &Collection, note: &str) -> Result<WitnessWaitOutcome> {
         let (size, has_witness) = size_and_witness(note)?;
-        if has_witness || !self.is_served {
-            return Ok(Waited::Needless);
+        if has_witness || !self.has_server {
+            return Ok(WitnessWaitOutcome::Needless);
         }
-        Ok(match (Recipient { keys: None, is_served: true }).wait(self, collection, size)? {
-            None => Waited::Needless,
-            Some(signed) if signed >= size => Waited::Signed,
-            Some(_) => Waited::TooLong,
-        })
+        Ok(
+            match (Recipient { keys: None, is_served: true })
+                .await_cosignatures(self, collection, size)?
+            {
+                None => WitnessWaitOutcome::Needless,
+                Some(signed) if signed >= size => WitnessWaitOutcome::Signed,
+                Some(_) => WitnessWaitOutcome::TooLong,
+            },
+        )
     }
 }
 
@@ -105,7 +110,7 @@ pub fn require_witnessed(
         return Ok(());
     }
     let witnessed = witnessed_size(collection, keys, verified)?;
-    require(collection, keys, witnessed, verified.size)
+    require_size(collection, keys, witnessed, verified.size)
 }
 
 /// Checks that the witnesses have signed the leaf `seq`, which `trust` has just verified.
@@ -118,12 +123,12 @@ pub(super) fn require_leaf(collection: &Collection, trust: &Trust, seq: u64) -> 
             witnessed = common_size(collection, held.checkpoint(), &cosigned)?;
         }
     }
-    require(collection, trust.keys(), witnessed, seq + 1)
+    require_size(collection, trust.keys(), witnessed, seq + 1)
 }
 
 /// The last position of a scan: `until` if the witnesses have signed it, and without `until` the last leaf of `verified`
 /// that they have signed.
-pub(super) fn last_of_scan(
+pub(super) fn last_witnessed_seq(
     collection: &Collection,
     keys: &VerifierKeys,
     verified: &Checkpoint,
@@ -131,7 +136,7 @@ pub(super) fn last_of_scan(
 ) -> Result<u64> {
     let witnessed = witnessed_size(collection, keys, verified)?;
     let end = until.map_or(witnessed, |until| until.saturating_add(1).min(verified.size)).max(1);
-    require(collection, keys, witnessed, end)?;
+    require_size(collection, keys, witnessed, end)?;
     Ok(end - 1)
 }
 
@@ -157,14 +162,20 @@ fn last_cosigned(collection: &Collection, keys: &VerifierKeys) -> Result<Option<
 }
 
 /// Proves that one of two checkpoints contains the other. Returns the smaller size.
-fn common_size(collection: &Collection, held: &Checkpoint, shown: &Checkpoint) -> Result<u64> {
-    let (low, high) = (held.size.min(shown.size), held.size.max(shown.size));
-    let proof = needs_proof(held, shown).then(|| collection.consistency(low, high)).transpose()?;
+fn common_size(collection: &Collection, held: &Checkpoint, received: &Checkpoint) -> Result<u64> {
+    let (low, high) = (held.size.min(received.size), held.size.max(received.size));
+    let proof =
+        needs_proof(held, received).then(|| collection.consistency(low, high)).transpose()?;
     let proof = proof.map(|proof| ConsistencyProof { held_size: held.size, ..proof });
-    compare_in_history(held, shown, proof.as_ref()).map(|_| low)
+    compare_in_history(held, received, proof.as_ref()).map(|_| low)
 }
 
-fn require(collection: &Collection, keys: &VerifierKeys, witnessed: u64, size: u64) -> Result<()> {
+fn require_size(
+    collection: &Collection,
+    keys: &VerifierKeys,
+    witnessed: u64,
+    size: u64,
+) -> Result<()> {
     if witnessed >= size {
         return Ok(());
     }
@@ -176,3 +187,7 @@ fn require(collection: &Collection, keys: &VerifierKeys, witnessed: u64, size: u
     );
     Err(Error::new(Code::Unverified, detail))
 }
+
+// Programs for version 0.1 use this name.
+#[doc(hidden)]
+pub use self::WitnessWaitOutcome as Waited;

@@ -34,8 +34,8 @@ impl ChunkCache {
     /// The blocks of the chunk with this hash.
     pub fn get(&self, hash: &Hash) -> Option<Bytes> {
         let mut chunks = self.chunks.lock();
-        let at = chunks.iter().position(|(known, _)| known == hash)?;
-        let chunk = chunks.remove(at)?;
+        let index = chunks.iter().position(|(cached_hash, _)| cached_hash == hash)?;
+        let chunk = chunks.remove(index)?;
         chunks.push_front(chunk.clone());
         Some(chunk.1)
     }
@@ -43,15 +43,15 @@ impl ChunkCache {
     /// Adds a chunk. It stays until the next one even if it is larger than the cache.
     pub fn insert(&self, hash: Hash, blocks: Bytes) {
         let mut chunks = self.chunks.lock();
-        chunks.retain(|(known, _)| *known != hash);
+        chunks.retain(|(cached_hash, _)| *cached_hash != hash);
         chunks.push_front((hash, blocks));
         let mut bytes = 0;
         let fits = |(_, blocks): &&(Hash, Bytes)| {
             bytes += blocks.len();
             bytes <= self.bytes_max
         };
-        let kept = chunks.iter().take_while(fits).count();
-        chunks.truncate(kept.clamp(1, CHUNKS_MAX));
+        let keep_count = chunks.iter().take_while(fits).count();
+        chunks.truncate(keep_count.clamp(1, CHUNKS_MAX));
     }
 
     /// Removes all chunks.

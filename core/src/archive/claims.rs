@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Archive;
-use crate::disk::found::read_found;
+use crate::disk::if_exists::read_if_exists;
 use crate::disk::replace::replace_file;
 use crate::error::{Code, Error, Result};
 
@@ -18,9 +18,9 @@ const FILE_BYTES_MAX: usize = 64 << 20;
 /// The content of the file.
 /// The mutex `Archive::claims` guards the copy in memory, and is held while the file is replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Claims {
+pub(super) struct ArchiveClaims {
     /// One claim for each pair of an address and a folder.
-    pub claims: Vec<Claim>,
+    pub claims: Vec<ArchiveClaim>,
     /// The backups that a copy of the folder has begun, with its fingerprint.
     #[serde(default)]
     pub backups: BTreeMap<String, String>,
@@ -38,7 +38,7 @@ pub(super) struct Claims {
 
 /// A folder in an object store that this database has marked as its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Claim {
+pub(super) struct ArchiveClaim {
     pub address: String,
     pub folder: String,
     /// How the object store was reached. The settings may name another service by now.
@@ -53,9 +53,9 @@ pub(super) struct Claim {
     pub tokens: Vec<String>,
 }
 
-impl Claim {
+impl ArchiveClaim {
     /// The end of its address if the settings name the same bucket in another service.
-    pub fn service(&self) -> String {
+    pub fn service_suffix(&self) -> String {
         format!(
             " at {}",
             if self.endpoint.is_empty() { "the default service" } else { &self.endpoint }
@@ -63,17 +63,19 @@ impl Claim {
     }
 }
 
-impl Claims {
+impl ArchiveClaims {
     /// If the bucket at `address` was claimed in another service than `endpoint`, that one becomes a former object
     /// store.
-    fn with_service(mut self, address: &str, endpoint: &str) -> Claims {
-        let is_moved = |it: &&mut Claim| {
+    fn switch_endpoint(mut self, address: &str, endpoint: &str) -> ArchiveClaims {
+        let is_moved = |it: &&mut ArchiveClaim| {
             it.address == address && address.contains("://") && it.endpoint != endpoint
         };
         let mut former = Vec::new();
         for claim in self.claims.iter_mut().filter(is_moved) {
-            former
-                .push(Claim { address: claim.address.clone() + &claim.service(), ..claim.clone() });
+            former.push(ArchiveClaim {
+                address: claim.address.clone() + &claim.service_suffix(),
+                ..claim.clone()
+            });
             endpoint.clone_into(&mut claim.endpoint);
         }
         for claim in former {
@@ -83,7 +85,7 @@ impl Claims {
         self
     }
 
-    pub fn find(&self, address: &str, folder: &str) -> Option<&Claim> {
+    pub fn find(&self, address: &str, folder: &str) -> Option<&ArchiveClaim> {
         self.claims.iter().find(|it| it.address == address && it.folder == folder)
     }
 
@@ -103,75 +105,80 @@ pub(super) struct MasterKeyStatus {
 impl Archive {
     /// The content of the file. A damaged one counts as empty. This is safe, because the markers then require a
     /// take-over.
-    pub(super) fn claims(&self) -> Result<Claims> {
-        self.change_claims(|_| {})
+    pub(super) fn claims(&self) -> Result<ArchiveClaims> {
+        self.update_claims(|_| {})
     }
 
     /// Stores the changes that `change` makes, if there are any. Returns the new content.
-    pub(super) fn change_claims(&self, change: impl FnOnce(&mut Claims)) -> Result<Claims> {
-        let mut known = self.claims.lock();
+    pub(super) fn update_claims(
+        &self,
+        change: impl FnOnce(&mut ArchiveClaims),
+    ) -> Result<ArchiveClaims> {
+        let mut cached = self.claims.lock();
         let path = self.dir.join(CLAIMS_FILE);
-        if known.is_none() {
-            let damaged = || Claims { was_damaged: true, ..Claims::default() };
-            let read = match read_found(&*self.vfs, &path, FILE_BYTES_MAX) {
+        if cached.is_none() {
+            let damaged = || ArchiveClaims { was_damaged: true, ..ArchiveClaims::default() };
+            let loaded = match read_if_exists(&*self.vfs, &path, FILE_BYTES_MAX) {
                 Ok(Some(bytes)) => serde_json::from_slice(&bytes).unwrap_or_else(|_| damaged()),
-                Ok(None) => Claims::default(),
+                Ok(None) => ArchiveClaims::default(),
                 Err(error) if error.code() == Code::Corrupt => damaged(),
                 Err(error) => return Err(error),
             };
-            *known = Some(match &self.stores {
-                Some(stores) => read
-                    .with_service(&self.settings.place, &stores.service(&self.settings.endpoint)),
-                None => read,
+            *cached = Some(match &self.store_factory {
+                Some(stores) => loaded.switch_endpoint(
+                    &self.settings.place,
+                    &stores.resolve_endpoint(&self.settings.endpoint),
+                ),
+                None => loaded,
             });
         }
-        let mut claims = known.clone().unwrap_or_default();
+        let mut claims = cached.clone().unwrap_or_default();
         change(&mut claims);
-        if known.as_ref() != Some(&claims) {
+        if cached.as_ref() != Some(&claims) {
             let text = serde_json::to_vec_pretty(&claims);
             let text = text.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
-            self.despite_full_disk(|| replace_file(&*self.vfs, &path, &text))?;
-            *known = Some(claims.clone());
+            self.retry_without_ballast(|| replace_file(&*self.vfs, &path, &text))?;
+            *cached = Some(claims.clone());
         }
         Ok(claims)
     }
 
     /// Whether the file was found damaged, so that former object stores may be missing from it. `acknowledge` clears
     /// the flag.
-    pub(crate) fn has_lost_claims(&self, accepts: bool) -> Result<bool> {
+    pub(crate) fn has_lost_claims(&self, acknowledge: bool) -> Result<bool> {
         let was_damaged = self.claims()?.was_damaged;
-        self.change_claims(|it| it.was_damaged &= !accepts).map(|_| was_damaged)
+        self.update_claims(|it| it.was_damaged &= !acknowledge).map(|_| was_damaged)
     }
 
     /// The id of the master key of the folder, if it is encrypted, and whether it has had another one.
-    pub(super) fn master(&self) -> Result<Option<MasterKeyStatus>> {
+    pub(super) fn master_key_status(&self) -> Result<Option<MasterKeyStatus>> {
         let keys = self.vfs.encryption().map(|it| it.keys(&self.dir)).transpose()?.flatten();
         Ok(keys.map(|keys| MasterKeyStatus {
-            id: keys.master.clone(),
+            id: keys.master_id.clone(),
             has_former: keys.has_former_masters(),
         }))
     }
 
     /// Requests that all objects are encrypted with the master key of the folder. The request survives restarts.
     pub(crate) fn request_encryption(&self) -> Result<()> {
-        let master = self.master()?.map(|master| master.id);
-        self.change_claims(|claims| claims.wanted_master = master).map(drop)
+        let master = self.master_key_status()?.map(|master| master.id);
+        self.update_claims(|claims| claims.wanted_master = master).map(drop)
     }
 
     /// The id of the master key of the folder, if objects of `collection` may lack it, and whether their encryption
     /// was requested.
-    pub(crate) fn awaited_master(&self, collection: &str) -> Result<Option<(String, bool)>> {
-        let Some(MasterKeyStatus { id: master, has_former }) = self.master()? else {
+    pub(crate) fn pending_master_key(&self, collection: &str) -> Result<Option<(String, bool)>> {
+        let Some(MasterKeyStatus { id: master, has_former }) = self.master_key_status()? else {
             return Ok(None);
         };
-        let Claims { wanted_master, masters, .. } = self.claims()?;
-        let is_wanted = wanted_master.as_ref() == Some(&master);
-        let may_lack = (has_former || is_wanted) && masters.get(collection) != Some(&master);
-        Ok(may_lack.then_some((master, is_wanted)))
+        let ArchiveClaims { wanted_master, masters, .. } = self.claims()?;
+        let is_requested = wanted_master.as_ref() == Some(&master);
+        let may_lack = (has_former || is_requested) && masters.get(collection) != Some(&master);
+        Ok(may_lack.then_some((master, is_requested)))
     }
 
     /// Notes that all objects of `collection` have the master key with the id `master`.
-    pub(crate) fn note_master(&self, collection: &str, master: String) -> Result<()> {
-        self.change_claims(|it| drop(it.masters.insert(collection.to_owned(), master))).map(drop)
+    pub(crate) fn record_master_key(&self, collection: &str, master: String) -> Result<()> {
+        self.update_claims(|it| drop(it.masters.insert(collection.to_owned(), master))).map(drop)
     }
 }

@@ -7,21 +7,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::{ArchiveSettings, ObjectStore, Stores, is_object};
+use super::{ArchiveSettings, ObjectStore, ObjectStoreFactory, is_object};
 use crate::error::{Code, Error, Result};
 
 /// All object stores. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStores {
     /// The objects and the faults of all stores.
-    state: Arc<Mutex<Held>>,
+    state: Arc<Mutex<MemoryStoreState>>,
     /// Notified when requests begin or cease to hang.
     hang_changed: Arc<Condvar>,
 }
 
 /// The state of all object stores.
 #[derive(Debug, Default)]
-pub struct Held {
+pub struct MemoryStoreState {
     /// The objects by their addresses.
     pub objects: BTreeMap<String, Bytes>,
     /// The number of all requests.
@@ -29,21 +29,21 @@ pub struct Held {
     /// The bytes that reads have returned.
     pub read_bytes: u64,
     /// The number of objects with blocks that were created.
-    pub created: u64,
+    pub objects_created: u64,
     /// The request with this number has its effect but fails, and all later ones fail without an effect.
-    pub away_from: Option<u64>,
+    pub fail_from_request: Option<u64>,
     /// Content that is kept under addresses without an object: of interrupted writes, and versions of objects that
     /// others have deleted.
-    pub remains: BTreeMap<String, Bytes>,
+    pub leftovers: BTreeMap<String, Bytes>,
     /// Whether a new object replaces one of its name, as in a service without conditional writes.
-    pub overwrites: bool,
+    pub allows_overwrite: bool,
     /// Whether deletions fail, as with object lock.
     pub is_locked: bool,
     /// The number of requests that hang at the moment.
-    pub hanging: u64,
+    pub blocked_requests: u64,
     /// Whether requests block. `MemoryStores::set_hanging` changes it, and notifies the condition
     /// variable.
-    hangs: bool,
+    is_hanging: bool,
 }
 
 #[derive(Debug)]
@@ -55,18 +55,18 @@ struct MemoryStore {
 
 impl MemoryStores {
     /// The state, to look at it or to change it.
-    pub fn held(&self) -> MutexGuard<'_, Held> {
+    pub fn state(&self) -> MutexGuard<'_, MemoryStoreState> {
         self.state.lock()
     }
 
     /// Lets all requests hang, or lets them continue.
-    pub fn hang(&self, hangs: bool) {
-        self.held().hangs = hangs;
+    pub fn set_hanging(&self, is_hanging: bool) {
+        self.state().is_hanging = is_hanging;
         self.hang_changed.notify_all();
     }
 }
 
-impl Stores for MemoryStores {
+impl ObjectStoreFactory for MemoryStores {
     fn open(&self, address: &str, settings: &ArchiveSettings) -> Result<Arc<dyn ObjectStore>> {
         let root = settings.endpoint.clone() + address.trim_end_matches('/');
         Ok(Arc::new(MemoryStore { stores: self.clone(), root }))
@@ -75,26 +75,32 @@ impl Stores for MemoryStores {
 
 impl MemoryStore {
     /// The names and lengths of the entries below the folder at `address`.
-    fn below(&self, all: &BTreeMap<String, Bytes>, address: &str) -> Vec<(String, u64)> {
+    fn list_below(&self, all: &BTreeMap<String, Bytes>, address: &str) -> Vec<(String, u64)> {
         let prefix = format!("{}/", address.trim_end_matches('/'));
-        let below = all.iter().filter(|(known, _)| known.starts_with(&prefix));
-        below
-            .map(|(known, it)| (known[self.root.len() + 1..].to_owned(), it.len() as u64))
-            .collect()
+        let below = all.iter().filter(|(key, _)| key.starts_with(&prefix));
+        below.map(|(key, it)| (key[self.root.len() + 1..].to_owned(), it.len() as u64)).collect()
     }
 
-    fn request<T>(&self, name: &str, act: impl FnOnce(&mut Held, String) -> T) -> Result<T> {
-        let away = || Error::new(Code::Unavailable, "no connection");
-        let mut held = self.stores.held();
-        held.hanging += 1;
-        self.stores.hang_changed.wait_while(&mut held, |held| held.hangs);
-        held.hanging -= 1;
-        held.requests += 1;
-        if held.away_from.is_some_and(|from| held.requests > from) {
-            return Err(away());
+    fn request<T>(
+        &self,
+        name: &str,
+        run: impl FnOnce(&mut MemoryStoreState, String) -> T,
+    ) -> Result<T> {
+        let unavailable = || Error::new(Code::Unavailable, "no connection");
+        let mut state = self.stores.state();
+        state.blocked_requests += 1;
+        self.stores.hang_changed.wait_while(&mut state, |state| state.is_hanging);
+        state.blocked_requests -= 1;
+        state.requests += 1;
+        if state.fail_from_request.is_some_and(|from| state.requests > from) {
+            return Err(unavailable());
         }
-        let answer = act(&mut held, format!("{}/{name}", self.root));
-        if held.away_from == Some(held.requests) { Err(away()) } else { Ok(answer) }
+        let result = run(&mut state, format!("{}/{name}", self.root));
+        if state.fail_from_request == Some(state.requests) {
+            Err(unavailable())
+        } else {
+            Ok(result)
+        }
     }
 }
 
@@ -104,49 +110,51 @@ impl ObjectStore for MemoryStore {
     }
 
     fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<(Bytes, u64)>> {
-        self.request(name, |held, address| {
-            let object = held.objects.get(&address)?;
+        self.request(name, |state, address| {
+            let object = state.objects.get(&address)?;
             let length = object.len() as u64;
             let Range { start, end } = range.unwrap_or(0..length);
             let part = object.slice(start.min(length) as usize..end.min(length) as usize);
-            held.read_bytes += part.len() as u64;
+            state.read_bytes += part.len() as u64;
             Some((part, length))
         })
     }
 
     fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
-        self.request(name, |held, address| {
-            if held.overwrites || !held.objects.contains_key(&address) {
-                held.created += u64::from(is_object(address.as_ref()));
-                held.objects.insert(address, bytes);
+        self.request(name, |state, address| {
+            if state.allows_overwrite || !state.objects.contains_key(&address) {
+                state.objects_created += u64::from(is_object(address.as_ref()));
+                state.objects.insert(address, bytes);
             }
         })
     }
 
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
-        self.request(folder, |held, address| self.below(&held.objects, &address))
+        self.request(folder, |state, address| self.list_below(&state.objects, &address))
     }
 
     fn folders(&self, folder: &str) -> Result<Vec<String>> {
         let start = if folder.is_empty() { 0 } else { folder.len() + 1 };
-        let first =
+        let top_folder =
             |(name, _): (String, u64)| Some(name[..start + name[start..].find('/')?].to_owned());
-        let folders: BTreeSet<String> = self.list(folder)?.into_iter().filter_map(first).collect();
+        let folders: BTreeSet<String> =
+            self.list(folder)?.into_iter().filter_map(top_folder).collect();
         Ok(folders.into_iter().collect())
     }
 
-    fn remains(&self, folder: &str) -> Result<Vec<String>> {
-        let found = self.request(folder, |held, address| self.below(&held.remains, &address))?;
-        Ok(found.into_iter().map(|(name, _)| name).collect())
+    fn list_leftovers(&self, folder: &str) -> Result<Vec<String>> {
+        let entries =
+            self.request(folder, |state, address| self.list_below(&state.leftovers, &address))?;
+        Ok(entries.into_iter().map(|(name, _)| name).collect())
     }
 
     fn delete(&self, name: &str) -> Result<()> {
-        self.request(name, |held, address| {
-            if held.is_locked {
+        self.request(name, |state, address| {
+            if state.is_locked {
                 return Err(Error::new(Code::PermissionDenied, "the object is locked"));
             }
-            held.objects.remove(&address);
-            held.remains.remove(&address);
+            state.objects.remove(&address);
+            state.leftovers.remove(&address);
             Ok(())
         })?
     }

@@ -5,15 +5,15 @@
 
 mod cache;
 mod claims;
-mod former;
-mod marker;
+mod former_stores;
+mod lineage;
 #[cfg(any(test, feature = "simulated"))]
 pub mod memory;
-mod owner;
-mod place;
+mod object_store;
+mod owner_marker;
+mod ownership;
+mod ownership_rules;
 mod settings;
-mod standing;
-mod succession;
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
@@ -24,28 +24,28 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::disk::Vfs;
-use crate::disk::found::{found, remove_found};
+use crate::disk::if_exists::{if_exists, remove_if_exists};
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
-use crate::host::{Clock, Host, Random, quick};
+use crate::host::{Clock, Host, Random, non_blocking};
 
 pub(crate) use cache::ChunkCache;
+use claims::ArchiveClaims;
 pub use claims::CLAIMS_FILE;
-use claims::Claims;
-pub use marker::{OWNER_FOLDER, test_store};
-pub(crate) use owner::Identity;
-use owner::Ownership;
-pub use owner::{NodeReport, Peers};
-pub use place::{Place, Traffic};
+pub use object_store::{ArchiveStore, ArchiveTraffic};
+pub use owner_marker::{OWNER_FOLDER, check_capabilities};
+pub(crate) use ownership::ArchiveIdentity;
+use ownership::OwnershipState;
+pub use ownership::{ArchiveNodeReport, ArchivePeers};
 pub use settings::{ArchiveSettings, SETTINGS_FILE};
 
 /// A file that reserves disk space. It is deleted if the disk is too full for the write that lets archiving free
 /// space.
-pub const SPARE_FILE: &str = "archive.spare";
-const SPARE_BYTES: usize = 1 << 20;
+pub const BALLAST_FILE: &str = "archive.spare";
+const BALLAST_BYTES: usize = 1 << 20;
 /// How long background work leaves archived segments alone after a read has failed.
-const REST_US: u64 = 3_000_000;
+const BACKOFF_US: u64 = 3_000_000;
 
 /// Named objects that never change. All methods block. Names have parts that are separated by `/`.
 pub trait ObjectStore: Send + Sync + Debug {
@@ -69,7 +69,7 @@ pub trait ObjectStore: Send + Sync + Debug {
 
     /// The names below `folder` that are not listed, and under which content is kept: that of interrupted writes, and
     /// versions of deleted objects. [`ObjectStore::delete`] removes them.
-    fn remains(&self, folder: &str) -> Result<Vec<String>>;
+    fn list_leftovers(&self, folder: &str) -> Result<Vec<String>>;
 
     /// Deletes an object with all its versions. This succeeds if it does not exist.
     fn delete(&self, name: &str) -> Result<()>;
@@ -84,13 +84,13 @@ pub fn is_object(file: &Path) -> bool {
 }
 
 /// Opens object stores by their addresses.
-pub trait Stores: Send + Sync + Debug {
+pub trait ObjectStoreFactory: Send + Sync + Debug {
     /// Returns the store at `address`, without a request. `settings` say how to reach a bucket.
     fn open(&self, address: &str, settings: &ArchiveSettings) -> Result<Arc<dyn ObjectStore>>;
 
     /// The service that the setting `endpoint` leads to now, in a form that leads there also after the environment has
     /// changed.
-    fn service(&self, endpoint: &str) -> String {
+    fn resolve_endpoint(&self, endpoint: &str) -> String {
         endpoint.to_owned()
     }
 }
@@ -101,13 +101,13 @@ pub struct Archive {
     /// Fixed when the database is opened. They are empty if it has no archive.
     settings: ArchiveSettings,
     /// Opens the object stores. `None` if this program cannot use archives.
-    stores: Option<Arc<dyn Stores>>,
+    store_factory: Option<Arc<dyn ObjectStoreFactory>>,
     /// Times the backoff, the checks of the ownership and the outages of object stores.
     clock: Arc<dyn Clock>,
     /// The source of the tokens in markers.
     random: Arc<dyn Random>,
     /// The object stores by address, each opened at its first use. Lock order: this mutex, then `claims`.
-    places: Mutex<BTreeMap<String, Arc<Place>>>,
+    open_stores: Mutex<BTreeMap<String, Arc<ArchiveStore>>>,
     /// The chunks that were fetched last, from any object store.
     cache: ChunkCache,
     /// The file system of the local folder `dir`.
@@ -115,15 +115,15 @@ pub struct Archive {
     /// The folder of the database.
     dir: PathBuf,
     /// Locked while [`BALLAST_FILE`] changes.
-    spare: Mutex<()>,
+    ballast_lock: Mutex<()>,
     /// Which copy of the database this is. Group 0 sets it, and all groups read it.
-    identity: Mutex<Identity>,
+    identity: Mutex<ArchiveIdentity>,
     /// `None` until the file is read.
-    claims: Mutex<Option<Claims>>,
+    claims: Mutex<Option<ArchiveClaims>>,
     /// The results of the checks that this database owns its objects.
-    ownership: Ownership,
+    ownership: OwnershipState,
     /// The end of the backoff of background work, in monotonic microseconds. 0 if there has been none.
-    rest_us: AtomicU64,
+    backoff_until_us: AtomicU64,
 }
 
 impl Archive {
@@ -133,22 +133,22 @@ impl Archive {
         dir: &Path,
         memory_bytes: u64,
         settings: ArchiveSettings,
-        stores: Option<Arc<dyn Stores>>,
+        store_factory: Option<Arc<dyn ObjectStoreFactory>>,
     ) -> Archive {
         Archive {
             settings,
-            stores,
+            store_factory,
             clock: host.clock.clone(),
             random: host.random.clone(),
-            places: Mutex::default(),
+            open_stores: Mutex::default(),
             cache: ChunkCache::for_memory(memory_bytes),
             vfs: host.vfs.clone(),
             dir: dir.to_owned(),
-            spare: Mutex::default(),
+            ballast_lock: Mutex::default(),
             identity: Mutex::default(),
             claims: Mutex::default(),
-            ownership: Ownership::default(),
-            rest_us: AtomicU64::new(0),
+            ownership: OwnershipState::default(),
+            backoff_until_us: AtomicU64::new(0),
         }
     }
 
@@ -158,116 +158,120 @@ impl Archive {
     }
 
     /// Notes which copy of the database this is. Only group 0 knows it.
-    pub(crate) fn set_identity(&self, identity: Identity) {
+    pub(crate) fn set_identity(&self, identity: ArchiveIdentity) {
         *self.identity.lock() = identity;
     }
 
-    pub(crate) fn identity(&self) -> Identity {
+    pub(crate) fn identity(&self) -> ArchiveIdentity {
         self.identity.lock().clone()
     }
 
     /// Connects it with the other nodes of its cluster.
-    pub fn set_peers(&self, peers: Arc<dyn Peers>) {
+    pub fn set_peers(&self, peers: Arc<dyn ArchivePeers>) {
         *self.ownership.peers.lock() = Some(peers);
     }
 
     /// The folder of this database in each object store. A restored database has another one than its original.
-    pub(crate) fn own_folder(&self) -> String {
+    pub(crate) fn database_folder(&self) -> String {
         let identity = self.identity.lock();
         format!("{}-{}", identity.database, identity.lineage)
     }
 
     /// The folder in each object store for the objects of a collection.
-    pub(crate) fn folder(&self, collection: impl Display) -> String {
-        format!("{}/{collection}", self.own_folder())
+    pub(crate) fn collection_folder(&self, collection: impl Display) -> String {
+        format!("{}/{collection}", self.database_folder())
     }
 
     /// Whether this program can open object stores.
-    pub fn has_stores(&self) -> bool {
-        self.stores.is_some()
+    pub fn can_open_stores(&self) -> bool {
+        self.store_factory.is_some()
     }
 
     /// The object store that the settings name.
-    pub fn own_place(&self) -> Option<Arc<Place>> {
-        (!self.settings.place.is_empty()).then(|| self.place(&self.settings.place))
+    pub fn configured_store(&self) -> Option<Arc<ArchiveStore>> {
+        (!self.settings.place.is_empty()).then(|| self.store_at(&self.settings.place))
     }
 
     /// The folders that this copy of the database has claimed, with their object stores, and its folder in the object
     /// store of the settings.
-    pub(crate) fn claimed(&self) -> Result<Vec<(Arc<Place>, String)>> {
-        let mut all: Vec<_> =
-            self.own_place().map(|it| (it, self.own_folder())).into_iter().collect();
+    pub(crate) fn claimed_folders(&self) -> Result<Vec<(Arc<ArchiveStore>, String)>> {
+        let mut folders: Vec<_> =
+            self.configured_store().map(|it| (it, self.database_folder())).into_iter().collect();
         let claims = self.claims()?.claims;
-        let own =
+        let fingerprint =
             (!claims.is_empty()).then(|| self.fingerprint()).transpose()?.unwrap_or_default().hash;
         // A copy of the folder has the claims of its original, which must not concern it.
-        for claim in claims.into_iter().filter(|claim| claim.term > 0 && claim.fingerprint == own) {
-            if !all
+        for claim in
+            claims.into_iter().filter(|claim| claim.term > 0 && claim.fingerprint == fingerprint)
+        {
+            if !folders
                 .iter()
-                .any(|(place, it)| place.address() == claim.address && *it == claim.folder)
+                .any(|(store, it)| store.address() == claim.address && *it == claim.folder)
             {
-                all.push((self.place(&claim.address), claim.folder));
+                folders.push((self.store_at(&claim.address), claim.folder));
             }
         }
-        Ok(all)
+        Ok(folders)
     }
 
     /// Creates the folder of `store`, unless this database has used it. Then a missing folder is a disk that is not
     /// mounted.
-    pub(crate) fn prepare(&self, place: &Place) -> Result<()> {
-        if self.has_claim(place)? { Ok(()) } else { place.prepare() }
+    pub(crate) fn prepare(&self, store: &ArchiveStore) -> Result<()> {
+        if self.has_claim(store)? { Ok(()) } else { store.prepare() }
     }
 
     /// Whether this database has had an object store. If its file cannot be read, the work on the archive reports
     /// this.
-    pub(crate) fn has_places(&self) -> bool {
-        self.claimed().map_or(true, |all| !all.is_empty())
+    pub(crate) fn has_used_stores(&self) -> bool {
+        self.claimed_folders().map_or(true, |all| !all.is_empty())
     }
 
     /// Whether this database has written a marker to `store`.
-    pub(crate) fn has_claim(&self, place: &Place) -> Result<bool> {
-        Ok(self.claims()?.claims.iter().any(|it| it.address == place.address() && it.term > 0))
+    pub(crate) fn has_claim(&self, store: &ArchiveStore) -> Result<bool> {
+        Ok(self.claims()?.claims.iter().any(|it| it.address == store.address() && it.term > 0))
     }
 
     /// The object store that has the objects below `folder`, which were sent to `address`. If the settings name
     /// another object store, and this has them, the operator has moved them there.
-    pub fn place_of(&self, address: &str, folder: &str) -> Result<Arc<Place>> {
-        let Some(own) = self.own_place().filter(|own| own.address() != address) else {
-            return Ok(self.place(address));
+    pub fn locate_store(&self, address: &str, folder: &str) -> Result<Arc<ArchiveStore>> {
+        let Some(configured) =
+            self.configured_store().filter(|configured| configured.address() != address)
+        else {
+            return Ok(self.store_at(address));
         };
-        self.prepare(&own)?;
-        Ok(if own.list(folder)?.is_empty() { self.place(address) } else { own })
+        self.prepare(&configured)?;
+        Ok(if configured.list(folder)?.is_empty() { self.store_at(address) } else { configured })
     }
 
     /// The object store at `address`. One that the settings named earlier is reached as it was then.
-    pub(crate) fn place(&self, address: &str) -> Arc<Place> {
+    pub(crate) fn store_at(&self, address: &str) -> Arc<ArchiveStore> {
         let open = || {
             let mut settings = self.settings.clone();
-            let mut plain = address;
+            let mut bare_address = address;
             let claims = (settings.place != address).then(|| self.claims()).transpose();
             let mut all = claims.iter().flatten().flat_map(|it| &it.claims);
             if let Some(claim) = all.find(|it| it.address == address) {
-                plain = address.strip_suffix(&claim.service()).unwrap_or(address);
+                bare_address = address.strip_suffix(&claim.service_suffix()).unwrap_or(address);
                 settings.endpoint = claim.endpoint.clone();
                 settings.region = claim.region.clone();
             }
-            let store = claims.and_then(|_| match &self.stores {
-                Some(stores) => stores.open(plain, &settings),
+            let store = claims.and_then(|_| match &self.store_factory {
+                Some(stores) => stores.open(bare_address, &settings),
                 None => Err(Error::new(
                     Code::Unsupported,
                     "this program cannot open archives; connect to a server, or in Rust use `blockdb_storage::options`",
                 )),
             });
-            Arc::new(Place::new(address, settings, store, self.clock.clone()))
+            Arc::new(ArchiveStore::new(address, settings, store, self.clock.clone()))
         };
-        self.places.lock().entry(address.to_owned()).or_insert_with(open).clone()
+        self.open_stores.lock().entry(address.to_owned()).or_insert_with(open).clone()
     }
 
     /// Probes each object store whose last request has failed. So a failure that a reader has met is reported until it
     /// ends.
     pub(crate) fn probe(&self) -> Result<()> {
-        let places: Vec<Arc<Place>> = self.places.lock().values().cloned().collect();
-        places.iter().try_for_each(|place| place.probe())
+        let stores: Vec<Arc<ArchiveStore>> = self.open_stores.lock().values().cloned().collect();
+        stores.iter().try_for_each(|store| store.probe())
     }
 
     pub(crate) fn cache(&self) -> &ChunkCache {
@@ -279,57 +283,60 @@ impl Archive {
     }
 
     /// Returns the result of a read unchanged. If the archive was unavailable, background work backs off.
-    pub(crate) fn noting<T>(&self, result: Result<T>) -> Result<T> {
-        let is_away = result.as_ref().is_err_and(|error| error.code() == Code::Unavailable);
+    pub(crate) fn back_off_on_outage<T>(&self, result: Result<T>) -> Result<T> {
+        let is_unavailable = result.as_ref().is_err_and(|error| error.code() == Code::Unavailable);
         // A non-blocking call fails before it sends a request, so its error does not show an outage.
-        if is_away && !quick::has_failed() {
-            self.rest();
+        if is_unavailable && !non_blocking::has_failed() {
+            self.back_off();
         }
         result
     }
 
     /// Lets background work leave archived segments alone for some time.
-    pub(crate) fn rest(&self) {
-        self.rest_us.store(self.clock.monotonic_us() + REST_US, Ordering::Release);
+    pub(crate) fn back_off(&self) {
+        self.backoff_until_us.store(self.clock.monotonic_us() + BACKOFF_US, Ordering::Release);
     }
 
     /// Until when background work must not read archived segments, in monotonic microseconds.
-    pub fn rests_until_us(&self) -> Option<u64> {
-        let until_us = self.rest_us.load(Ordering::Acquire);
+    pub fn backoff_deadline_us(&self) -> Option<u64> {
+        let until_us = self.backoff_until_us.load(Ordering::Acquire);
         (until_us > 0 && self.clock.monotonic_us() < until_us).then_some(until_us)
     }
 
     /// Whether the archive has probably caused `error`, which was returned a moment ago.
-    pub fn has_caused(&self, error: &Error) -> bool {
-        error.code() == Code::Unavailable && self.rests_until_us().is_some()
+    pub fn is_cause_of(&self, error: &Error) -> bool {
+        error.code() == Code::Unavailable && self.backoff_deadline_us().is_some()
     }
 
     /// Creates [`BALLAST_FILE`] if it is missing and the disk has space for it.
-    pub(crate) fn keep_spare(&self) -> Result<()> {
-        let _turn = self.spare.lock();
+    pub(crate) fn ensure_ballast(&self) -> Result<()> {
+        let _guard = self.ballast_lock.lock();
         let vfs = &*self.vfs;
-        let path = self.dir.join(SPARE_FILE);
-        if found(vfs.open(&path, crate::disk::Access::Read)).during("open", &path)?.is_some() {
+        let path = self.dir.join(BALLAST_FILE);
+        if if_exists(vfs.open(&path, crate::disk::FileAccess::Read))
+            .during("open", &path)?
+            .is_some()
+        {
             return Ok(());
         }
-        let create = || vfs.create(&path, false)?.write_all_at(&vec![0; SPARE_BYTES], 0);
+        let create = || vfs.create(&path, false)?.write_all_at(&vec![0; BALLAST_BYTES], 0);
         match create().during("write", &path) {
-            Err(error) if error.code() == Code::StorageFull => remove_found(vfs, &path),
+            Err(error) if error.code() == Code::StorageFull => remove_if_exists(vfs, &path),
             created => created,
         }
     }
 
     /// Deletes [`BALLAST_FILE`].
-    pub(crate) fn use_spare(&self) -> Result<()> {
-        let _turn = self.spare.lock();
-        remove_found(&*self.vfs, &self.dir.join(SPARE_FILE))
+    pub(crate) fn release_ballast(&self) -> Result<()> {
+        let _guard = self.ballast_lock.lock();
+        remove_if_exists(&*self.vfs, &self.dir.join(BALLAST_FILE))
     }
 
     /// Runs `write`. If the disk is full, deletes [`BALLAST_FILE`] and runs it again.
-    pub(crate) fn despite_full_disk(&self, write: impl Fn() -> Result<()>) -> Result<()> {
+    pub(crate) fn retry_without_ballast(&self, write: impl Fn() -> Result<()>) -> Result<()> {
         match write() {
             Err(error) if error.code() == Code::StorageFull => {
-                self.use_spare().and_then(|()| write())
+                self.release_ballast().and_then(|()| write())
             }
             written => written,
         }

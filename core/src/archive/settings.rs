@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::disk::Vfs;
-use crate::disk::found::read_found;
+use crate::disk::if_exists::read_if_exists;
 use crate::disk::replace::replace_file;
 use crate::error::{Code, Error, Result};
 use crate::text::duration::{DAYS, HOURS, MINUTES, SECONDS, WEEKS, parse};
@@ -41,7 +41,7 @@ pub struct ArchiveSettings {
 
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct SettingsFile {
     archive: ArchiveSettings,
 }
 
@@ -86,18 +86,18 @@ impl ArchiveSettings {
 
     /// Whether a backup refers to archived segments instead of copying them. `lacks_space` means that it has
     /// references, and that their copies are not known to fit.
-    pub(crate) fn refers(&self, lacks_room: bool) -> bool {
-        self.backups == "references" || self.backups.is_empty() && lacks_room
+    pub(crate) fn backs_up_references(&self, lacks_space: bool) -> bool {
+        self.backups == "references" || self.backups.is_empty() && lacks_space
     }
 
     /// Reads the file in the folder `dir`. Without a file, the settings are empty.
     pub fn load(vfs: &dyn Vfs, dir: &Path) -> Result<ArchiveSettings> {
         let path = dir.join(SETTINGS_FILE);
-        let Some(bytes) = read_found(vfs, &path, FILE_BYTES_MAX)? else {
+        let Some(bytes) = read_if_exists(vfs, &path, FILE_BYTES_MAX)? else {
             return Ok(ArchiveSettings::default());
         };
         let read = || {
-            let file: File = toml::from_str(&crate::text::decode(&bytes)?)
+            let file: SettingsFile = toml::from_str(&crate::text::decode(&bytes)?)
                 .map_err(|error| Error::invalid(error.message()))?;
             file.archive.check().map(|()| file.archive)
         };
@@ -107,7 +107,7 @@ impl ArchiveSettings {
     /// Replaces the file in the folder `dir`. It takes effect when the database is opened.
     pub fn store(&self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
         self.check()?;
-        let text = toml::to_string(&File { archive: self.clone() });
+        let text = toml::to_string(&SettingsFile { archive: self.clone() });
         let text = text.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
         replace_file(vfs, &dir.join(SETTINGS_FILE), text.as_bytes())
     }
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
     use crate::disk::simulated::SimDisk;
 
-    fn loaded(bytes: &[u8]) -> Result<ArchiveSettings> {
+    fn load_bytes(bytes: &[u8]) -> Result<ArchiveSettings> {
         let disk = SimDisk::new();
         let dir = Path::new("db");
         disk.create_dir(dir).unwrap();
@@ -130,12 +130,12 @@ mod tests {
     #[test]
     fn a_file_from_any_editor_gives_the_same_settings() {
         let text = "[archive]\nplace = \"s3://old/shop\"\nafter = \"90d\"\n";
-        let clean = loaded(text.as_bytes()).unwrap();
+        let clean = load_bytes(text.as_bytes()).unwrap();
         assert_eq!(clean.age().unwrap(), Some(Duration::from_secs(90 * 86_400)));
-        let marked = format!("\u{feff}{}", text.replace('\n', "\r\n"));
-        let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(loaded(marked.as_bytes()).unwrap(), clean);
-        assert_eq!(loaded(&wide).unwrap(), clean);
+        let with_bom = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        let utf16: Vec<u8> = with_bom.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(load_bytes(with_bom.as_bytes()).unwrap(), clean);
+        assert_eq!(load_bytes(&utf16).unwrap(), clean);
     }
 
     #[test]
@@ -147,7 +147,7 @@ mod tests {
             ("place = \"s3://old\"\nafter = \"90 days\"", "invalid archive.after"),
             ("plaec = \"s3://old\"", "plaec"),
         ] {
-            let error = loaded(format!("[archive]\n{lines}").as_bytes()).unwrap_err();
+            let error = load_bytes(format!("[archive]\n{lines}").as_bytes()).unwrap_err();
             assert!(error.detail().contains(cause), "{error}");
             assert!(error.detail().contains(SETTINGS_FILE), "{error}");
         }

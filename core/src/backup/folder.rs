@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::copy::{Archived, Copy, take_folder};
-use super::keep::Keep;
-use super::references::{Aligned, Pass};
-use super::{BackupReport, CUTS_MAX, check_own, erased_too_fast, is_damage_of, newer, states};
-use crate::collection::{CollectionId, Status};
-use crate::database::leader::Leader;
+use super::ledger_copy::{ArchiveCopyMode, LedgerCopies, prepare_folder};
+use super::references::{ArchiveAlignment, BackupPassOutcome};
+use super::retention::BackupRetention;
+use super::{
+    BackupReport, SNAPSHOT_ATTEMPTS_MAX, check_same_database, erased_too_fast_error,
+    history_mismatch_error, is_damage_of, states,
+};
+use crate::collection::{CollectionId, CollectionStatus};
+use crate::database::leader::LeaderClient;
 use crate::disk::VfsLock;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
@@ -16,117 +19,133 @@ use crate::host::bugs::bug;
 use crate::ledger::{ArchivedSource, LedgerPosition};
 use crate::proof::Positions;
 use crate::shard::Shard;
-use crate::shard::incarnation::Cut;
-use crate::shard::restart_point::{Copied, RestartPoint};
+use crate::shard::log_generation::SealedSnapshot;
+use crate::shard::restart_point::{CopyState, RestartPoint};
 
 /// A run in progress.
 pub(super) struct FolderBackup<'a> {
     shard: &'a Shard,
     /// The leader, if it is another node.
-    leader: Option<&'a dyn Leader>,
+    leader: Option<&'a dyn LeaderClient>,
     dir: &'a Path,
-    copy: Copy,
+    ledgers: LedgerCopies,
     /// The restart point of the last run.
-    before: RestartPoint,
+    previous: RestartPoint,
     _lock: Box<dyn VfsLock>,
 }
 
 impl<'a> FolderBackup<'a> {
     /// Locks the folder `dir`, which is new or has a backup of this database.
-    pub fn begin(shard: &'a Shard, leader: Option<&'a dyn Leader>, dir: &'a Path) -> Result<Self> {
+    pub fn begin(
+        shard: &'a Shard,
+        leader: Option<&'a dyn LeaderClient>,
+        dir: &'a Path,
+    ) -> Result<Self> {
         let env = &shard.env;
         let encryption = shard.env.host.vfs.encryption();
         if let Some(encryption) = encryption {
             encryption.share_keys(&env.dir, dir)?;
         }
-        let check = |found| check_own(found, env.database_id, dir);
-        let (_lock, before) = take_folder(&*env.host.vfs, dir, check)?;
-        env.archive.check_backup(&dir.to_string_lossy(), before.collections.is_empty())?;
+        let check = |existing| check_same_database(existing, env.database_id, dir);
+        let (_lock, previous) = prepare_folder(&*env.host.vfs, dir, check)?;
+        env.archive.check_backup(&dir.to_string_lossy(), previous.collections.is_empty())?;
         if let Some(encryption) = encryption {
             encryption.inherit_keys(&env.dir, dir)?;
         }
-        let copy =
-            Copy::new(&env.host, dir, env.tuning.ledger_segment_bytes).with_archive(&env.archive);
-        copy.begin_backup(&before, env.database_id)?;
-        Ok(FolderBackup { shard, leader, dir, copy, before, _lock })
+        let ledgers = LedgerCopies::new(&env.host, dir, env.tuning.ledger_segment_bytes)
+            .with_archive(&env.archive);
+        ledgers.begin_backup(&previous, env.database_id)?;
+        Ok(FolderBackup { shard, leader, dir, ledgers, previous, _lock })
     }
 
     /// Adds the current state.
-    pub fn run(self, keep: &Keep) -> Result<(BackupReport, Pass)> {
+    pub fn run(self, retention: &BackupRetention) -> Result<(BackupReport, BackupPassOutcome)> {
         let env = &self.shard.env;
-        let copy = &self.copy;
+        let ledgers = &self.ledgers;
         let mut report = BackupReport::default();
-        let refers = copy.refers(&env.archive, &self.before)?;
-        let archived = if refers { Archived::Referred } else { Archived::Copied };
-        let (cut, collections) = self.copy_one_state(archived, &mut report)?;
-        let mut next = self.restart_point(&cut, collections)?;
-        report.collections = next.collections.len() as u64;
-        report.records = next.collections.values().map(|end| end.records).sum();
+        let uses_references = ledgers.uses_references(&env.archive, &self.previous)?;
+        let archive_mode =
+            if uses_references { ArchiveCopyMode::Reference } else { ArchiveCopyMode::CopyBlocks };
+        let (snapshot, collections) = self.copy_snapshot(archive_mode, &mut report)?;
+        let mut restart_point = self.restart_point(&snapshot, collections)?;
+        report.collections = restart_point.collections.len() as u64;
+        report.records = restart_point.collections.values().map(|end| end.records).sum();
 
         // Store the restart point, and bring the references to archived segments up to date.
         let mut sources = BTreeMap::new();
-        for id in next.collections.keys() {
-            let source = &cut.state.collections[id].collection.ledger;
-            let end_seq = if refers { source.referable_end()? } else { 0 };
-            if cut.state.collections[id].descriptor.status == Status::Purged {
-                source.note_purge();
+        for id in restart_point.collections.keys() {
+            let source = &snapshot.state.collections[id].collection.ledger;
+            let end_seq = if uses_references { source.referable_end()? } else { 0 };
+            if snapshot.state.collections[id].descriptor.status == CollectionStatus::Purged {
+                source.mark_purged();
             }
             let reference_at = Box::new(|seq| source.newest_reference_at(seq));
             sources.insert(*id, ArchivedSource { end_seq, reference_at });
         }
-        let Aligned { referred, has_fetched, outcome } =
-            copy.align(&mut next, env.database_id, &sources)?;
+        let ArchiveAlignment { referenced_records, has_fetched, outcome } =
+            ledgers.align_with_archive(&mut restart_point, env.database_id, &sources)?;
 
-        let outcome = outcome.and(self.erase_in_copy(&cut, &mut next)?);
+        let outcome = outcome.and(self.erase_in_copy(&snapshot, &mut restart_point)?);
         // Purge only after the restart point is stored. The previous backup may end within a
         // segment, and a purge completes that segment.
-        if self.purge_in_copy(&cut, &mut next)? {
-            return Ok((report, Pass::Unfinished));
+        if self.purge_in_copy(&snapshot, &mut restart_point)? {
+            return Ok((report, BackupPassOutcome::Unfinished));
         }
-        states::add(&*env.host.vfs, self.dir, env.database_id, &next, keep)?;
+        states::add(&*env.host.vfs, self.dir, env.database_id, &restart_point, retention)?;
         if let Some(encryption) = env.host.vfs.encryption().filter(|_| !bug!("backup_stays_plain"))
         {
             let now = Timestamp::from_micros(env.host.clock.wall_us());
-            encryption.follow_master(&env.dir, self.dir, now)?;
+            encryption.adopt_master_key(&env.dir, self.dir, now)?;
             // An earlier backup may have begun the folder before the database was encrypted.
             encryption.encrypt_files(self.dir, &mut |_| env.check_not_stopping())?;
-            encryption.finish(self.dir)?;
+            encryption.finish_encryption(self.dir)?;
         }
-        outcome.map(|()| (BackupReport { referred, ..report }, Pass::stored(has_fetched)))
+        outcome.map(|()| {
+            (
+                BackupReport { referred: referenced_records, ..report },
+                BackupPassOutcome::after_store(has_fetched),
+            )
+        })
     }
 
     /// The restart point for the ledgers of `snapshot`, which end with `collections`. Copies the last checkpoints of
     /// dropped collections.
     fn restart_point(
         &self,
-        cut: &Cut,
+        snapshot: &SealedSnapshot,
         collections: BTreeMap<CollectionId, LedgerPosition>,
     ) -> Result<RestartPoint> {
-        let mut next = RestartPoint {
+        let mut restart_point = RestartPoint {
             collections,
-            last_time_us: cut.time_us,
-            clock: self.shard.env.clock_mark(cut.time_us),
-            clean: true,
-            copied: Some(Copied::Backup),
+            last_time_us: snapshot.time_us,
+            clock: self.shard.env.clock_mark(snapshot.time_us),
+            clean_shutdown: true,
+            copy_state: Some(CopyState::Backup),
             ..RestartPoint::default()
         };
-        for id in next.collections.keys() {
-            let view = &cut.state.collections[id];
+        for id in restart_point.collections.keys() {
+            let view = &snapshot.state.collections[id];
             // The leaves of a purged collection have no bodies, and the run purges its copy.
-            let is_purged = view.descriptor.status == Status::Purged;
+            let is_purged = view.descriptor.status == CollectionStatus::Purged;
             if !is_purged && !view.collection.erasures.load().leaves.is_empty() {
                 // If this run is interrupted, the next one erases the documents.
-                next.removed.insert(*id, self.before.removed.get(id).copied().unwrap_or(0));
+                restart_point
+                    .removed_seqs
+                    .insert(*id, self.previous.removed_seqs.get(id).copied().unwrap_or(0));
             }
             // The log of a dropped collection does not grow, so its last checkpoint stays valid.
-            if let Some(signed) = view.signed.filter(|_| view.descriptor.status != Status::Live) {
-                next.signed.insert(*id, signed);
-                if self.before.signed.get(id) != Some(&signed) || !self.copy.has_note(*id)? {
-                    self.copy.take_note(*id, &view.collection.dir)?;
+            if let Some(signed) =
+                view.signed_head.filter(|_| view.descriptor.status != CollectionStatus::Live)
+            {
+                restart_point.signed.insert(*id, signed);
+                if self.previous.signed.get(id) != Some(&signed)
+                    || !self.ledgers.has_checkpoint(*id)?
+                {
+                    self.ledgers.copy_checkpoint(*id, &view.collection.dir)?;
                 }
             }
         }
-        Ok(next)
+        Ok(restart_point)
     }
 
     /// Copies the blocks of one state that the backup lacks, and counts them in `report`. Returns this state, and the
@@ -134,95 +153,111 @@ impl<'a> FolderBackup<'a> {
     ///
     /// Documents that are erased meanwhile are missing in the copy. It then needs a later state, because a restored
     /// database must have the erasure of each missing document.
-    fn copy_one_state(
+    fn copy_snapshot(
         &self,
-        archived: Archived<'_>,
+        archive_mode: ArchiveCopyMode<'_>,
         report: &mut BackupReport,
-    ) -> Result<(Cut, BTreeMap<CollectionId, LedgerPosition>)> {
+    ) -> Result<(SealedSnapshot, BTreeMap<CollectionId, LedgerPosition>)> {
         let dir = self.dir;
-        let copy = &self.copy;
-        let mut ends = self.before.collections.clone();
-        for _ in 0..CUTS_MAX {
-            let cut = self.cut()?;
-            if let Some(id) = ends.keys().find(|id| !cut.ends.contains_key(id)) {
-                return Err(newer(dir, format!("collection {id} is missing")));
+        let ledgers = &self.ledgers;
+        let mut ends = self.previous.collections.clone();
+        for _ in 0..SNAPSHOT_ATTEMPTS_MAX {
+            let snapshot = self.take_snapshot()?;
+            if let Some(id) = ends.keys().find(|id| !snapshot.end_seqs.contains_key(id)) {
+                return Err(history_mismatch_error(dir, format!("collection {id} is missing")));
             }
             let mut lacks_documents = false;
             report.left_out = 0;
-            for (id, end_seq) in &cut.ends {
-                let view = &cut.state.collections[id];
+            for (id, end_seq) in &snapshot.end_seqs {
+                let view = &snapshot.state.collections[id];
                 let start = ends.get(id).copied().unwrap_or_default();
-                let is_optional = view.descriptor.status == Status::Purged && start.end_seq == 0;
+                let is_optional =
+                    view.descriptor.status == CollectionStatus::Purged && start.end_seq == 0;
                 // Only a copy shows whether all of it can be read. References may replace it afterwards.
-                let archived = if is_optional { Archived::Copied } else { archived };
-                let copied = copy.grow(*id, start, &view.collection.ledger, *end_seq, archived);
-                if is_optional && copied.as_ref().is_err_and(|error| is_damage_of(*id, error, dir))
+                let archive_mode =
+                    if is_optional { ArchiveCopyMode::CopyBlocks } else { archive_mode };
+                let copy_result = ledgers.append_from(
+                    *id,
+                    start,
+                    &view.collection.ledger,
+                    *end_seq,
+                    archive_mode,
+                );
+                if is_optional
+                    && copy_result.as_ref().is_err_and(|error| is_damage_of(*id, error, dir))
                 {
-                    copy.begin(*id, start)?;
+                    ledgers.open_for_append(*id, start)?;
                     report.left_out += 1;
                     continue;
                 }
-                let copied = copied.map_err(|error| match error.code() {
-                    Code::IntegrityViolation => {
-                        newer(dir, format!("{}: {}", view.descriptor.name, error.detail()))
-                    }
+                let copy_result = copy_result.map_err(|error| match error.code() {
+                    Code::IntegrityViolation => history_mismatch_error(
+                        dir,
+                        format!("{}: {}", view.descriptor.name, error.detail()),
+                    ),
                     _ => error,
                 })?;
-                ends.insert(*id, copied.end);
-                report.blocks += copied.blocks;
-                report.bytes += copied.bytes;
+                ends.insert(*id, copy_result.end);
+                report.blocks += copy_result.blocks;
+                report.bytes += copy_result.bytes;
                 lacks_documents |= view.collection.is_erased_later(start.end_seq..*end_seq)
-                    || self.is_purged_after(&cut, *id)?;
+                    || self.is_purged_after(&snapshot, *id)?;
             }
             if !lacks_documents {
-                return Ok((cut, ends));
+                return Ok((snapshot, ends));
             }
         }
-        Err(erased_too_fast())
+        Err(erased_too_fast_error())
     }
 
-    fn cut(&self) -> Result<Cut> {
-        let cut = match self.leader {
-            None => Cut::everywhere(self.shard)?,
-            Some(leader) => Cut::at(self.shard, leader.end_blocks()?)?,
+    fn take_snapshot(&self) -> Result<SealedSnapshot> {
+        let snapshot = match self.leader {
+            None => SealedSnapshot::seal_all(self.shard)?,
+            Some(leader) => SealedSnapshot::wait_for(self.shard, leader.seal_all()?)?,
         };
-        if cut.state.groups().is_some() {
+        if snapshot.state.groups().is_some() {
             let detail = "the cluster has got shards; try again";
             return Err(Error::new(Code::Unavailable, detail));
         }
-        Ok(cut)
+        Ok(snapshot)
     }
 
     /// Whether a collection is purged now, and `snapshot` may lack the record that says so.
-    fn is_purged_after(&self, cut: &Cut, id: CollectionId) -> Result<bool> {
+    fn is_purged_after(&self, snapshot: &SealedSnapshot, id: CollectionId) -> Result<bool> {
         let state = self.shard.snapshot();
         let view = state.collections.get(&id);
-        let Some(view) = view.filter(|view| view.descriptor.status == Status::Purged) else {
+        let Some(view) = view.filter(|view| view.descriptor.status == CollectionStatus::Purged)
+        else {
             return Ok(false);
         };
-        let system = &state.collections[&state.system];
-        let newest = system.collection.newest(view.descriptor.key().as_bytes(), system.end_seq)?;
-        Ok(newest.is_some_and(|hit| hit.seq >= cut.ends[&state.system]))
+        let system = &state.collections[&state.system_id];
+        let newest =
+            system.collection.newest_revision(view.descriptor.key().as_bytes(), system.end_seq)?;
+        Ok(newest.is_some_and(|hit| hit.seq >= snapshot.end_seqs[&state.system_id]))
     }
 
     /// Removes the documents of purged collections. A ledger in which this meets damage is deleted, because it may
     /// keep some. Returns whether there was one.
-    fn purge_in_copy(&self, cut: &Cut, next: &mut RestartPoint) -> Result<bool> {
-        let copy = &self.copy;
+    fn purge_in_copy(
+        &self,
+        snapshot: &SealedSnapshot,
+        restart_point: &mut RestartPoint,
+    ) -> Result<bool> {
+        let ledgers = &self.ledgers;
         let mut has_deleted = false;
-        for (id, end) in next.collections.clone() {
-            if cut.state.collections[&id].descriptor.status != Status::Purged {
+        for (id, end) in restart_point.collections.clone() {
+            if snapshot.state.collections[&id].descriptor.status != CollectionStatus::Purged {
                 continue;
             }
-            match copy.purge(id, end) {
-                Ok(_) if !copy.has_met_damage(id) => continue,
+            match ledgers.purge(id, end) {
+                Ok(_) if !ledgers.has_unrepaired_damage(id) => continue,
                 Err(error) if error.code() != Code::Corrupt => return Err(error),
                 _ => has_deleted = true,
             }
-            next.collections.remove(&id);
-            next.signed.remove(&id);
-            copy.store(next, self.shard.env.database_id)?;
-            copy.begin(id, LedgerPosition::default())?;
+            restart_point.collections.remove(&id);
+            restart_point.signed.remove(&id);
+            ledgers.store_restart_point(restart_point, self.shard.env.database_id)?;
+            ledgers.open_for_append(id, LedgerPosition::default())?;
         }
         Ok(has_deleted)
     }
@@ -230,27 +265,31 @@ impl<'a> FolderBackup<'a> {
     /// Removes the documents of records from a copy that earlier backups have added, and that were erased since. The
     /// inner error is the first damage. It must not keep the documents of other collections, and each later run meets
     /// it again.
-    fn erase_in_copy(&self, cut: &Cut, next: &mut RestartPoint) -> Result<Result<()>> {
-        let copy = &self.copy;
+    fn erase_in_copy(
+        &self,
+        snapshot: &SealedSnapshot,
+        restart_point: &mut RestartPoint,
+    ) -> Result<Result<()>> {
+        let ledgers = &self.ledgers;
         let mut is_changed = false;
         let mut outcome = Ok(());
-        for (id, removed_seq) in &mut next.removed {
+        for (id, removed_seq) in &mut restart_point.removed_seqs {
             let (collection, Some(end)) =
-                (&cut.state.collections[id].collection, next.collections.get_mut(id))
+                (&snapshot.state.collections[id].collection, restart_point.collections.get_mut(id))
             else {
                 continue;
             };
             let erasures = collection.erasures.load_full();
             let is_due = |seq: u64| seq >= *removed_seq && seq < end.end_seq;
-            let mut due = Positions::default();
+            let mut erased_seqs = Positions::default();
             for leaf in erasures.leaves.iter().filter(|leaf| is_due(leaf.seq)) {
-                due.add(&collection.erasure_at(leaf.seq)?.positions);
+                erased_seqs.add(&collection.erasure_at(leaf.seq)?.positions);
             }
-            if !due.is_empty() && !bug!("backup_keeps_erased") {
-                match copy.erase(*id, *end, &due) {
-                    Ok(erased) => {
+            if !erased_seqs.is_empty() && !bug!("backup_keeps_erased") {
+                match ledgers.erase(*id, *end, &erased_seqs) {
+                    Ok(new_end) => {
                         *removed_seq = end.end_seq;
-                        *end = erased;
+                        *end = new_end;
                         is_changed = true;
                     }
                     Err(error) if error.code() == Code::Corrupt => {
@@ -260,7 +299,9 @@ impl<'a> FolderBackup<'a> {
                 }
             }
         }
-        is_changed.then(|| copy.store(next, self.shard.env.database_id)).transpose()?;
+        is_changed
+            .then(|| ledgers.store_restart_point(restart_point, self.shard.env.database_id))
+            .transpose()?;
         Ok(outcome)
     }
 }

@@ -8,7 +8,7 @@
 //! replaced last, so an interrupted call leaves the previous state valid. With a master key the folder is encrypted,
 //! with keys of its own.
 
-mod kept;
+mod deferred_removals;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,88 +18,90 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::archive::Archive;
-use crate::backup::copy::{Copy, take_folder};
-use crate::backup::keep::Keep;
-use crate::backup::original::{Original, Originals};
-use crate::backup::references::{Aligned, Pass};
-use crate::backup::restore::{descriptors, erasures_from};
-use crate::backup::{BackupReport, check_own, newer, states};
-use crate::collection::{CollectionId, Descriptor, Status};
+use crate::backup::ledger_copy::{LedgerCopies, prepare_folder};
+use crate::backup::references::{ArchiveAlignment, BackupPassOutcome};
+use crate::backup::restore::{erasures_from, read_descriptors};
+use crate::backup::retention::BackupRetention;
+use crate::backup::snapshot::{BackupSnapshot, SourceCollection};
+use crate::backup::{BackupReport, check_same_database, history_mismatch_error, states};
+use crate::collection::{CollectionId, CollectionStatus, Descriptor};
 use crate::database::{Database, Options};
 use crate::disk::VfsLock;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
 use crate::host::cancel::Cancel;
-use crate::ledger::{ArchivedSource, Ledger, LedgerPosition, Reference, Slot, StoredLeaf};
-use crate::maps::audit::{Audit, Finding};
+use crate::ledger::{
+    ArchivedSource, BodySlot, Ledger, LedgerPosition, SegmentReference, StoredLeaf,
+};
+use crate::maps::audit::{MapAudit, MapAuditResult};
 use crate::proof::answer::Statement;
 use crate::proof::{Erasure, Leaf, LeafKind, Positions, hash_leaf};
-use crate::shard::restart_point::{Copied, Partial, RestartPoint};
+use crate::shard::restart_point::{CopyState, PartialBackup, RestartPoint};
 
-pub use kept::{CopiedLog, Kept};
+pub use deferred_removals::{CopiedLog, DeferredRemovals};
 
 /// A backup folder that grows by verified leaves.
 #[derive(Debug)]
-pub struct Mirror {
+pub struct BackupMirror {
     database_id: CollectionId,
     host: Host,
     dir: PathBuf,
     /// The folder of the database whose master key it needs, if that is on this machine.
     source_dir: Option<PathBuf>,
-    copy: Copy,
+    ledgers: LedgerCopies,
     restart: RestartPoint,
     /// The logs to which this run has appended.
-    growing: BTreeMap<CollectionId, Growing>,
+    appenders: BTreeMap<CollectionId, LogAppender>,
     /// The system collections of further groups that were copied.
-    of_groups: BTreeSet<CollectionId>,
+    group_system_ids: BTreeSet<CollectionId>,
     /// The erasures and purges that are not yet carried out in this folder.
-    kept: BTreeMap<CollectionId, Kept>,
+    deferred_removals: BTreeMap<CollectionId, DeferredRemovals>,
     _lock: Box<dyn VfsLock>,
 }
 
 /// The copy of one log.
 #[derive(Debug)]
-struct Growing {
+struct LogAppender {
     ledger: Ledger,
     next_seq: u64,
     /// The leaves after the last whole block.
     leaves: Vec<StoredLeaf>,
     first_erasure: Option<u64>,
     /// The new records without a document whose erasure leaves have not arrived yet.
-    unexplained: Positions,
+    awaiting_erasure: Positions,
     /// Whether one of the new leaves is a map commitment, or can be one.
-    has_statement: bool,
+    has_map_commitment: bool,
     /// Bytes of the blocks that were added.
     bytes: u64,
 }
 
-impl Mirror {
+impl BackupMirror {
     /// Opens the folder `dir`, which is created if it is missing. `database_id` is the id of the server's system
     /// collection. `options` have the master key. Errors are those of [`super::BackupManager::write`].
     pub fn open(options: &Options, dir: &Path, database_id: CollectionId) -> Result<Self> {
-        let mirror = Mirror::take(
+        let mirror = BackupMirror::lock_folder(
             options.host.clone(),
-            &options.archive_of(dir)?,
+            &options.open_archive(dir)?,
             options.tuning.ledger_segment_bytes,
             dir,
             database_id,
         )?;
         if let Some(encryption) = mirror.host.vfs.encryption() {
             // An earlier call may have begun the folder without a master key.
-            encryption.begin(dir, true)?;
+            encryption.enable_encryption(dir, true)?;
         }
-        mirror.copy.begin_backup(&mirror.restart, database_id)?;
+        mirror.ledgers.begin_backup(&mirror.restart, database_id)?;
         Ok(mirror)
     }
 
     /// Opens a backup of a node of a cluster with several groups. It is encrypted with the keys of the node, like
     /// every backup.
-    pub fn of_database(database: &Database, dir: &Path) -> Result<Self> {
+    pub fn open_for_database(database: &Database, dir: &Path) -> Result<Self> {
         let env = &database.shard.env;
         let encryption = env.host.vfs.encryption();
         encryption.iter().try_for_each(|encryption| encryption.share_keys(&env.dir, dir))?;
-        let mirror = Mirror::take(
+        let mirror = BackupMirror::lock_folder(
             env.host.clone(),
             &env.archive,
             env.tuning.ledger_segment_bytes,
@@ -108,45 +110,45 @@ impl Mirror {
         )?;
         env.archive.check_backup(&dir.to_string_lossy(), mirror.restart.collections.is_empty())?;
         encryption.iter().try_for_each(|encryption| encryption.inherit_keys(&env.dir, dir))?;
-        mirror.copy.begin_backup(&mirror.restart, env.database_id)?;
-        Ok(Mirror { source_dir: Some(env.dir.clone()), ..mirror })
+        mirror.ledgers.begin_backup(&mirror.restart, env.database_id)?;
+        Ok(BackupMirror { source_dir: Some(env.dir.clone()), ..mirror })
     }
 
-    fn take(
+    fn lock_folder(
         host: Host,
         archive: &Arc<Archive>,
         segment_bytes: u64,
         dir: &Path,
         database_id: CollectionId,
     ) -> Result<Self> {
-        let check = |found| check_own(found, database_id, dir);
-        let (lock, restart) = take_folder(&*host.vfs, dir, check)?;
-        let copy = Copy::new(&host, dir, segment_bytes).with_archive(archive);
+        let check = |existing| check_same_database(existing, database_id, dir);
+        let (lock, restart) = prepare_folder(&*host.vfs, dir, check)?;
+        let ledgers = LedgerCopies::new(&host, dir, segment_bytes).with_archive(archive);
         let dir = dir.to_owned();
-        let growing = BTreeMap::new();
-        Ok(Mirror {
+        let appenders = BTreeMap::new();
+        Ok(BackupMirror {
             database_id,
             host,
             dir,
             source_dir: None,
-            copy,
+            ledgers,
             restart,
-            growing,
-            of_groups: BTreeSet::new(),
-            kept: BTreeMap::new(),
+            appenders,
+            group_system_ids: BTreeSet::new(),
+            deferred_removals: BTreeMap::new(),
             _lock: lock,
         })
     }
 
     /// Whether this run of the backup refers to archived segments.
-    pub fn refers(&self, archive: &Archive) -> Result<bool> {
-        self.copy.refers(archive, &self.restart)
+    pub fn uses_references(&self, archive: &Archive) -> Result<bool> {
+        self.ledgers.uses_references(archive, &self.restart)
     }
 
     /// The number of leaves that the folder has of a log.
     pub fn size(&self, id: CollectionId) -> u64 {
-        match self.growing.get(&id) {
-            Some(growing) => growing.next_seq,
+        match self.appenders.get(&id) {
+            Some(appender) => appender.next_seq,
             None => self.restart.collections.get(&id).map_or(0, |end| end.end_seq),
         }
     }
@@ -155,91 +157,99 @@ impl Mirror {
     /// leaf, which is the header of a block and so covers all earlier ones, but it differs.
     pub fn is_contradicted_by(&self, leaf: &Leaf) -> bool {
         let end = self.restart.collections.get(&CollectionId(leaf.collection));
-        end.is_some_and(|end| leaf.seq + 1 == end.end_seq && hash_leaf(&leaf.encode()) != end.head)
+        end.is_some_and(|end| {
+            leaf.seq + 1 == end.end_seq && hash_leaf(&leaf.encode()) != end.head_hash
+        })
     }
 
     /// Whether the folder has leaves of a log, and the erasure leaf of each missing document among them. A record can
     /// be erased while the leaves before its erasure are copied.
-    pub fn is_whole(&self, id: CollectionId) -> bool {
-        self.size(id) > 0 && self.growing.get(&id).is_none_or(|it| it.unexplained.is_empty())
+    pub fn is_self_contained(&self, id: CollectionId) -> bool {
+        self.size(id) > 0 && self.appenders.get(&id).is_none_or(|it| it.awaiting_erasure.is_empty())
     }
 
     /// Adds the next leaf of its log. Leaves that the folder already has are ignored. `salted_body` is the salt and
     /// the body; `None` for block headers and erased documents.
     ///
     /// Returns `integrity_violation` if the leaf does not continue the log in the folder.
-    pub fn put(&mut self, leaf: &Leaf, opening: Option<([u8; 16], Bytes)>) -> Result<()> {
+    pub fn append_leaf(
+        &mut self,
+        leaf: &Leaf,
+        salted_body: Option<([u8; 16], Bytes)>,
+    ) -> Result<()> {
         let id = CollectionId(leaf.collection);
         if leaf.seq < self.size(id) {
             return Ok(());
         }
-        let growing = self.growing(id)?;
-        if leaf.seq != growing.next_seq {
-            let detail = format!("leaf {} of collection {id} is missing", growing.next_seq);
+        let appender = self.appenders(id)?;
+        if leaf.seq != appender.next_seq {
+            let detail = format!("leaf {} of collection {id} is missing", appender.next_seq);
             return Err(Error::new(Code::IntegrityViolation, detail));
         }
         match leaf.kind {
             LeafKind::BlockHeader => {
-                growing.bytes += growing.ledger.append_received(&growing.leaves, leaf)?;
-                growing.leaves.clear();
+                appender.bytes += appender.ledger.append_received(&appender.leaves, leaf)?;
+                appender.leaves.clear();
             }
             kind => {
                 if kind == LeafKind::Erasure {
-                    growing.first_erasure.get_or_insert(leaf.seq);
+                    appender.first_erasure.get_or_insert(leaf.seq);
                 }
-                growing.has_statement |= kind == LeafKind::Settings
-                    && opening.as_ref().is_none_or(|(_, body)| Statement::is_claimed(kind, body));
-                match &opening {
-                    None => growing.unexplained.push_last(leaf.seq),
+                appender.has_map_commitment |= kind == LeafKind::Settings
+                    && salted_body
+                        .as_ref()
+                        .is_none_or(|(_, body)| Statement::is_claimed(kind, body));
+                match &salted_body {
+                    None => appender.awaiting_erasure.push_last(leaf.seq),
                     Some((_, body)) if kind == LeafKind::Erasure => {
                         let body = Document::from_canonical(body.clone())?;
-                        growing
-                            .unexplained
+                        appender
+                            .awaiting_erasure
                             .remove(&Erasure::from_document(&body, leaf.seq)?.positions);
                     }
                     Some(_) => {}
                 }
-                growing.leaves.push(stored(leaf, opening));
+                appender.leaves.push(to_stored_leaf(leaf, salted_body));
             }
         }
-        growing.next_seq += 1;
+        appender.next_seq += 1;
         Ok(())
     }
 
     /// Adds an archived segment of the log `id`, unless the folder has a part of it or cannot use references. Returns
     /// whether it was added. Leaves must follow.
-    pub(crate) fn put_reference(
+    pub(crate) fn append_reference(
         &mut self,
         id: CollectionId,
-        reference: &Reference,
+        reference: &SegmentReference,
     ) -> Result<bool> {
-        let growing = self.growing(id)?;
-        if reference.first_seq() != growing.next_seq || !growing.ledger.takes_references()? {
+        let appender = self.appenders(id)?;
+        if reference.first_seq() != appender.next_seq || !appender.ledger.accepts_references()? {
             return Ok(false);
         }
-        growing.ledger.append_reference(reference)?;
+        appender.ledger.append_reference(reference)?;
         // It may have erasure leaves.
-        growing.first_erasure.get_or_insert(growing.next_seq);
-        growing.next_seq = reference.end_seq();
+        appender.first_erasure.get_or_insert(appender.next_seq);
+        appender.next_seq = reference.end_seq();
         Ok(true)
     }
 
     /// The copy of the log `id`, ready to grow.
-    fn growing(&mut self, id: CollectionId) -> Result<&mut Growing> {
-        Ok(match self.growing.entry(id) {
+    fn appenders(&mut self, id: CollectionId) -> Result<&mut LogAppender> {
+        Ok(match self.appenders.entry(id) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
                 let start = self.restart.collections.get(&id).copied().unwrap_or_default();
-                let ledger = self.copy.begin(id, start)?;
+                let ledger = self.ledgers.open_for_append(id, start)?;
                 let next_seq = start.end_seq;
                 let leaves = Vec::new();
-                new.insert(Growing {
+                new.insert(LogAppender {
                     ledger,
                     next_seq,
                     leaves,
                     first_erasure: None,
-                    unexplained: Positions::default(),
-                    has_statement: false,
+                    awaiting_erasure: Positions::default(),
+                    has_map_commitment: false,
                     bytes: 0,
                 })
             }
@@ -253,33 +263,33 @@ impl Mirror {
         &self,
         id: CollectionId,
         cancel: &dyn Cancel,
-        report: &mut dyn FnMut(Vec<Finding>) -> Result<()>,
+        report: &mut dyn FnMut(Vec<MapAuditResult>) -> Result<()>,
     ) -> Result<()> {
-        let folder = self.copy.maps(id);
-        let growing = self.growing.get(&id);
-        let Some(growing) = growing.filter(|_| self.is_whole(id)) else { return Ok(()) };
-        if !growing.has_statement
-            && (growing.first_erasure.is_none() || !Audit::has_begun(&folder)?)
+        let folder = self.ledgers.maps(id);
+        let appender = self.appenders.get(&id);
+        let Some(appender) = appender.filter(|_| self.is_self_contained(id)) else { return Ok(()) };
+        if !appender.has_map_commitment
+            && (appender.first_erasure.is_none() || !MapAudit::has_progress(&folder)?)
         {
             return Ok(());
         }
-        let mut audit = Audit::resume(&growing.ledger, &folder, cancel)?;
+        let mut audit = MapAudit::resume(&appender.ledger, &folder, cancel)?;
         // Report before storing, so that a crash repeats a finding instead of losing it.
         report(audit.run(&|_| true)?)?;
-        audit.store()
+        audit.save_progress()
     }
 
     /// Records that `id` is the system collection of another group than 0. It must be copied before
     /// [`BackupMirror::finish_deferring`].
-    pub fn note_group(&mut self, id: CollectionId) {
-        self.of_groups.insert(id);
+    pub fn register_group(&mut self, id: CollectionId) {
+        self.group_system_ids.insert(id);
     }
 
     /// The end of [`BackupMirror::finish_deferring`].
     fn finish(mut self) -> Result<BackupReport> {
-        self.growing.retain(|_, growing| growing.unexplained.is_empty());
+        self.appenders.retain(|_, appender| appender.awaiting_erasure.is_empty());
         let report = self.sync()?;
-        self.describe_groups()?;
+        self.merge_group_descriptors()?;
         self.store(&BTreeMap::new())?.outcome?;
         self.finish_encryption()?;
         Ok(report)
@@ -288,19 +298,22 @@ impl Mirror {
     /// Replaces the system collections of further groups by the descriptors in them, because a backup has the form of
     /// one group. Fails if no group has described a collection as its own, because it has moved meanwhile. A restore
     /// would delete it.
-    fn describe_groups(&mut self) -> Result<()> {
-        if self.of_groups.is_empty() {
+    fn merge_group_descriptors(&mut self) -> Result<()> {
+        if self.group_system_ids.is_empty() {
             return Ok(());
         }
-        self.restart.described.clear();
-        for id in &self.of_groups {
+        self.restart.foreign_descriptors.clear();
+        for id in &self.group_system_ids {
             let end = self.restart.collections.remove(id).unwrap_or_default();
-            let found = descriptors(&self.copy.ledger(*id, end), u64::MAX)?.into_values();
-            self.restart.described.extend(found.filter(|it| it.id != *id && it.status.is_own()));
+            let group_descriptors =
+                read_descriptors(&self.ledgers.ledger(*id, end), u64::MAX)?.into_values();
+            self.restart
+                .foreign_descriptors
+                .extend(group_descriptors.filter(|it| it.id != *id && it.status.is_owned_here()));
         }
-        let all = self.descriptors()?;
+        let all_descriptors = self.descriptors()?;
         let is_copied = |it: &&Descriptor| self.restart.collections.contains_key(&it.id);
-        match all.values().filter(is_copied).find(|it| !it.status.is_own()) {
+        match all_descriptors.values().filter(is_copied).find(|it| !it.status.is_owned_here()) {
             None => Ok(()),
             Some(Descriptor { name, .. }) => {
                 let detail = format!(
@@ -314,9 +327,9 @@ impl Mirror {
     /// The newest descriptors of all collections.
     fn descriptors(&self) -> Result<BTreeMap<CollectionId, Descriptor>> {
         let system =
-            self.copy.ledger(self.database_id, self.restart.collections[&self.database_id]);
-        let mut descriptors = descriptors(&system, u64::MAX)?;
-        self.restart.describe(&mut descriptors);
+            self.ledgers.ledger(self.database_id, self.restart.collections[&self.database_id]);
+        let mut descriptors = read_descriptors(&system, u64::MAX)?;
+        self.restart.merge_foreign_descriptors(&mut descriptors);
         Ok(descriptors)
     }
 
@@ -324,72 +337,84 @@ impl Mirror {
     /// includes. `sources` are the logs of `snapshot`. Also returns whether blocks were fetched for references.
     pub fn finish_backup(
         mut self,
-        state: &Originals,
-        keep: &Keep,
+        snapshot: &BackupSnapshot,
+        retention: &BackupRetention,
         sources: &BTreeMap<CollectionId, ArchivedSource<'_>>,
-    ) -> Result<(BackupReport, Pass)> {
+    ) -> Result<(BackupReport, BackupPassOutcome)> {
         let vfs = self.host.vfs.clone();
-        let before = self.restart.clone();
+        let previous = self.restart.clone();
         let mut report = self.sync()?;
-        let others = self.compare(state.collections.iter().map(|(_, original)| original))?;
-        if let Some(id) = others.keys().next().filter(|_| state.partial.is_none()) {
-            return Err(newer(&self.dir, format!("collection {id} is missing")));
+        let other_logs =
+            self.check_log_ends(snapshot.collections.iter().map(|(_, source)| source))?;
+        if let Some(id) = other_logs.keys().next().filter(|_| snapshot.partial.is_none()) {
+            return Err(history_mismatch_error(&self.dir, format!("collection {id} is missing")));
         }
 
         // The collections of groups that were left out stay in the folder, for the earlier states.
-        report.collections -= others.len() as u64;
-        report.records -= others.values().map(|end| end.records).sum::<u64>();
-        let earlier = before.described.iter().filter(|it| others.contains_key(&it.id)).cloned();
-        self.restart.described = state.described().into_iter().chain(earlier).collect();
-        let earlier = others.into_keys().collect();
-        self.restart.partial = state.partial.clone().map(|it| Partial { earlier, ..it });
-        self.restart.last_time_us = state.time_us;
-        let is_mixed = state.partial.is_some() || before.partial.is_some();
-        if is_mixed && !before.collections.is_empty() {
+        report.collections -= other_logs.len() as u64;
+        report.records -= other_logs.values().map(|end| end.records).sum::<u64>();
+        let historic_collections = previous
+            .foreign_descriptors
+            .iter()
+            .filter(|it| other_logs.contains_key(&it.id))
+            .cloned();
+        self.restart.foreign_descriptors =
+            snapshot.group_descriptors().into_iter().chain(historic_collections).collect();
+        let historic_collections = other_logs.into_keys().collect();
+        self.restart.partial =
+            snapshot.partial.clone().map(|it| PartialBackup { historic_collections, ..it });
+        self.restart.last_time_us = snapshot.time_us;
+        let involves_partial = snapshot.partial.is_some() || previous.partial.is_some();
+        if involves_partial && !previous.collections.is_empty() {
             // A crash may have prevented the copy of the last state, which the new one must not replace.
-            states::add(&*vfs, &self.dir, self.database_id, &before, keep)?;
+            states::add(&*vfs, &self.dir, self.database_id, &previous, retention)?;
             // The groups that were left out may have had the latest time.
-            self.restart.last_time_us = state.time_us.max(before.last_time_us + 1);
+            self.restart.last_time_us = snapshot.time_us.max(previous.last_time_us + 1);
         }
-        let Aligned { referred, has_fetched, outcome } = self.store(sources)?;
-        states::add(&*vfs, &self.dir, self.database_id, &self.restart, keep)?;
+        let ArchiveAlignment { referenced_records, has_fetched, outcome } = self.store(sources)?;
+        states::add(&*vfs, &self.dir, self.database_id, &self.restart, retention)?;
         self.finish_encryption()?;
-        outcome.map(|()| (BackupReport { referred, ..report }, Pass::stored(has_fetched)))
+        outcome.map(|()| {
+            (
+                BackupReport { referred: referenced_records, ..report },
+                BackupPassOutcome::after_store(has_fetched),
+            )
+        })
     }
 
     /// Like [`BackupMirror::finish_deferring`], for a folder that must end with `sources`. `described` are the newest
     /// descriptors.
     pub(super) fn finish_copy<'o>(
         mut self,
-        originals: impl Iterator<Item = &'o Original>,
+        sources: impl Iterator<Item = &'o SourceCollection>,
         described: Vec<Descriptor>,
     ) -> Result<()> {
         self.sync()?;
-        self.compare(originals)?;
-        self.restart.described = described;
+        self.check_log_ends(sources)?;
+        self.restart.foreign_descriptors = described;
         self.store(&BTreeMap::new())?.outcome?;
         self.finish_encryption()
     }
 
     /// Checks that the logs end with `sources`, and stores the last checkpoints of dropped ones. Returns the other
     /// logs.
-    fn compare<'o>(
+    fn check_log_ends<'o>(
         &mut self,
-        originals: impl Iterator<Item = &'o Original>,
+        sources: impl Iterator<Item = &'o SourceCollection>,
     ) -> Result<BTreeMap<CollectionId, LedgerPosition>> {
         let mut ends = self.restart.collections.clone();
-        for Original { descriptor, end_seq, head, last_note } in originals {
+        for SourceCollection { descriptor, end_seq, head, last_checkpoint } in sources {
             let end = ends.remove(&descriptor.id).unwrap_or_default();
-            if (end.end_seq, end.head) != (*end_seq, *head) {
-                return Err(newer(
+            if (end.end_seq, end.head_hash) != (*end_seq, *head) {
+                return Err(history_mismatch_error(
                     &self.dir,
                     format!("the log of {} was rolled back or rewritten", descriptor.name),
                 ));
             }
-            if let Some((signed, text)) = last_note
+            if let Some((signed, text)) = last_checkpoint
                 && self.restart.signed.insert(descriptor.id, *signed) != Some(*signed)
             {
-                self.copy.put_note(descriptor.id, text.as_bytes())?;
+                self.ledgers.store_checkpoint(descriptor.id, text.as_bytes())?;
             }
         }
         Ok(ends)
@@ -399,52 +424,56 @@ impl Mirror {
     /// the system collections of further groups, because the backup does not keep them.
     fn sync(&mut self) -> Result<BackupReport> {
         let mut report = BackupReport::default();
-        for (id, growing) in &self.growing {
-            let before = self.restart.collections.get(id).copied().unwrap_or_default();
-            let end = growing.ledger.sync()?;
-            if !self.of_groups.contains(id) {
-                report.blocks += end.blocks - before.blocks;
-                report.bytes += growing.bytes;
+        for (id, appender) in &self.appenders {
+            let previous = self.restart.collections.get(id).copied().unwrap_or_default();
+            let end = appender.ledger.sync()?;
+            if !self.group_system_ids.contains(id) {
+                report.blocks += end.blocks - previous.blocks;
+                report.bytes += appender.bytes;
             }
             self.restart.collections.insert(*id, end);
-            if let Some(seq) = growing.first_erasure {
-                self.restart.removed.entry(*id).or_insert(seq);
+            if let Some(seq) = appender.first_erasure {
+                self.restart.removed_seqs.entry(*id).or_insert(seq);
             }
         }
-        self.growing.clear();
+        self.appenders.clear();
         if !self.restart.collections.contains_key(&self.database_id) {
             let detail = "a copy needs the collection _system, which describes all others";
             return Err(Error::invalid(detail));
         }
         for (_, end) in
-            self.restart.collections.iter().filter(|(id, _)| !self.of_groups.contains(*id))
+            self.restart.collections.iter().filter(|(id, _)| !self.group_system_ids.contains(*id))
         {
             report.collections += 1;
             report.records += end.records;
         }
         let ends = self.restart.collections.values();
         self.restart.last_time_us = ends.map(|end| end.last_time_us).max().unwrap_or_default();
-        self.restart.clean = true;
-        self.restart.copied = Some(Copied::Backup);
+        self.restart.clean_shutdown = true;
+        self.restart.copy_state = Some(CopyState::Backup);
         Ok(report)
     }
 
     /// Stores the restart point, archives the same segments as `sources`, and removes the documents that were erased
     /// or purged.
-    fn store(&mut self, sources: &BTreeMap<CollectionId, ArchivedSource<'_>>) -> Result<Aligned> {
-        let aligned = self.copy.align(&mut self.restart, self.database_id, sources)?;
+    fn store(
+        &mut self,
+        sources: &BTreeMap<CollectionId, ArchivedSource<'_>>,
+    ) -> Result<ArchiveAlignment> {
+        let alignment =
+            self.ledgers.align_with_archive(&mut self.restart, self.database_id, sources)?;
         self.erase()?;
-        self.purge().map(|()| aligned)
+        self.purge().map(|()| alignment)
     }
 
     fn finish_encryption(&self) -> Result<()> {
         if let Some(encryption) = self.host.vfs.encryption() {
             if let Some(source_dir) = &self.source_dir {
                 let now = Timestamp::from_micros(self.host.clock.wall_us());
-                encryption.follow_master(source_dir, &self.dir, now)?;
+                encryption.adopt_master_key(source_dir, &self.dir, now)?;
             }
             encryption.encrypt_files(&self.dir, &mut |_| Ok(()))?;
-            encryption.finish(&self.dir)?;
+            encryption.finish_encryption(&self.dir)?;
         }
         Ok(())
     }
@@ -453,10 +482,11 @@ impl Mirror {
     fn purge(&self) -> Result<()> {
         let ends = &self.restart.collections;
         for (id, descriptor) in self.descriptors()? {
-            if let Some(end) = ends.get(&id).filter(|_| descriptor.status == Status::Purged)
-                && !self.kept.contains_key(&id)
+            if let Some(end) =
+                ends.get(&id).filter(|_| descriptor.status == CollectionStatus::Purged)
+                && !self.deferred_removals.contains_key(&id)
             {
-                self.copy.purge(id, *end)?;
+                self.ledgers.purge(id, *end)?;
             }
         }
         Ok(())
@@ -465,29 +495,34 @@ impl Mirror {
     /// Removes the documents of records that were copied before their erasure.
     fn erase(&mut self) -> Result<()> {
         let mut is_changed = false;
-        for (id, removed_seq) in &mut self.restart.removed {
+        for (id, removed_seq) in &mut self.restart.removed_seqs {
             let Some(end) = self.restart.collections.get_mut(id) else { continue };
             if *removed_seq >= end.end_seq {
                 continue;
             }
             // Erasure leaves in archived segments name only records in such segments.
-            let ledger = self.copy.ledger(*id, *end);
-            let mut due = erasures_from(&ledger, ledger.archived_end()?.max(*removed_seq))?;
-            let kept = self.kept.get(id);
-            kept.iter().for_each(|kept| due.remove(&kept.erased));
-            if !due.is_empty() {
-                *end = self.copy.erase(*id, *end, &due)?;
+            let ledger = self.ledgers.ledger(*id, *end);
+            let mut erased_seqs = erasures_from(&ledger, ledger.archived_end()?.max(*removed_seq))?;
+            let deferred = self.deferred_removals.get(id);
+            deferred.iter().for_each(|deferred| erased_seqs.remove(&deferred.erased));
+            if !erased_seqs.is_empty() {
+                *end = self.ledgers.erase(*id, *end, &erased_seqs)?;
             }
-            let first_kept = kept.and_then(|kept| kept.first_erasure).unwrap_or(u64::MAX);
-            *removed_seq = first_kept.clamp(*removed_seq, end.end_seq);
+            let first_deferred_seq =
+                deferred.and_then(|deferred| deferred.first_erasure).unwrap_or(u64::MAX);
+            *removed_seq = first_deferred_seq.clamp(*removed_seq, end.end_seq);
             is_changed = true;
         }
-        if is_changed { self.copy.store(&self.restart, self.database_id) } else { Ok(()) }
+        if is_changed {
+            self.ledgers.store_restart_point(&self.restart, self.database_id)
+        } else {
+            Ok(())
+        }
     }
 }
 
 /// A verified leaf as a ledger stores it.
-pub(crate) fn stored(leaf: &Leaf, opening: Option<([u8; 16], Bytes)>) -> StoredLeaf {
+pub(crate) fn to_stored_leaf(leaf: &Leaf, salted_body: Option<([u8; 16], Bytes)>) -> StoredLeaf {
     StoredLeaf {
         seq: leaf.seq,
         kind: leaf.kind,
@@ -501,9 +536,9 @@ pub(crate) fn stored(leaf: &Leaf, opening: Option<([u8; 16], Bytes)>) -> StoredL
         actor: leaf.actor.clone(),
         commit_alg: leaf.commit_alg,
         body_len: leaf.body_len,
-        slot: match opening {
-            Some((salt, body)) => Slot::Live { salt, body },
-            None => Slot::Erased(leaf.commitment),
+        slot: match salted_body {
+            Some((salt, body)) => BodySlot::Live { salt, body },
+            None => BodySlot::Erased(leaf.commitment),
         },
     }
 }

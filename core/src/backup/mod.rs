@@ -16,21 +16,21 @@
 //! `retention.rs`, `partial.rs`), backups that are made from the leaves of a server (`mirror.rs`), and those that go
 //! to a bucket without a folder (`direct/`). `scrub/` finds and repairs their damage.
 
-pub(crate) mod copy;
+pub(crate) mod destination;
 pub mod direct;
 mod folder;
-pub mod keep;
+pub(crate) mod ledger_copy;
+pub mod lineage;
 pub mod mirror;
-pub mod original;
-pub(crate) mod outside;
 pub mod partial;
 pub(crate) mod references;
 pub mod restore;
+pub mod retention;
 pub mod schedule;
 pub mod scrub;
-pub(crate) mod spread;
+pub(crate) mod sharded_restore;
+pub mod snapshot;
 pub mod states;
-pub mod succession;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -40,20 +40,20 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::folder::FolderBackup;
-use crate::backup::keep::Keep;
-use crate::backup::references::in_passes;
+use crate::backup::references::repeat_until_complete;
+use crate::backup::retention::BackupRetention;
 use crate::collection::CollectionId;
 use crate::database::Database;
-use crate::database::leader::LeaderLink;
-use crate::database::recovery::SHARD;
-use crate::database::scope::Scope;
+use crate::database::handle::GroupHandle;
+use crate::database::leader::SharedLeaderClient;
+use crate::database::recovery::SHARD_NUMBER;
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::sync::Mutex;
 use crate::shard::Shard;
-use crate::shard::restart_point::{Copied, RestartPoint};
+use crate::shard::restart_point::{CopyState, RestartPoint};
 
 /// How many snapshots one backup takes at most.
-pub(crate) const CUTS_MAX: usize = 8;
+pub(crate) const SNAPSHOT_ATTEMPTS_MAX: usize = 8;
 
 /// The contents of a backup, and the amount of data copied by this call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -80,14 +80,14 @@ pub struct BackupReport {
 impl BackupReport {
     /// The warning for a backup that cannot be restored alone, lacks a log, or may keep erased documents.
     pub fn warning(&self) -> Option<String> {
-        let referred = (self.referred > 0).then(|| {
+        let references_warning = (self.referred > 0).then(|| {
             format!(
                 "this backup only refers to {} archived records, so a restore needs the archive. If the backup has space for them, set \
                  archive.backups to \"copies\"",
                 self.referred
             )
         });
-        let left_out = (self.left_out > 0).then(|| {
+        let skipped_warning = (self.left_out > 0).then(|| {
             format!(
                 "this backup lacks the logs of {} purged collections, which cannot be read; it has all documents, and `blockdb verify` names the cause",
                 self.left_out
@@ -98,9 +98,9 @@ impl BackupReport {
              erased documents; a lifecycle rule for noncurrent versions removes them"
                 .to_owned()
         });
-        referred
+        references_warning
             .into_iter()
-            .chain(left_out)
+            .chain(skipped_warning)
             .chain(versions)
             .reduce(|first, second| format!("{first}. Also, {second}"))
     }
@@ -118,9 +118,9 @@ pub(crate) struct BackupActivity {
 /// Writes the backups of a database, and reads what they contain.
 #[derive(Debug)]
 pub struct BackupManager<'a> {
-    scope: Scope<'a>,
+    handle: GroupHandle<'a>,
     shard: &'a Arc<Shard>,
-    leader: &'a LeaderLink,
+    leader: &'a SharedLeaderClient,
     activity: &'a BackupActivity,
 }
 
@@ -128,7 +128,7 @@ impl Database {
     /// Backups into folders and buckets.
     pub fn backups(&self) -> BackupManager<'_> {
         let Database { shard, leader, backup_activity, .. } = self;
-        BackupManager { scope: self.scope(), shard, leader, activity: backup_activity }
+        BackupManager { handle: self.group_handle(), shard, leader, activity: backup_activity }
     }
 }
 
@@ -147,10 +147,15 @@ impl BackupManager<'_> {
     /// - `corrupt`: a block of the database or of the backup is damaged; the error names it;
     /// - `locked`: another process writes a backup into the folder;
     /// - `unavailable`: new records are erased all the time while they are copied.
-    pub fn write(&self, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport> {
+    pub fn write(
+        &self,
+        dir: &Path,
+        retention: &BackupRetention,
+        skipped_groups: &[u32],
+    ) -> Result<BackupReport> {
         let is_in_backup =
             |error: &Error| error.place().is_some_and(|(path, _)| path.starts_with(dir));
-        self.update(dir, keep, without).map_err(|error| match error.code() {
+        self.update(dir, retention, skipped_groups).map_err(|error| match error.code() {
             Code::Corrupt if is_in_backup(&error) => error.note(
                 "this backup cannot be restored completely, and may keep erased documents; run `blockdb backup --verify` on it, so that the \
                  next backup repairs it. If this fails, back up to a new destination, and then delete this one",
@@ -159,31 +164,45 @@ impl BackupManager<'_> {
         })
     }
 
-    fn update(&self, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport> {
-        self.scope.check_writable()?;
-        self.check_outside(dir)?;
+    fn update(
+        &self,
+        dir: &Path,
+        retention: &BackupRetention,
+        skipped_groups: &[u32],
+    ) -> Result<BackupReport> {
+        self.handle.check_writable()?;
+        self.check_destination(dir)?;
         // Damage that cannot be repaired must not keep new records out of the backup.
         let repaired = self.repair(dir);
-        let added = self.add_state(dir, keep, without);
+        let added = self.add_state(dir, retention, skipped_groups);
         match (repaired, added) {
-            (Err(unrepaired), Err(error)) if error.code() == Code::Corrupt => Err(unrepaired),
-            (Err(unrepaired), Ok(_)) => Err(unrepaired.note("the new state is stored")),
+            (Err(repair_error), Err(error)) if error.code() == Code::Corrupt => Err(repair_error),
+            (Err(repair_error), Ok(_)) => Err(repair_error.note("the new state is stored")),
             (_, added) => added,
         }
     }
 
-    fn add_state(&self, dir: &Path, keep: &Keep, without: &[u32]) -> Result<BackupReport> {
+    fn add_state(
+        &self,
+        dir: &Path,
+        retention: &BackupRetention,
+        skipped_groups: &[u32],
+    ) -> Result<BackupReport> {
         if self.shard.current().groups().is_some()
-            && let Some(others) = self.scope.other_groups()
+            && let Some(other_groups) = self.handle.other_groups()
         {
-            return others.backup(dir, keep, without);
+            return other_groups.backup(dir, retention, skipped_groups);
         }
-        without.first().map_or(Ok(()), |group| Err(partial::not_further(*group)))?;
-        self.scope.check_one_group("backed up")?;
+        skipped_groups
+            .first()
+            .map_or(Ok(()), |group| Err(partial::cannot_skip_group_error(*group)))?;
+        self.handle.check_one_group("backed up")?;
         let folder = self.folder_mutex(dir);
-        let _turn = folder.lock();
-        let leader = self.leader.other(self.shard);
-        in_passes(|| FolderBackup::begin(self.shard, leader.as_deref(), dir)?.run(keep))
+        let _folder_guard = folder.lock();
+        let leader = self.leader.remote_leader(self.shard);
+        repeat_until_complete(|| {
+            FolderBackup::begin(self.shard, leader.as_deref(), dir)?.run(retention)
+        })
     }
 
     /// The mutex for changes of the folder `dir`. A backup continues when its caller is cancelled, and the caller may
@@ -195,24 +214,28 @@ impl BackupManager<'_> {
     }
 
     /// The newest state of the backup in `dir`, or an empty one for a new folder.
-    fn newest(&self, dir: &Path) -> Result<RestartPoint> {
+    fn newest_state(&self, dir: &Path) -> Result<RestartPoint> {
         let env = &self.shard.env;
-        check_own(RestartPoint::load(&*env.host.vfs, dir, SHARD)?, env.database_id, dir)
+        check_same_database(
+            RestartPoint::load(&*env.host.vfs, dir, SHARD_NUMBER)?,
+            env.database_id,
+            dir,
+        )
     }
 }
 
 /// The restart point of an existing backup of this database, or an empty one for a new folder.
-pub(crate) fn check_own(
-    found: Option<(CollectionId, RestartPoint)>,
+pub(crate) fn check_same_database(
+    existing: Option<(CollectionId, RestartPoint)>,
     database_id: CollectionId,
     dir: &Path,
 ) -> Result<RestartPoint> {
     let dir = dir.display();
-    match found {
+    match existing {
         None => Ok(RestartPoint::default()),
-        Some((_, point)) if point.copied != Some(Copied::Backup) => Err(Error::invalid(format!(
-            "{dir} holds a database; choose another folder for the backup"
-        ))),
+        Some((_, point)) if point.copy_state != Some(CopyState::Backup) => Err(Error::invalid(
+            format!("{dir} holds a database; choose another folder for the backup"),
+        )),
         Some((id, _)) if id != database_id => {
             Err(Error::invalid(format!("{dir} holds a backup of another database, {id}")))
         }
@@ -225,27 +248,28 @@ pub(crate) fn check_own(
 /// comes without its file.
 fn is_damage_of(id: CollectionId, error: &Error, backup: &Path) -> bool {
     let names = [id.to_string(), id.folder()];
-    let is_own =
+    let is_of_collection =
         |path: &Path| path.iter().any(|part| names.iter().any(|name| part == name.as_str()));
-    let is_elsewhere = |(path, _): (&Path, _)| !is_own(path) || path.starts_with(backup);
-    is_lost(error) && !(error.code() == Code::Corrupt && error.place().is_some_and(is_elsewhere))
+    let is_elsewhere = |(path, _): (&Path, _)| !is_of_collection(path) || path.starts_with(backup);
+    is_unreadable(error)
+        && !(error.code() == Code::Corrupt && error.place().is_some_and(is_elsewhere))
 }
 
 /// Whether `error` says that leaves cannot be read, for now or for good.
-fn is_lost(error: &Error) -> bool {
+fn is_unreadable(error: &Error) -> bool {
     error.code() == Code::Corrupt || error.reason() == Some(Reason::ArchiveUnavailable)
 }
 
-pub(crate) fn newer(dir: &Path, what: String) -> Error {
+pub(crate) fn history_mismatch_error(dir: &Path, difference: String) -> Error {
     let detail = format!(
-        "the backup in {} does not match this database: {what}. If a recovery has lost these records, back up to a new destination",
+        "the backup in {} does not match this database: {difference}. If a recovery has lost these records, back up to a new destination",
         dir.display()
     );
     Error::new(Code::IntegrityViolation, detail)
 }
 
 /// The error of a backup that lacked documents after each of its snapshots.
-pub(crate) fn erased_too_fast() -> Error {
+pub(crate) fn erased_too_fast_error() -> Error {
     Error::new(
         Code::Unavailable,
         "new records are erased faster than a backup can follow; try again",

@@ -9,7 +9,7 @@ use crate::backup::BackupManager;
 use crate::database::Options;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
-use crate::shard::restart_point::{Partial, RestartPoint};
+use crate::shard::restart_point::{PartialBackup, RestartPoint};
 
 /// The most collections that a message names.
 const NAMES_MAX: usize = 20;
@@ -21,7 +21,7 @@ pub fn group_names(groups: &[u32]) -> String {
 }
 
 /// Names what a partial state lacks.
-pub(super) fn lacking(partial: &Partial) -> String {
+pub(super) fn describe_missing(partial: &PartialBackup) -> String {
     let groups = group_names(&partial.groups);
     let names = &partial.names;
     match names.len() {
@@ -34,7 +34,7 @@ pub(super) fn lacking(partial: &Partial) -> String {
 }
 
 /// The error for a group that a backup cannot leave out.
-pub(crate) fn not_further(group: u32) -> Error {
+pub(crate) fn cannot_skip_group_error(group: u32) -> Error {
     Error::invalid(format!(
         "a backup cannot leave out group {group}, because it is not a shard of this database; remove it from \
          backup.without_groups"
@@ -52,21 +52,21 @@ impl Options {
     /// the last complete state before it.
     pub(super) fn check_partial(
         &self,
-        partial: Option<&Partial>,
+        partial: Option<&PartialBackup>,
         time_us: i64,
         complete_us: Option<i64>,
     ) -> Result<()> {
         let Some(partial) = partial.filter(|_| !self.accepts_partial) else { return Ok(()) };
-        let complete = complete_us.map_or(String::new(), |complete_us| {
+        let complete_hint = complete_us.map_or(String::new(), |complete_us| {
             format!(
                 ", or the last complete state with --at {}",
                 Timestamp::from_micros(complete_us)
             )
         });
         let detail = format!(
-            "the state of {} in the backup is partial: it lacks {}. Restore it with `blockdb restore --partial`{complete}",
+            "the state of {} in the backup is partial: it lacks {}. Restore it with `blockdb restore --partial`{complete_hint}",
             Timestamp::from_micros(time_us),
-            lacking(partial)
+            describe_missing(partial)
         );
         Err(Error::new(Code::PreconditionFailed, detail))
     }
@@ -75,17 +75,17 @@ impl Options {
 impl BackupManager<'_> {
     /// The groups that the newest state of the backup in `dir` lacks.
     pub fn missing_groups(&self, dir: &Path) -> Result<Vec<u32>> {
-        Ok(self.newest(dir)?.partial.map(|partial| partial.groups).unwrap_or_default())
+        Ok(self.newest_state(dir)?.partial.map(|partial| partial.groups).unwrap_or_default())
     }
 }
 
 /// Removes the collections from a state that only earlier ones have.
-pub(super) fn without_earlier(mut state: RestartPoint) -> RestartPoint {
-    let Some(Partial { earlier, .. }) = &state.partial else { return state };
-    for id in earlier {
+pub(super) fn without_skipped_collections(mut state: RestartPoint) -> RestartPoint {
+    let Some(PartialBackup { historic_collections, .. }) = &state.partial else { return state };
+    for id in historic_collections {
         state.collections.remove(id);
         state.signed.remove(id);
     }
-    state.described.retain(|descriptor| state.collections.contains_key(&descriptor.id));
+    state.foreign_descriptors.retain(|descriptor| state.collections.contains_key(&descriptor.id));
     state
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::BackupReport;
-use super::copy::Copy;
+use super::ledger_copy::LedgerCopies;
 use crate::archive::Archive;
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Reason, Result};
@@ -20,68 +20,75 @@ const PASSES_MAX: usize = 4;
 
 /// The result of [`LedgerCopies::align_with_archive`].
 #[derive(Debug)]
-pub(super) struct Aligned {
+pub(super) struct ArchiveAlignment {
     /// The number of records to which the backup only refers.
-    pub referred: u64,
+    pub referenced_records: u64,
     /// Whether blocks were fetched for references.
     pub has_fetched: bool,
     /// The first failure. It must not keep erased documents in the backup, so the caller returns it last.
     pub outcome: Result<()>,
 }
 
-impl Copy {
+impl LedgerCopies {
     /// Whether the next run of the backup with the restart point `previous` has references.
-    pub(super) fn refers(&self, archive: &Archive, before: &RestartPoint) -> Result<bool> {
+    pub(super) fn uses_references(
+        &self,
+        archive: &Archive,
+        previous: &RestartPoint,
+    ) -> Result<bool> {
         let mut bytes = 0;
-        for (id, end) in before.collections.iter().filter(|(_, end)| end.segment > 1) {
-            bytes += self.ledger(*id, *end).archived()?.map_or(0, |part| part.bytes);
+        for (id, end) in previous.collections.iter().filter(|(_, end)| end.segment > 1) {
+            bytes += self.ledger(*id, *end).archived_part()?.map_or(0, |part| part.bytes);
         }
-        let fits = |free: u64| free >= bytes + bytes / 4 + SPARE_BYTES;
-        Ok(archive.settings().refers(bytes > 0 && !self.free_bytes()?.is_some_and(fits)))
+        let fits = |free_bytes: u64| free_bytes >= bytes + bytes / 4 + SPARE_BYTES;
+        Ok(archive
+            .settings()
+            .backs_up_references(bytes > 0 && !self.free_bytes()?.is_some_and(fits)))
     }
 
     /// Stores `restart_point`, and gives its ledgers the references of their `sources`.
-    pub(super) fn align(
+    pub(super) fn align_with_archive(
         &self,
-        next: &mut RestartPoint,
+        restart_point: &mut RestartPoint,
         database_id: CollectionId,
         sources: &BTreeMap<CollectionId, ArchivedSource<'_>>,
-    ) -> Result<Aligned> {
+    ) -> Result<ArchiveAlignment> {
         let ledgers = sources.iter().filter_map(|(id, source)| {
-            Some((*id, self.ledger(*id, *next.collections.get(id)?), source))
+            Some((*id, self.ledger(*id, *restart_point.collections.get(id)?), source))
         });
         let ledgers: Vec<_> = ledgers.collect();
-        let mut unfinished = next.clone();
+        let mut interim_point = restart_point.clone();
         for (id, ledger, _) in &ledgers {
             // Blocks that are fetched may have documents that were erased since.
-            if ledger.referred_records()? > 0 {
-                unfinished.removed.entry(*id).and_modify(|seq| *seq = 0);
+            if ledger.referenced_records()? > 0 {
+                interim_point.removed_seqs.entry(*id).and_modify(|seq| *seq = 0);
             }
         }
-        self.store(&unfinished, database_id)?;
+        self.store_restart_point(&interim_point, database_id)?;
 
-        let mut aligned = Aligned { referred: 0, has_fetched: false, outcome: Ok(()) };
+        let mut alignment =
+            ArchiveAlignment { referenced_records: 0, has_fetched: false, outcome: Ok(()) };
         for (id, ledger, source) in ledgers {
-            let fetched = ledger.align_archive(source).map_err(needs_objects);
+            let fetched = ledger.sync_references(source).map_err(explain_missing_object);
             if !matches!(fetched, Ok(false)) {
-                next.removed.entry(id).and_modify(|seq| *seq = 0);
+                restart_point.removed_seqs.entry(id).and_modify(|seq| *seq = 0);
             }
-            aligned.has_fetched |= matches!(fetched, Ok(true));
-            aligned.outcome = aligned.outcome.and(fetched.map(drop));
+            alignment.has_fetched |= matches!(fetched, Ok(true));
+            alignment.outcome = alignment.outcome.and(fetched.map(drop));
             // Its blocks were read back when they were copied, but a whole file is easily lost.
-            aligned.outcome = aligned.outcome.and(ledger.check_segments());
-            aligned.referred += ledger.referred_records()?;
+            alignment.outcome = alignment.outcome.and(ledger.check_segments());
+            alignment.referenced_records += ledger.referenced_records()?;
         }
-        if unfinished.removed != next.removed {
-            self.store(next, database_id)?;
+        if interim_point.removed_seqs != restart_point.removed_seqs {
+            self.store_restart_point(restart_point, database_id)?;
         }
-        Ok(aligned)
+        Ok(alignment)
     }
 }
 
 /// What one pass of a backup has achieved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pass {
+pub enum BackupPassOutcome {
     /// It has stored the new state.
     Complete,
     /// It has stored the state, and fetched blocks for references. They may lack documents that were erased after this
@@ -91,21 +98,23 @@ pub enum Pass {
     Unfinished,
 }
 
-impl Pass {
-    pub(super) fn stored(has_fetched: bool) -> Pass {
-        if has_fetched { Pass::Fetched } else { Pass::Complete }
+impl BackupPassOutcome {
+    pub(super) fn after_store(has_fetched: bool) -> BackupPassOutcome {
+        if has_fetched { BackupPassOutcome::Fetched } else { BackupPassOutcome::Complete }
     }
 }
 
 /// Runs `pass`, which makes a backup, until it is complete.
-pub(crate) fn in_passes(pass: impl Fn() -> Result<(BackupReport, Pass)>) -> Result<BackupReport> {
+pub(crate) fn repeat_until_complete(
+    pass: impl Fn() -> Result<(BackupReport, BackupPassOutcome)>,
+) -> Result<BackupReport> {
     let mut blocks = 0;
     let mut bytes = 0;
     for _ in 0..PASSES_MAX {
-        let (report, achieved) = pass()?;
+        let (report, outcome) = pass()?;
         blocks += report.blocks;
         bytes += report.bytes;
-        if achieved == Pass::Complete {
+        if outcome == BackupPassOutcome::Complete {
             return Ok(BackupReport { blocks, bytes, ..report });
         }
     }
@@ -116,7 +125,7 @@ pub(crate) fn in_passes(pass: impl Fn() -> Result<(BackupReport, Pass)>) -> Resu
 }
 
 /// Explains why an object matters to a backup.
-pub(super) fn needs_objects(error: Error) -> Error {
+pub(super) fn explain_missing_object(error: Error) -> Error {
     let is_object = |(path, _): (&Path, _)| crate::archive::is_object(path);
     match error.code() == Code::Corrupt && error.place().is_some_and(is_object) {
         true => error.note(
@@ -138,15 +147,28 @@ mod tests {
 
     #[test]
     fn only_a_complete_pass_is_a_success() {
-        let run = |passes: &[Pass]| {
-            let done = Cell::new(0);
-            in_passes(|| {
-                let achieved = passes[done.replace(done.get() + 1).min(passes.len() - 1)];
-                Ok((BackupReport { blocks: 1, ..BackupReport::default() }, achieved))
+        let run = |passes: &[BackupPassOutcome]| {
+            let pass_count = Cell::new(0);
+            repeat_until_complete(|| {
+                let outcome =
+                    passes[pass_count.replace(pass_count.get() + 1).min(passes.len() - 1)];
+                Ok((BackupReport { blocks: 1, ..BackupReport::default() }, outcome))
             })
         };
-        assert_eq!(run(&[Pass::Complete]).unwrap().blocks, 1);
-        assert_eq!(run(&[Pass::Unfinished, Pass::Fetched, Pass::Complete]).unwrap().blocks, 3);
-        assert_eq!(run(&[Pass::Fetched, Pass::Unfinished]).unwrap_err().code(), Code::Unavailable);
+        assert_eq!(run(&[BackupPassOutcome::Complete]).unwrap().blocks, 1);
+        assert_eq!(
+            run(&[
+                BackupPassOutcome::Unfinished,
+                BackupPassOutcome::Fetched,
+                BackupPassOutcome::Complete
+            ])
+            .unwrap()
+            .blocks,
+            3
+        );
+        assert_eq!(
+            run(&[BackupPassOutcome::Fetched, BackupPassOutcome::Unfinished]).unwrap_err().code(),
+            Code::Unavailable
+        );
     }
 }

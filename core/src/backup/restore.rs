@@ -8,35 +8,35 @@
 //! complete copy, but does not log the postponed erasures of a file. So messages advise to delete the
 //! folder of an interrupted restore, which is right at every step.
 
-mod account;
 mod ledgers;
 mod losses;
-mod moment;
-mod one;
+mod point_in_time;
+mod report;
 mod revocations;
+mod single_ledger;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use self::ledgers::{check_name, check_new};
+use self::ledgers::{check_target_is_new, check_target_path};
 pub(crate) use self::revocations::{PROTECTIONS_KEY, TOKEN_PREFIX};
-use crate::backup::copy::{Copy, check_folder};
-use crate::backup::original::Original;
+use crate::backup::ledger_copy::{LedgerCopies, check_folder};
+use crate::backup::snapshot::SourceCollection;
 use crate::backup::{partial, states};
 use crate::collection::{CollectionId, Descriptor};
 use crate::database::Options;
-use crate::database::recovery::SHARD;
+use crate::database::recovery::SHARD_NUMBER;
 use crate::disk::Vfs;
-use crate::disk::encryption::folder::id_in;
+use crate::disk::encryption::folder_keys::read_id;
 use crate::document::{Document, Timestamp};
-use crate::erasure::file::AppliedErasures;
+use crate::erasure::erasure_file::AppliedErasures;
 use crate::error::{Code, Error, Reason, Result};
-use crate::ledger::{Ledger, Slot, StoredLeaf};
+use crate::ledger::{BodySlot, Ledger, StoredLeaf};
 use crate::proof::{Erasure, LeafKind, Positions};
-use crate::shard::restart_point::{Copied, RestartPoint};
-use crate::shard::state::directory::Awaited;
+use crate::shard::restart_point::{CopyState, RestartPoint};
+use crate::shard::state::directory::PendingRestore;
 
 /// The result of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,28 +70,28 @@ pub struct RestoreReport {
 }
 
 /// A backup folder, and the state to restore from it.
-pub(super) struct StoredState<'a> {
+pub(super) struct RestoreSource<'a> {
     pub dir: &'a Path,
     pub database_id: CollectionId,
     /// The restart point of the folder, which is its newest state.
-    pub whole: RestartPoint,
+    pub latest: RestartPoint,
     /// The state to restore. Of its positions, only the number of leaves is used.
-    pub promised: RestartPoint,
+    pub target: RestartPoint,
     /// The collections of the state that other groups restore.
-    pub elsewhere: Vec<Original>,
+    pub in_other_groups: Vec<SourceCollection>,
     /// The logs that the folder has only up to a lost part, with its error.
-    pub shortened: BTreeMap<CollectionId, Error>,
+    pub truncated_logs: BTreeMap<CollectionId, Error>,
 }
 
 /// What a restore creates.
-pub(super) enum Scope {
+pub(super) enum RestoreScope {
     /// A database with one group.
-    Whole,
+    SingleGroup,
     /// Group 0 of a cluster that awaits its other groups. Each of them gets this value with its own number.
-    Root(Awaited),
+    RootGroup(PendingRestore),
     /// One of these groups, with the generation of its group 0. It gets a new system collection.
     #[cfg_attr(not(all(feature = "cluster", feature = "client")), allow(dead_code))]
-    Group { incarnation: u64 },
+    Group { generation: u64 },
 }
 
 /// One collection as it was restored.
@@ -172,7 +172,7 @@ impl Options {
     /// Lets a restore erase the records again that a file of erasures lists. `file` is the text that
     /// [`Db::erasures`](crate::Db::erasures) has returned. The report says what was not applied.
     pub fn apply_erasures(mut self, file: Option<&str>) -> Self {
-        self.erasures = file.map(Into::into);
+        self.erasure_file = file.map(Into::into);
         self
     }
 
@@ -211,7 +211,7 @@ impl Options {
         blocks: &[(&str, u64)],
         time: Option<Timestamp>,
     ) -> Result<RestoreReport> {
-        check_choice(blocks, time)?;
+        check_time_or_blocks(blocks, time)?;
         self.restore_state(backup.as_ref(), dir.as_ref(), blocks, time)
     }
 
@@ -224,14 +224,14 @@ impl Options {
         blocks: &[(&str, u64)],
         time: Option<Timestamp>,
     ) -> Result<()> {
-        check_choice(blocks, time)?;
+        check_time_or_blocks(blocks, time)?;
         if self.restored_nodes.is_some_and(|nodes| nodes == 0 || !blocks.is_empty()) {
             return Err(Error::invalid(
                 "a restore that keeps the groups needs at least one node, and cannot end at earlier blocks",
             ));
         }
-        check_name(dir)?;
-        check_folder(&*self.host.vfs, dir, |found| check_new(found, dir))
+        check_target_path(dir)?;
+        check_folder(&*self.host.vfs, dir, |existing| check_target_is_new(existing, dir))
     }
 
     /// Refuses [`Options::keep_groups`] for `backup`, which is a backup folder or has the files of one.
@@ -256,39 +256,41 @@ impl Options {
     ) -> Result<RestoreReport> {
         self.check_one_group(backup)?;
         let vfs = &*self.host.vfs;
-        let (database_id, whole) =
+        let (database_id, latest) =
             load_backup(vfs, backup).map_err(|error| explain_encrypted(vfs, backup, error))?;
-        let mut source = StoredState {
+        let mut source = RestoreSource {
             dir: backup,
             database_id,
-            promised: whole.clone(),
-            whole,
-            elsewhere: Vec::new(),
-            shortened: BTreeMap::new(),
+            target: latest.clone(),
+            latest,
+            in_other_groups: Vec::new(),
+            truncated_logs: BTreeMap::new(),
         };
-        if let Some(time) = time.filter(|time| time.micros() < source.whole.last_time_us) {
+        if let Some(time) = time.filter(|time| time.micros() < source.latest.last_time_us) {
             // A monitor names a stored state by its time. Its logs end at different moments.
-            let moment = match self.backup_times(backup)?.contains(&time) {
+            let point_in_time = match self.backup_times(backup)?.contains(&time) {
                 true => None,
-                false => source.at_moment(self, dir, time)?,
+                false => source.state_at(self, dir, time)?,
             };
-            source.promised = match moment {
-                Some(moment) => moment,
-                None => states::at(vfs, backup, database_id, &source.whole, time)?,
+            source.target = match point_in_time {
+                Some(point_in_time) => point_in_time,
+                None => states::load_at(vfs, backup, database_id, &source.latest, time)?,
             };
         }
-        source.promised = partial::without_earlier(source.promised);
-        let promised = &source.promised;
-        if let Some(partial) = &promised.partial {
-            let time_us = promised.last_time_us;
+        source.target = partial::without_skipped_collections(source.target);
+        let target = &source.target;
+        if let Some(partial) = &target.partial {
+            let time_us = target.last_time_us;
             self.check_partial(
                 Some(partial),
                 time_us,
-                states::complete_until(vfs, backup, time_us)?,
+                states::last_complete_time_us(vfs, backup, time_us)?,
             )?;
         }
-        let state_us = promised.last_time_us;
-        Ok(self.restore_source(source, dir, blocks, &Scope::Whole)?.with_gap(state_us, time))
+        let state_us = target.last_time_us;
+        Ok(self
+            .restore_source(source, dir, blocks, &RestoreScope::SingleGroup)?
+            .warn_if_older(state_us, time))
     }
 
     /// Whether `error` means that a part of the backup is lost, so that a restore continues without it.
@@ -298,16 +300,16 @@ impl Options {
     }
 
     /// The ledgers in the folder `backup`, with the archive of the new database in `dir`.
-    fn ledgers_of(&self, backup: &Path, dir: &Path) -> Result<Copy> {
-        let ledgers = Copy::new(&self.host, backup, self.tuning.ledger_segment_bytes);
-        Ok(ledgers.with_archive(&self.archive_of(dir)?))
+    fn backup_ledgers(&self, backup: &Path, dir: &Path) -> Result<LedgerCopies> {
+        let ledgers = LedgerCopies::new(&self.host, backup, self.tuning.ledger_segment_bytes);
+        Ok(ledgers.with_archive(&self.open_archive(dir)?))
     }
 }
 
 pub(crate) fn load_backup(vfs: &dyn Vfs, dir: &Path) -> Result<(CollectionId, RestartPoint)> {
-    match RestartPoint::load(vfs, dir, SHARD)? {
+    match RestartPoint::load(vfs, dir, SHARD_NUMBER)? {
         Some((_, point))
-            if point.copied == Some(Copied::Backup) && point.collections.is_empty() =>
+            if point.copy_state == Some(CopyState::Backup) && point.collections.is_empty() =>
         {
             let detail = format!(
                 "there is no backup in {}, because the first one is not complete; run it again",
@@ -315,7 +317,7 @@ pub(crate) fn load_backup(vfs: &dyn Vfs, dir: &Path) -> Result<(CollectionId, Re
             );
             Err(Error::new(Code::NotFound, detail))
         }
-        Some((id, point)) if point.copied == Some(Copied::Backup) => Ok((id, point)),
+        Some((id, point)) if point.copy_state == Some(CopyState::Backup) => Ok((id, point)),
         Some(_) => Err(Error::invalid(format!("{} is a database, not a backup", dir.display()))),
         None => {
             let detail = format!("there is no backup in {}", dir.display());
@@ -327,7 +329,7 @@ pub(crate) fn load_backup(vfs: &dyn Vfs, dir: &Path) -> Result<(CollectionId, Re
 /// Replaces the error for an encrypted file. Its advice is for `open`, which has other options.
 pub(super) fn explain_encrypted(vfs: &dyn Vfs, backup: &Path, error: Error) -> Error {
     let lacks_key = error.code() == Code::InvalidArgument && vfs.encryption().is_none();
-    if !lacks_key || !matches!(id_in(vfs, backup), Ok(Some(_))) {
+    if !lacks_key || !matches!(read_id(vfs, backup), Ok(Some(_))) {
         return error;
     }
     Error::invalid(format!(
@@ -338,7 +340,7 @@ pub(super) fn explain_encrypted(vfs: &dyn Vfs, backup: &Path, error: Error) -> E
 }
 
 /// Refuses a time together with blocks.
-fn check_choice(blocks: &[(&str, u64)], time: Option<Timestamp>) -> Result<()> {
+fn check_time_or_blocks(blocks: &[(&str, u64)], time: Option<Timestamp>) -> Result<()> {
     match time.is_some() && !blocks.is_empty() {
         true => Err(Error::invalid("at and blocks are both given; use only one of them")),
         false => Ok(()),
@@ -347,7 +349,7 @@ fn check_choice(blocks: &[(&str, u64)], time: Option<Timestamp>) -> Result<()> {
 
 /// The newest descriptor of each collection, read from the leaves of the system collection before
 /// `end_seq`.
-pub(crate) fn descriptors(
+pub(crate) fn read_descriptors(
     system: &Ledger,
     end_seq: u64,
 ) -> Result<BTreeMap<CollectionId, Descriptor>> {
@@ -357,7 +359,7 @@ pub(crate) fn descriptors(
         if leaf.seq >= end_seq {
             break;
         }
-        if let (Some(key), Slot::Live { body, .. }) = (&leaf.key, leaf.slot)
+        if let (Some(key), BodySlot::Live { body, .. }) = (&leaf.key, leaf.slot)
             && Descriptor::is_key(key)
         {
             let descriptor = Descriptor::from_document(&Document::from_canonical(body)?)?;
@@ -373,7 +375,8 @@ pub(crate) fn erasures_from(ledger: &Ledger, first_seq: u64) -> Result<Positions
     for leaf in ledger.iter(first_seq, false).for_hashing() {
         let leaf = leaf?;
         if leaf.kind == LeafKind::Erasure
-            && let Some(StoredLeaf { slot: Slot::Live { body, .. }, .. }) = ledger.read(leaf.seq)?
+            && let Some(StoredLeaf { slot: BodySlot::Live { body, .. }, .. }) =
+                ledger.read(leaf.seq)?
         {
             let erasure = Erasure::from_document(&Document::from_canonical(body)?, leaf.seq)?;
             erased.add(&erasure.positions);

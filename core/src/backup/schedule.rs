@@ -33,7 +33,7 @@ pub struct ScheduledBackups {
 /// The schedule of a server.
 pub trait BackupSchedule: Debug + Send + Sync {
     /// Its state; `None` if no backups are configured.
-    fn scheduled(&self) -> Option<ScheduledBackups>;
+    fn status(&self) -> Option<ScheduledBackups>;
 }
 
 impl BackupManager<'_> {
@@ -43,8 +43,8 @@ impl BackupManager<'_> {
     }
 
     /// The state of the scheduled backups; `None` without a server that makes them.
-    pub(crate) fn scheduled(&self) -> Option<ScheduledBackups> {
+    pub(crate) fn schedule_status(&self) -> Option<ScheduledBackups> {
         let schedule = self.activity.schedule.lock().as_ref().and_then(Weak::upgrade);
-        schedule?.scheduled()
+        schedule?.status()
     }
 }

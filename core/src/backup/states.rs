@@ -7,31 +7,31 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::backup::BackupManager;
-use crate::backup::keep::Keep;
 use crate::backup::restore::load_backup;
+use crate::backup::retention::BackupRetention;
 use crate::collection::CollectionId;
 use crate::database::Options;
-use crate::database::recovery::SHARD;
+use crate::database::recovery::SHARD_NUMBER;
 use crate::disk::Vfs;
-use crate::disk::found::{list_found, remove_found};
+use crate::disk::if_exists::{list_if_exists, remove_if_exists};
 use crate::disk::replace::replace_file;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::shard::restart_point::RestartPoint;
 
 /// The copies are stored next to the restart point. Their names end with the time.
-pub(super) const COMPLETE: &str = "restart-";
+pub(super) const COMPLETE_PREFIX: &str = "restart-";
 /// The same for the states that lack some groups.
-pub(super) const PARTIAL: &str = "partial-";
+pub(super) const PARTIAL_PREFIX: &str = "partial-";
 
 impl BackupManager<'_> {
     /// Returns the times of the states in the backup `dir`, oldest first. Empty if there is no backup.
     /// `invalid_argument` if the folder holds a database, or the backup of another one.
-    pub fn times(&self, dir: &Path) -> Result<Vec<Timestamp>> {
-        let newest = self.newest(dir)?;
+    pub fn state_times(&self, dir: &Path) -> Result<Vec<Timestamp>> {
+        let newest = self.newest_state(dir)?;
         match newest.collections.is_empty() {
             true => Ok(Vec::new()),
-            false => times(&*self.shard.env.host.vfs, dir, &newest),
+            false => list_times(&*self.shard.env.host.vfs, dir, &newest),
         }
     }
 }
@@ -43,33 +43,38 @@ impl Options {
         let vfs = &*self.host.vfs;
         let dir = dir.as_ref();
         let (_, newest) = load_backup(vfs, dir)?;
-        times(vfs, dir, &newest)
+        list_times(vfs, dir, &newest)
     }
 }
 
-fn times(vfs: &dyn Vfs, dir: &Path, newest: &RestartPoint) -> Result<Vec<Timestamp>> {
-    let mut all = &stored(vfs, dir, COMPLETE)? | &stored(vfs, dir, PARTIAL)?;
+fn list_times(vfs: &dyn Vfs, dir: &Path, newest: &RestartPoint) -> Result<Vec<Timestamp>> {
+    let mut times_us =
+        &stored_times(vfs, dir, COMPLETE_PREFIX)? | &stored_times(vfs, dir, PARTIAL_PREFIX)?;
     // A crash may have prevented the copy of the newest restart point.
-    all.insert(newest.last_time_us);
-    Ok(all.into_iter().map(Timestamp::from_micros).collect())
+    times_us.insert(newest.last_time_us);
+    Ok(times_us.into_iter().map(Timestamp::from_micros).collect())
 }
 
-pub(super) fn path(dir: &Path, prefix: &str, time_us: i64) -> PathBuf {
+pub(super) fn state_path(dir: &Path, prefix: &str, time_us: i64) -> PathBuf {
     let name = format!("{prefix}{time_us}");
-    RestartPoint::path(dir, SHARD).with_file_name(name)
+    RestartPoint::path(dir, SHARD_NUMBER).with_file_name(name)
 }
 
 /// The times of the stored states of one kind.
-pub(super) fn stored(vfs: &dyn Vfs, dir: &Path, prefix: &str) -> Result<BTreeSet<i64>> {
-    let restart = RestartPoint::path(dir, SHARD);
-    let entries = list_found(vfs, restart.parent().unwrap_or(dir))?;
+pub(super) fn stored_times(vfs: &dyn Vfs, dir: &Path, prefix: &str) -> Result<BTreeSet<i64>> {
+    let restart = RestartPoint::path(dir, SHARD_NUMBER);
+    let entries = list_if_exists(vfs, restart.parent().unwrap_or(dir))?;
     let time = |name: &str| name.strip_prefix(prefix)?.parse().ok();
     Ok(entries.iter().filter_map(|entry| time(&entry.name)).collect())
 }
 
 /// The time of the last complete state until `time_us`.
-pub(super) fn complete_until(vfs: &dyn Vfs, dir: &Path, time_us: i64) -> Result<Option<i64>> {
-    Ok(stored(vfs, dir, COMPLETE)?.range(..=time_us).next_back().copied())
+pub(super) fn last_complete_time_us(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    time_us: i64,
+) -> Result<Option<i64>> {
+    Ok(stored_times(vfs, dir, COMPLETE_PREFIX)?.range(..=time_us).next_back().copied())
 }
 
 /// Adds the state of a finished backup, and removes those that `retention` does not include.
@@ -78,36 +83,36 @@ pub(crate) fn add(
     dir: &Path,
     database_id: CollectionId,
     state: &RestartPoint,
-    keep: &Keep,
+    retention: &BackupRetention,
 ) -> Result<()> {
-    let bytes = state.encode(database_id, SHARD);
-    let prefix = if state.partial.is_some() { PARTIAL } else { COMPLETE };
-    replace_file(vfs, &path(dir, prefix, state.last_time_us), &bytes)?;
-    let complete = stored(vfs, dir, COMPLETE)?;
-    let partial = stored(vfs, dir, PARTIAL)?;
-    let kept = keep.kept_with_partial(&complete, &partial);
-    for (prefix, all) in [(COMPLETE, complete), (PARTIAL, partial)] {
-        for time_us in all.difference(&kept) {
-            remove_found(vfs, &path(dir, prefix, *time_us))?;
+    let bytes = state.encode(database_id, SHARD_NUMBER);
+    let prefix = if state.partial.is_some() { PARTIAL_PREFIX } else { COMPLETE_PREFIX };
+    replace_file(vfs, &state_path(dir, prefix, state.last_time_us), &bytes)?;
+    let complete = stored_times(vfs, dir, COMPLETE_PREFIX)?;
+    let partial = stored_times(vfs, dir, PARTIAL_PREFIX)?;
+    let retained = retention.kept_with_partial(&complete, &partial);
+    for (prefix, times_us) in [(COMPLETE_PREFIX, complete), (PARTIAL_PREFIX, partial)] {
+        for time_us in times_us.difference(&retained) {
+            remove_if_exists(vfs, &state_path(dir, prefix, *time_us))?;
         }
     }
     Ok(())
 }
 
 /// Removes the complete states before `since_us`, except for the last of them. Without a time, it removes all.
-pub(super) fn keep_since(vfs: &dyn Vfs, dir: &Path, since_us: Option<i64>) -> Result<()> {
-    let all = stored(vfs, dir, COMPLETE)?;
-    let earlier = all.range(..since_us.unwrap_or(i64::MAX)).rev();
+pub(super) fn remove_before(vfs: &dyn Vfs, dir: &Path, since_us: Option<i64>) -> Result<()> {
+    let times_us = stored_times(vfs, dir, COMPLETE_PREFIX)?;
+    let earlier = times_us.range(..since_us.unwrap_or(i64::MAX)).rev();
     for time_us in earlier.skip(usize::from(since_us.is_some())) {
-        remove_found(vfs, &path(dir, COMPLETE, *time_us))?;
+        remove_if_exists(vfs, &state_path(dir, COMPLETE_PREFIX, *time_us))?;
     }
     Ok(())
 }
 
 /// The error for a backup whose oldest state, that of `first_us`, is after `requested_time`.
-pub(super) fn none_until(dir: &Path, at: Timestamp, first_us: i64) -> Error {
+pub(super) fn no_state_error(dir: &Path, requested_time: Timestamp, first_us: i64) -> Error {
     let detail = format!(
-        "the backup in {} has no state of {at} or before; its oldest one is of {}",
+        "the backup in {} has no state of {requested_time} or before; its oldest one is of {}",
         dir.display(),
         Timestamp::from_micros(first_us)
     );
@@ -115,23 +120,31 @@ pub(super) fn none_until(dir: &Path, at: Timestamp, first_us: i64) -> Error {
 }
 
 /// The newest state of a backup that is not after `requested_time`. `newest` is the restart point of the backup.
-pub(crate) fn at(
+pub(crate) fn load_at(
     vfs: &dyn Vfs,
     dir: &Path,
     database_id: CollectionId,
     newest: &RestartPoint,
-    at: Timestamp,
+    requested_time: Timestamp,
 ) -> Result<RestartPoint> {
-    if newest.last_time_us <= at.micros() {
+    if newest.last_time_us <= requested_time.micros() {
         return Ok(newest.clone());
     }
-    let complete = stored(vfs, dir, COMPLETE)?;
-    let all = &complete | &stored(vfs, dir, PARTIAL)?;
-    let Some(time_us) = all.range(..=at.micros()).next_back() else {
-        return Err(none_until(dir, at, all.first().copied().unwrap_or(newest.last_time_us)));
+    let complete = stored_times(vfs, dir, COMPLETE_PREFIX)?;
+    let times_us = &complete | &stored_times(vfs, dir, PARTIAL_PREFIX)?;
+    let Some(time_us) = times_us.range(..=requested_time.micros()).next_back() else {
+        return Err(no_state_error(
+            dir,
+            requested_time,
+            times_us.first().copied().unwrap_or(newest.last_time_us),
+        ));
     };
-    let path = path(dir, if complete.contains(time_us) { COMPLETE } else { PARTIAL }, *time_us);
-    match RestartPoint::read(vfs, &path, SHARD)? {
+    let path = state_path(
+        dir,
+        if complete.contains(time_us) { COMPLETE_PREFIX } else { PARTIAL_PREFIX },
+        *time_us,
+    );
+    match RestartPoint::read(vfs, &path, SHARD_NUMBER)? {
         Some((id, state)) if id == database_id => Ok(state),
         Some(_) => Err(Error::corrupt(&path, 0, "the file belongs to another database")),
         None => Err(Error::corrupt(&path, 0, "the file is missing")),

@@ -4,74 +4,74 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{Checker, SERVER, SignedLog, interrupted};
+use super::{LogChecker, SERVER_FILE_NAME, SignedLog, interrupted_error};
 use crate::api::trust::omissions::refuse_withheld;
-use crate::backup::mirror::stored;
+use crate::backup::mirror::to_stored_leaf;
 use crate::document::Timestamp;
 use crate::error::{Code, Reason, Result, Storage};
 use crate::host::parallel::Workers;
 use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
 use crate::lsm::BlockCache;
-use crate::maps::Expected;
+use crate::maps::ProvenResult;
 use crate::proof::assessment::removals::max_days_of;
 use crate::proof::{LeafKind, LogName, Removals, Standing, verify_consistency};
 use crate::text::hex;
-use crate::verify::claims::Held;
-use crate::verify::judge::Tally;
+use crate::verify::evidence::VerifiedClaim;
 use crate::verify::maps::{AuditedLog, MapCheck};
-use crate::verify::scratch::in_scratch;
+use crate::verify::retention_audit::LogSummary;
+use crate::verify::scratch::with_scratch_dir;
 use crate::verify::{ErasedBy, Fault, VerifiedCollection, VerifyReport};
 
 /// The number of further checkpoints that are requested before a missing document counts as withheld. A record can be erased while
 /// the log is read, and in a cluster the node that signs can apply that a moment later.
-const CHECKPOINTS_MAX: usize = 3;
+const EXTRA_CHECKPOINTS_MAX: usize = 3;
 /// The cache of the temporary ledger of an audit.
 const CACHE_BYTES: u64 = 4 << 20;
 
-impl Checker<'_> {
+impl LogChecker<'_> {
     /// Verifies a log. `new_leaves` summarizes its last leaves, which are read already. Calls `progress` with the
     /// number of leaves that were read.
-    pub(super) fn collection(
+    pub(super) fn verify_collection(
         &self,
         log: &SignedLog,
-        new: Tally,
+        new_leaves: LogSummary,
         report: &mut VerifyReport,
         progress: &dyn Fn(u64),
-    ) -> Result<Tally> {
+    ) -> Result<LogSummary> {
         let name = &*log.name;
-        let signed = log.checkpoint();
+        let checkpoint = log.checkpoint();
         // Compare the log with the caller's checkpoints, receipts and answers.
-        let mut continued = Vec::new();
-        for held in self.held.iter().filter(|it| it.collection() == name) {
-            if self.compare(held, log, report)? {
-                continued.push(held);
+        let mut consistent_claims = Vec::new();
+        for claim in self.claims.iter().filter(|it| it.collection() == name) {
+            if self.check_consistency(claim, log, report)? {
+                consistent_claims.push(claim);
             }
         }
         // Read the remaining leaves.
-        let new_count = new.seqs.end - new.seqs.start;
-        let new_seq = signed.size - new_count;
+        let new_count = new_leaves.seqs.end - new_leaves.seqs.start;
+        let new_seq = checkpoint.size - new_count;
         let first_seq = self.first_seq(name, report)?.min(new_seq);
-        let proceed = |read: u64| {
-            progress((first_seq + new_count + read).min(signed.size));
-            if self.options.stopped() { Err(interrupted()) } else { Ok(()) }
+        let on_progress = |read: u64| {
+            progress((first_seq + new_count + read).min(checkpoint.size));
+            if self.options.is_stopped() { Err(interrupted_error()) } else { Ok(()) }
         };
-        let tally = match continued.iter().find_map(|it| it.answer.as_ref()) {
+        let tally = match consistent_claims.iter().find_map(|it| it.answer.as_ref()) {
             Some(answer) if first_seq == 0 => {
-                self.audit(log, signed.size, answer, report, &proceed)?
+                self.audit_answer(log, checkpoint.size, answer, report, &on_progress)?
             }
             answer => {
                 if answer.is_some() {
                     let what = "the answer given, because an audit needs the whole log";
-                    report.note_not_compared(name, what.to_owned(), false);
+                    report.add_not_compared(name, what.to_owned(), false);
                 }
                 let threads = match self.options.threads {
-                    0 => Workers::of(&self.host).count(),
+                    0 => Workers::for_host(&self.host).count(),
                     threads => threads,
                 };
                 let mut tally =
-                    log.read_in_parts(first_seq..new_seq, (&self.host, threads), &proceed)?;
-                tally.append(new);
-                self.explain(log, signed.size, &mut tally).map(|()| tally)?
+                    log.read_parallel(first_seq..new_seq, (&self.host, threads), &on_progress)?;
+                tally.append(new_leaves);
+                self.check_missing_documents(log, checkpoint.size, &mut tally).map(|()| tally)?
             }
         };
 
@@ -83,46 +83,54 @@ impl Checker<'_> {
         tally.assess_times(name, Some(now_us), &mut report.assessment);
         if let Some(keys) = &self.options.verifier_keys {
             tally.assess_rules(
-                &signed.origin,
+                &checkpoint.origin,
                 keys,
-                &|seqs, visit| log.leaves(seqs, visit),
+                &|seqs, visit| log.visit_leaves(seqs, visit),
                 now_us,
                 &mut report.assessment,
             )?;
         }
         // Count the erased records, and compare them with the missing documents.
         let mut removals = Removals::default();
-        let receipt_seq = continued.iter().find_map(|it| Some(it.leaf.as_ref()?.0));
+        let receipt_seq = consistent_claims.iter().find_map(|it| Some(it.leaf.as_ref()?.0));
         let mut max_days = None;
-        for act in &tally.acts {
-            if act.kind != LeafKind::Erasure {
-                max_days =
-                    act.body.as_ref().and_then(|body| max_days_of(act.kind, body)).or(max_days);
+        for admin_leaf in &tally.admin_leaves {
+            if admin_leaf.kind != LeafKind::Erasure {
+                max_days = admin_leaf
+                    .body
+                    .as_ref()
+                    .and_then(|body| max_days_of(admin_leaf.kind, body))
+                    .or(max_days);
                 continue;
             }
-            let erasure = &act.erasure()?;
+            let erasure = &admin_leaf.erasure()?;
             let mut read = Ok(());
-            removals.add_erasure(erasure, (act.time_us, act.actor.as_deref()), max_days, |seq| {
-                let mut time_us = None;
-                let tally = log.read(seq..seq.saturating_add(1), &mut |leaves| {
-                    time_us = leaves.first().map(|(leaf, _)| leaf.time_us).or(time_us);
-                    Ok(())
-                });
-                read = tally.map(drop);
-                time_us
-            });
+            removals.add_erasure(
+                erasure,
+                (admin_leaf.time_us, admin_leaf.actor.as_deref()),
+                max_days,
+                |seq| {
+                    let mut time_us = None;
+                    let tally = log.read(seq..seq.saturating_add(1), &mut |leaves| {
+                        time_us = leaves.first().map(|(leaf, _)| leaf.time_us).or(time_us);
+                        Ok(())
+                    });
+                    read = tally.map(drop);
+                    time_us
+                },
+            );
             read?;
             if receipt_seq.is_some_and(|seq| erasure.positions.contains(seq)) {
-                let time = Timestamp::from_micros(act.time_us).to_string();
+                let time = Timestamp::from_micros(admin_leaf.time_us).to_string();
                 report.erased_by =
-                    Some(ErasedBy { seq: act.seq, time, reason: erasure.reason.clone() });
+                    Some(ErasedBy { seq: admin_leaf.seq, time, reason: erasure.reason.clone() });
             }
         }
-        let missing = tally.missing.count();
-        let stated = removals.records();
-        if missing > stated {
+        let missing = tally.without_body.count();
+        let erased_count = removals.records();
+        if missing > erased_count {
             let text = format!(
-                "{missing} documents of {name:?} are gone, but its erasures count only {stated}"
+                "{missing} documents of {name:?} are gone, but its erasures count only {erased_count}"
             );
             report.assessment.mention("erasures", Standing::Open, text);
         }
@@ -130,13 +138,13 @@ impl Checker<'_> {
             name: name.to_owned(),
             status: "live".to_owned(),
             blocks: tally.blocks,
-            leaves: signed.size,
-            signed_size: Some(signed.size),
+            leaves: checkpoint.size,
+            signed_size: Some(checkpoint.size),
             records: tally.records,
             bytes: tally.bytes,
             table_entries: 0,
             index_entries: 0,
-            root: hex(&signed.root),
+            root: hex(&checkpoint.root),
             head: tally.head.map(|hash| hex(&hash)),
             removals,
         });
@@ -144,29 +152,29 @@ impl Checker<'_> {
     }
 
     /// Whether `log` extends the checkpoint of `claim`. Then it also contains the leaf of a receipt.
-    pub(super) fn compare(
+    pub(super) fn check_consistency(
         &self,
-        held: &Held,
+        claim: &VerifiedClaim,
         log: &SignedLog,
         report: &mut VerifyReport,
     ) -> Result<bool> {
-        let signed = log.checkpoint();
-        let name = held.collection();
-        let what = held.what;
-        let kept = &held.checkpoint;
-        if LogName::of(&kept.origin).name != LogName::of(&signed.origin).name {
-            report.faults.push(held.missing());
+        let checkpoint = log.checkpoint();
+        let name = claim.collection();
+        let what = claim.description;
+        let claimed = &claim.checkpoint;
+        if LogName::of(&claimed.origin).name != LogName::of(&checkpoint.origin).name {
+            report.faults.push(claim.missing_log_fault());
             return Ok(false);
         }
-        if let Some(why) = held.waiver(&signed.origin, &self.keys) {
-            match held.leaf.is_some() || held.answer.is_some() {
-                true => report.note_not_compared(name, why, false),
-                false => held.note_waiver(&why, report),
+        if let Some(why) = claim.waiver(&checkpoint.origin, &self.keys) {
+            match claim.leaf.is_some() || claim.answer.is_some() {
+                true => report.add_not_compared(name, why, false),
+                false => claim.report_waiver(&why, report),
             }
             return Ok(false);
         }
-        let size = kept.size;
-        let end = signed.size;
+        let size = claimed.size;
+        let end = checkpoint.size;
         let contradiction = if size > end {
             format!(
                 "{what} is of {size} entries, the log has {end}: it was rolled back, or this is an older copy"
@@ -177,16 +185,18 @@ impl Checker<'_> {
             } else {
                 Vec::new()
             };
-            if size == 0 || verify_consistency(size, &kept.root, end, &signed.root, &path).is_ok() {
+            if size == 0
+                || verify_consistency(size, &claimed.root, end, &checkpoint.root, &path).is_ok()
+            {
                 return Ok(true);
             }
             format!(
                 "the first {size} entries do not have the root of {what}: history was rewritten since, or it is of another history"
             )
         };
-        let other = held.other_history(&signed.origin);
+        let other = claim.fork_description(&checkpoint.origin);
         let reason = other.as_ref().map(|_| Reason::OtherHistory);
-        report.faults.push(Fault { reason, ..held.fault(other.unwrap_or(contradiction)) });
+        report.faults.push(Fault { reason, ..claim.fault(other.unwrap_or(contradiction)) });
         Ok(false)
     }
 
@@ -201,10 +211,15 @@ impl Checker<'_> {
     }
 
     /// Fails unless an erasure in the signed log names each missing document of `tally`, which ends at `end_seq`.
-    fn explain(&self, log: &SignedLog, mut end_seq: u64, tally: &mut Tally) -> Result<()> {
-        let mut missing = tally.missing.clone();
+    fn check_missing_documents(
+        &self,
+        log: &SignedLog,
+        mut end_seq: u64,
+        tally: &mut LogSummary,
+    ) -> Result<()> {
+        let mut missing = tally.without_body.clone();
         missing.remove(&tally.erased()?);
-        for _ in 0..CHECKPOINTS_MAX {
+        for _ in 0..EXTRA_CHECKPOINTS_MAX {
             if missing.is_empty() {
                 break;
             }
@@ -212,24 +227,24 @@ impl Checker<'_> {
                 end_seq..SignedLog::request(&log.db, &log.name)?.checkpoint().size;
             end_seq = end_seq.max(seqs.end);
             let later = log.read(seqs, &mut |_| {
-                if self.options.stopped() { Err(interrupted()) } else { Ok(()) }
+                if self.options.is_stopped() { Err(interrupted_error()) } else { Ok(()) }
             })?;
             missing.remove(&later.erased()?);
-            tally.acts.extend(later.acts);
+            tally.admin_leaves.extend(later.admin_leaves);
         }
         refuse_withheld(&log.name, &missing)
     }
 
     /// Reads the first `size` leaves into a temporary ledger, and audits `answer` on it.
-    fn audit(
+    fn audit_answer(
         &self,
         log: &SignedLog,
         size: u64,
-        answer: &Expected,
+        answer: &ProvenResult,
         report: &mut VerifyReport,
-        proceed: &dyn Fn(u64) -> Result<()>,
-    ) -> Result<Tally> {
-        in_scratch(&self.host, false, |pool, dir| {
+        on_progress: &dyn Fn(u64) -> Result<()>,
+    ) -> Result<LogSummary> {
+        with_scratch_dir(&self.host, false, |pool, dir| {
             // Copy the log, block by block.
             let mut ledger = None::<Ledger>;
             let mut block = Vec::new();
@@ -239,7 +254,7 @@ impl Checker<'_> {
             let mut tally = log.read(0..size, &mut |leaves| {
                 for (leaf, opening) in leaves {
                     if leaf.kind != LeafKind::BlockHeader {
-                        let leaf = stored(
+                        let leaf = to_stored_leaf(
                             &leaf.to_owned(),
                             opening.map(|(salt, body)| (*salt, body.clone())),
                         );
@@ -261,9 +276,9 @@ impl Checker<'_> {
                     });
                     ledger.append_received(&std::mem::take(&mut block), &leaf.to_owned())?;
                 }
-                proceed(leaves.last().map_or(0, |(leaf, _)| leaf.seq + 1))
+                on_progress(leaves.last().map_or(0, |(leaf, _)| leaf.seq + 1))
             })?;
-            self.explain(log, size, &mut tally)?;
+            self.check_missing_documents(log, size, &mut tally)?;
             let Some(ledger) = ledger.filter(|_| block.is_empty()) else {
                 return Err(crate::Error::new(
                     Code::IntegrityViolation,
@@ -272,12 +287,13 @@ impl Checker<'_> {
             };
             // Rebuild the maps from the copy, and compare them with the answer.
             let erased = tally.erased()?;
-            let erasures =
-                tally.acts_of(LeafKind::Erasure).map(|act| Ok((act.seq, act.erasure()?)));
+            let erasures = tally
+                .admin_leaves_of(LeafKind::Erasure)
+                .map(|admin_leaf| Ok((admin_leaf.seq, admin_leaf.erasure()?)));
             let erasures = erasures.collect::<Result<Vec<_>>>()?;
             let audited = AuditedLog {
                 name: &log.name,
-                file: Path::new(SERVER),
+                file: Path::new(SERVER_FILE_NAME),
                 ledger: &ledger,
                 runs: None,
                 is_erased: &|seq| erased.contains(seq),

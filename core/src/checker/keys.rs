@@ -6,17 +6,21 @@ use crate::collection::SYSTEM_NAME;
 use crate::database::proofs::keyring::{KeyPair, RECORD_PREFIX};
 use crate::error::Result;
 use crate::proof::{KeyKind, VerifierKey, VerifierKeys};
-use crate::verify::claims::{Claim, Held, retain_own};
+use crate::verify::evidence::{EvidenceClaim, VerifiedClaim, retain_this_database};
 use crate::verify::signatures::KnownKeys;
 use crate::verify::{VerifyOptions, VerifyReport};
 
 /// The caller's keys with their signed successors, or else those that the server names.
-pub fn known(db: &Db, options: &VerifyOptions, report: &mut VerifyReport) -> Result<KnownKeys> {
+pub fn load_trusted_keys(
+    db: &Db,
+    options: &VerifyOptions,
+    report: &mut VerifyReport,
+) -> Result<KnownKeys> {
     let recorded = VerifierKeys::parse(&db.verifier_key()?)?;
-    let deciding = options.verifier_keys.clone().unwrap_or_else(|| recorded.clone());
+    let trusted = options.verifier_keys.clone().unwrap_or_else(|| recorded.clone());
     let is_new = |key: &VerifierKey| {
         key.kind() == KeyKind::Log
-            && deciding.iter().all(|known| known.public_bytes() != key.public_bytes())
+            && trusted.iter().all(|known| known.public_bytes() != key.public_bytes())
     };
     let mut pairs = Vec::new();
     if recorded.iter().any(is_new) {
@@ -39,24 +43,24 @@ pub fn known(db: &Db, options: &VerifyOptions, report: &mut VerifyReport) -> Res
             read => read?,
         }
     }
-    let deciding = Some(deciding);
+    let trusted = Some(trusted);
     let recorded = Some(recorded);
     let are_pinned = options.verifier_keys.is_some();
-    let mut keys = KnownKeys { pairs, deciding, recorded, are_pinned, unreadable: false };
+    let mut keys = KnownKeys { pairs, trusted, recorded, are_pinned, are_unreadable: false };
     keys.follow_rotations(report)?;
     Ok(keys)
 }
 
 /// The claims about this database whose signatures are valid. The others are faults in `report`.
-pub fn verified(
-    mut claims: Vec<Claim>,
+pub fn verify_claims(
+    mut claims: Vec<EvidenceClaim>,
     keys: &KnownKeys,
     report: &mut VerifyReport,
-) -> Result<Vec<Held>> {
-    retain_own(&mut claims, keys, report);
-    let mut held = Vec::new();
+) -> Result<Vec<VerifiedClaim>> {
+    retain_this_database(&mut claims, keys, report);
+    let mut verified_claims = Vec::new();
     for claim in claims {
-        held.extend(claim.verify(keys, &mut report.faults)?);
+        verified_claims.extend(claim.verify(keys, &mut report.faults)?);
     }
-    Ok(held)
+    Ok(verified_claims)
 }

@@ -5,21 +5,21 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::api::leaves::Opened;
+use crate::api::leaves::VerifiedLeafRef;
 use crate::api::trust::Observed;
 use crate::api::{Collection, Db};
 use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::host::sync::Mutex;
-use crate::host::threads::not_started;
+use crate::host::threads::spawn_error;
 use crate::proof::{Checkpoint, Leaf};
-use crate::verify::judge::Tally;
+use crate::verify::retention_audit::LogSummary;
 
 /// The smallest number of leaves that is worth another thread and another stream.
 const PART_LEAVES_MIN: u64 = 16_384;
 /// Each part occupies a thread of the server.
 const PARTS_MAX: usize = 4;
-const THREAD: &str = "blockdb-verify";
+const THREAD_NAME: &str = "blockdb-verify";
 
 /// The log of a collection, up to a verified checkpoint.
 #[derive(Clone, Debug)]
@@ -33,11 +33,11 @@ pub struct SignedLog {
 
 /// The state that the threads which read one log share.
 #[derive(Default)]
-struct Shared {
+struct ReadProgress {
     /// The number of leaves that all threads have read.
-    read: AtomicU64,
+    leaves_read: AtomicU64,
     /// Set when a part has failed, so that the other threads stop.
-    is_abandoned: AtomicBool,
+    is_cancelled: AtomicBool,
 }
 
 impl SignedLog {
@@ -58,7 +58,7 @@ impl SignedLog {
     }
 
     /// Passes the leaves of `seqs` to `visit` in batches, without their bodies.
-    pub fn leaves(
+    pub fn visit_leaves(
         &self,
         seqs: Range<u64>,
         visit: &mut dyn FnMut(Vec<Leaf>) -> Result<()>,
@@ -73,36 +73,36 @@ impl SignedLog {
     pub(super) fn read(
         &self,
         seqs: Range<u64>,
-        each: &mut dyn FnMut(&[Opened<'_>]) -> Result<()>,
-    ) -> Result<Tally> {
-        let mut tally = Tally::new(&self.name);
+        on_batch: &mut dyn FnMut(&[VerifiedLeafRef<'_>]) -> Result<()>,
+    ) -> Result<LogSummary> {
+        let mut tally = LogSummary::new(&self.name);
         let log = (&*self.name, &*self.checkpoint().origin);
         self.db.engine.visit_leaves(log, seqs, &self.db.trust, &mut |leaves| {
             for (leaf, opening) in leaves {
                 tally.add_received(leaf, opening.map(|(_, body)| body));
             }
-            each(leaves)
+            on_batch(leaves)
         })?;
         Ok(tally)
     }
 
     /// Reads `seqs` with up to `threads` threads. `progress` gets the number of leaves that were read, and ends the reading with an
     /// error.
-    pub(super) fn read_in_parts(
+    pub(super) fn read_parallel(
         &self,
         seqs: Range<u64>,
         (host, threads): (&Host, usize),
         progress: &dyn Fn(u64) -> Result<()>,
-    ) -> Result<Tally> {
+    ) -> Result<LogSummary> {
         let count = seqs.end.saturating_sub(seqs.start);
         let parts_max = threads.clamp(1, PARTS_MAX) as u64;
         let parts = (count / PART_LEAVES_MIN).clamp(1, parts_max);
         let start =
             |part: u64| if part == parts { seqs.end } else { seqs.start + count / parts * part };
-        let shared = Arc::new(Shared::default());
-        let mut others = Vec::new();
+        let shared = Arc::new(ReadProgress::default());
+        let mut workers = Vec::new();
         // Start a thread for each part but the first, which this thread reads.
-        let mut whole = (1..parts)
+        let mut combined = (1..parts)
             .try_for_each(|part| {
                 let log = self.clone();
                 let shared = shared.clone();
@@ -114,9 +114,9 @@ impl SignedLog {
                 let slot = result.clone();
                 let read = move || {
                     let tally = log.read(seqs, &mut |leaves| {
-                        shared.read.fetch_add(leaves.len() as u64, Ordering::Relaxed);
-                        if shared.is_abandoned.load(Ordering::Relaxed) {
-                            Err(super::interrupted())
+                        shared.leaves_read.fetch_add(leaves.len() as u64, Ordering::Relaxed);
+                        if shared.is_cancelled.load(Ordering::Relaxed) {
+                            Err(super::interrupted_error())
                         } else {
                             Ok(())
                         }
@@ -125,28 +125,28 @@ impl SignedLog {
                 };
                 let thread = host
                     .threads
-                    .start(THREAD, Box::new(read))
-                    .map_err(|error| not_started(THREAD, &error))?;
-                others.push((thread, result));
+                    .start(THREAD_NAME, Box::new(read))
+                    .map_err(|error| spawn_error(THREAD_NAME, &error))?;
+                workers.push((thread, result));
                 Ok(())
             })
             .and_then(|()| {
                 self.read(start(0)..start(1), &mut |leaves| {
                     let count = leaves.len() as u64;
-                    progress(shared.read.fetch_add(count, Ordering::Relaxed) + count)
+                    progress(shared.leaves_read.fetch_add(count, Ordering::Relaxed) + count)
                 })
             });
         // Combine the results in the order of the log.
-        for (thread, result) in others {
-            shared.is_abandoned.store(whole.is_err(), Ordering::Relaxed);
+        for (thread, result) in workers {
+            shared.is_cancelled.store(combined.is_err(), Ordering::Relaxed);
             // After a panic, `result` still has its first error.
             let _ = thread.join();
-            let next = std::mem::replace(&mut *result.lock(), Ok(Tally::default()));
-            whole = whole.and_then(|mut whole| {
-                whole.append(next?);
-                Ok(whole)
+            let next = std::mem::replace(&mut *result.lock(), Ok(LogSummary::default()));
+            combined = combined.and_then(|mut combined| {
+                combined.append(next?);
+                Ok(combined)
             });
         }
-        whole
+        combined
     }
 }

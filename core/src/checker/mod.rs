@@ -9,14 +9,14 @@
 //! ```
 //!
 //! A monitor has only the audit state, a program has only the report, and an auditor's `verify` has both. The rules
-//! are those of `verify/judge`, which the check of a folder's files applies too.
+//! are those of `verify/retention_audit`, which the check of a folder's files applies too.
 //!
 //! The system collections are read first. They name the collections that a list could leave out, and those that were dropped.
 
 mod collection;
+mod incremental;
 mod keys;
 mod log;
-mod memory;
 mod reporting;
 #[cfg(feature = "client")]
 mod server;
@@ -24,55 +24,56 @@ mod server;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub use self::incremental::{AuditState, ResumePosition};
 pub use self::log::SignedLog;
-pub use self::memory::{LogMemory, Resumed};
-use self::reporting::Found;
+use self::reporting::RunFindings;
 use crate::api::engine::Progress;
 use crate::api::trust::Trust;
 use crate::api::{CollectionInfo, Db};
 use crate::collection::SYSTEM_NAME;
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
-use crate::verify::claims::Held;
-use crate::verify::judge::{Tally, is_system};
+use crate::verify::evidence::VerifiedClaim;
+use crate::verify::retention_audit::{LogSummary, is_system};
 use crate::verify::signatures::KnownKeys;
 use crate::verify::verdict::ReportSource;
 use crate::verify::{VerifyOptions, VerifyReport};
 
 /// The file that a fault of a server's log names.
-const SERVER: &str = "server";
+const SERVER_FILE_NAME: &str = "server";
 
 /// One run that reads the signed logs of a database.
-pub struct Checker<'a> {
+pub struct LogChecker<'a> {
     /// The caller's handle, which has the keys and the checkpoints of earlier runs.
-    remembering: &'a Db,
+    caller_db: &'a Db,
     /// A handle that only proves that all checkpoints of this run are of one history.
     db: Db,
     options: &'a VerifyOptions,
     /// Whether the run also reads the leaves that earlier runs have verified, and reports on all.
-    is_whole: bool,
+    is_full_scan: bool,
     host: Host,
     keys: KnownKeys,
     /// The checkpoints, receipts and answers in `options`. A contradiction is a fault in the report.
-    held: Vec<Held>,
+    claims: Vec<VerifiedClaim>,
     /// The checkpoints in the verifier keys of `caller_db`. A contradiction is passed to the audit state.
-    kept: Vec<Held>,
+    pinned_checkpoints: Vec<VerifiedClaim>,
 }
 
 /// A log whose new leaves were passed to the audit state.
-struct Followed {
+struct CaughtUpLog {
     log: SignedLog,
-    new: Tally,
+    new_leaves: LogSummary,
 }
 
-impl<'a> Checker<'a> {
+impl<'a> LogChecker<'a> {
     /// Verifies the leaves that `audit_state` lacks, with the keys and the state file of `db`.
-    pub fn follow(db: &Db, memory: &mut dyn LogMemory) -> Result<()> {
+    pub fn verify_incremental(db: &Db, audit_state: &mut dyn AuditState) -> Result<()> {
         let keys = db.trust.keys().without_requirements().into_owned();
         let options = VerifyOptions { verifier_keys: Some(keys), ..VerifyOptions::default() };
         let mut unused = VerifyReport::default();
-        let mut checker = Checker { is_whole: false, ..Checker::new(db, &options, &mut unused)? };
-        checker.run(Some(memory), &mut unused, &|_, _| {}).map(drop)
+        let mut checker =
+            LogChecker { is_full_scan: false, ..LogChecker::new(db, &options, &mut unused)? };
+        checker.run(Some(audit_state), &mut unused, &|_, _| {}).map(drop)
     }
 
     /// Verifies all leaves of the logs that `options` choose. With an `audit_state`, the same pass also does the work
@@ -80,17 +81,17 @@ impl<'a> Checker<'a> {
     pub fn verify(
         db: &Db,
         options: &VerifyOptions,
-        memory: Option<&mut dyn LogMemory>,
+        audit_state: Option<&mut dyn AuditState>,
         progress: Progress<'_>,
     ) -> Result<VerifyReport> {
         let mut report = VerifyReport::default();
-        let mut checker = Checker::new(db, options, &mut report)?;
-        let begun_us = checker.host.clock.monotonic_us();
-        let found = checker.run(memory, &mut report, progress)?;
-        found.finish(&mut report);
-        report.set_seconds((checker.host.clock.monotonic_us() - begun_us) as f64 / 1e6);
+        let mut checker = LogChecker::new(db, options, &mut report)?;
+        let started_us = checker.host.clock.monotonic_us();
+        let findings = checker.run(audit_state, &mut report, progress)?;
+        findings.finish(&mut report);
+        report.set_seconds((checker.host.clock.monotonic_us() - started_us) as f64 / 1e6);
         report.assess(options, ReportSource::Logs)?;
-        let logs = found.signed.iter().map(|(name, signed)| (&**name, Ok(signed.clone())));
+        let logs = findings.checkpoints.iter().map(|(name, signed)| (&**name, Ok(signed.clone())));
         db.assess_witnesses(checker.db.trust.keys(), logs, ReportSource::Logs, &mut report)?;
         Ok(report)
     }
@@ -100,80 +101,82 @@ impl<'a> Checker<'a> {
             return Err(Error::invalid("`from_block` needs the name of a collection"));
         }
         let claims = options.claims()?;
-        let keys = keys::known(db, options, report)?;
-        let held = keys::verified(claims, &keys, report)?;
+        let keys = keys::load_trusted_keys(db, options, report)?;
+        let verified_claims = keys::verify_claims(claims, &keys, report)?;
         // `check_consistency` compares the pinned checkpoints, so this handle does not need them.
-        let mut trusted = keys.deciding.clone().unwrap_or_default();
+        let mut trusted = keys.trusted.clone().unwrap_or_default();
         trusted.retain_checkpoints(|_| false);
-        let own = Db { engine: db.engine.clone(), trust: Arc::new(Trust::new(trusted, None)?) };
-        Ok(Checker {
-            remembering: db,
-            db: own,
+        let run_db = Db { engine: db.engine.clone(), trust: Arc::new(Trust::new(trusted, None)?) };
+        Ok(LogChecker {
+            caller_db: db,
+            db: run_db,
             options,
-            is_whole: true,
+            is_full_scan: true,
             host: Host::real(),
             keys,
-            held,
-            kept: Vec::new(),
+            claims: verified_claims,
+            pinned_checkpoints: Vec::new(),
         })
     }
 
     /// Reads the collections that the server lists, and those that the system collections or the caller's files name.
     fn run(
         &mut self,
-        mut memory: Option<&mut dyn LogMemory>,
+        mut audit_state: Option<&mut dyn AuditState>,
         report: &mut VerifyReport,
         progress: Progress<'_>,
-    ) -> Result<Found> {
+    ) -> Result<RunFindings> {
         // Choose the collections.
-        let is_of_all = self.is_whole && self.options.collection.is_none();
-        let listed = if is_of_all || memory.is_some() { self.list()? } else { Vec::new() };
-        let mut signed = match &mut memory {
-            Some(memory) => self.sign_all(&listed, &mut **memory, report)?,
+        let covers_all = self.is_full_scan && self.options.collection.is_none();
+        let listed =
+            if covers_all || audit_state.is_some() { self.list_collections()? } else { Vec::new() };
+        let mut signed = match &mut audit_state {
+            Some(audit_state) => self.request_checkpoints(&listed, &mut **audit_state, report)?,
             None => BTreeMap::new(),
         };
-        let mut found = Found::default();
-        found.asked.extend(self.held.iter().map(|it| it.collection().to_owned()));
-        found.asked.extend(self.options.collection.clone());
-        if is_of_all {
-            found.total = listed.iter().fold(0, |sum, it| sum.saturating_add(it.size));
-            found.asked.extend(listed.into_iter().map(|it| it.name));
-            found.asked.insert(SYSTEM_NAME.to_owned());
+        let mut findings = RunFindings::default();
+        findings.requested.extend(self.claims.iter().map(|it| it.collection().to_owned()));
+        findings.requested.extend(self.options.collection.clone());
+        if covers_all {
+            findings.leaves_total = listed.iter().fold(0, |sum, it| sum.saturating_add(it.size));
+            findings.requested.extend(listed.into_iter().map(|it| it.name));
+            findings.requested.insert(SYSTEM_NAME.to_owned());
         }
 
         // Read the system collections first, because they can name further collections.
-        for are_systems in [true, false] {
-            if is_of_all {
-                found.asked.extend(found.live.iter().cloned());
+        for is_system_pass in [true, false] {
+            if covers_all {
+                findings.requested.extend(findings.live.iter().cloned());
             }
-            let names = found.asked.iter().chain(signed.keys());
+            let names = findings.requested.iter().chain(signed.keys());
             let names: BTreeSet<String> =
-                names.filter(|it| is_system(it) == are_systems).cloned().collect();
+                names.filter(|it| is_system(it) == is_system_pass).cloned().collect();
             for name in &names {
-                let mut followed = None;
-                if let Some((log, memory)) = signed.remove(name).zip(memory.as_mut()) {
+                let mut caught_up = None;
+                if let Some((log, audit_state)) = signed.remove(name).zip(audit_state.as_mut()) {
                     let outcome = log.and_then(|log| {
-                        let new = self.continue_log(
+                        let new_leaves = self.verify_new_leaves(
                             &log,
-                            &mut **memory,
-                            &found.progress(&log, progress),
+                            &mut **audit_state,
+                            &findings.progress(&log, progress),
                         )?;
-                        Ok(Followed { log, new })
+                        Ok(CaughtUpLog { log, new_leaves })
                     });
-                    memory.conclude(name, outcome.map(|it| &followed.insert(it).log))?;
+                    audit_state
+                        .finish_collection(name, outcome.map(|it| &caught_up.insert(it).log))?;
                 }
                 // The report also describes a log that the audit state has refused, so that the auditor can decide
                 // about it.
-                if found.asked.contains(name) {
-                    self.read(name, followed, &mut found, report, progress)?;
+                if findings.requested.contains(name) {
+                    self.report_collection(name, caught_up, &mut findings, report, progress)?;
                 }
             }
         }
-        Ok(found)
+        Ok(findings)
     }
 
     /// The collections of users, and the reserved ones if the caller may see them.
-    fn list(&self) -> Result<Vec<CollectionInfo>> {
+    fn list_collections(&self) -> Result<Vec<CollectionInfo>> {
         let mut listed = self.db.collections("")?;
         match self.db.collections("_") {
             Err(error) if is_hidden(&error) => {}
@@ -183,35 +186,35 @@ impl<'a> Checker<'a> {
     }
 
     /// Requests all checkpoints before any leaf is read, so that the witnesses sign them at the same time.
-    fn sign_all(
+    fn request_checkpoints(
         &mut self,
         listed: &[CollectionInfo],
-        memory: &mut dyn LogMemory,
+        audit_state: &mut dyn AuditState,
         report: &mut VerifyReport,
     ) -> Result<BTreeMap<String, Result<SignedLog>>> {
-        let verifier_keys = Some(self.remembering.trust.keys().clone());
+        let verifier_keys = Some(self.caller_db.trust.keys().clone());
         let keys = KnownKeys {
             pairs: Vec::new(),
-            deciding: verifier_keys.clone(),
+            trusted: verifier_keys.clone(),
             recorded: self.keys.recorded.clone(),
             ..self.keys
         };
         let claims = VerifyOptions { verifier_keys, ..VerifyOptions::default() }.claims()?;
         let faults_before = report.faults.len();
-        self.kept = keys::verified(claims, &keys, report)?;
+        self.pinned_checkpoints = keys::verify_claims(claims, &keys, report)?;
         if let Some(fault) = report.faults.get(faults_before) {
             return Err(Error::new(Code::IntegrityViolation, &*fault.what)
                 .within("a checkpoint in your file"));
         }
-        self.kept.retain(|it| memory.expects(&it.checkpoint.origin));
+        self.pinned_checkpoints.retain(|it| audit_state.expects_log(&it.checkpoint.origin));
 
-        let origins = self.kept.iter().map(|it| it.checkpoint.origin.clone());
-        let mut names = BTreeSet::from_iter(memory.begin(listed, origins.collect())?);
-        names.extend(self.kept.iter().map(|it| it.collection().to_owned()));
+        let origins = self.pinned_checkpoints.iter().map(|it| it.checkpoint.origin.clone());
+        let mut names = BTreeSet::from_iter(audit_state.begin(listed, origins.collect())?);
+        names.extend(self.pinned_checkpoints.iter().map(|it| it.collection().to_owned()));
         let mut signed = BTreeMap::new();
         for name in names {
-            let log = SignedLog::request(self.remembering, &name);
-            memory.note_signed(log.as_ref().ok())?;
+            let log = SignedLog::request(self.caller_db, &name);
+            audit_state.on_checkpoint(log.as_ref().ok())?;
             signed.insert(name, log);
         }
         Ok(signed)
@@ -223,6 +226,6 @@ fn is_hidden(error: &Error) -> bool {
     matches!(error.code(), Code::PermissionDenied | Code::CollectionNotFound)
 }
 
-fn interrupted() -> Error {
+fn interrupted_error() -> Error {
     Error::new(Code::Closed, "the run was interrupted")
 }

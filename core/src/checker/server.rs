@@ -17,7 +17,7 @@ impl Db {
         if options.has_evidence() {
             // A call that ran again would read everything again.
             return suspension::blocking(|| {
-                crate::checker::Checker::verify(self, options, None, progress)
+                crate::checker::LogChecker::verify(self, options, None, progress)
             });
         }
         let mut report = self.perform_verify(options, progress)?;

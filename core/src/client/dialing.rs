@@ -13,20 +13,20 @@ use tokio::task::spawn_blocking;
 use tonic::codegen::http::Uri;
 use tonic::codegen::{Service, StdError};
 
-use crate::client::transport::Act;
-use crate::client::transport::gathered::Gathered;
+use crate::client::transport::BoxedFuture;
+use crate::client::transport::write_coalescing::CoalescingStream;
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
 
 /// The bytes of a connection.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
 
 /// Opens connections to a server.
-pub trait Dial: Debug + Send + Sync {
+pub trait LocalDial: Debug + Send + Sync {
     /// Opens a connection. This may take long, so it runs on a thread of a runtime that may block.
-    fn dial(&self) -> Result<Box<dyn Stream>>;
+    fn dial(&self) -> Result<Box<dyn ByteStream>>;
     /// Opens the files of the server's database read-only.
     fn open_files(&self) -> Result<Arc<Database>>;
     /// Releases what the connections needed. No further ones are opened.
@@ -38,23 +38,23 @@ pub trait Dial: Debug + Send + Sync {
 pub(super) enum Dialer {
     Network(HttpConnector),
     /// Does not keep the server's [`LocalDial`] alive, because the library drops this later than the client.
-    Local(Weak<dyn Dial>),
+    Local(Weak<dyn LocalDial>),
 }
 
 impl Dialer {
-    pub fn of_network(connected_within: Duration) -> Self {
+    pub fn tcp(connect_timeout: Duration) -> Self {
         let mut connector = HttpConnector::new();
         connector.enforce_http(false);
         connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(connected_within));
+        connector.set_connect_timeout(Some(connect_timeout));
         Dialer::Network(connector)
     }
 }
 
 impl Service<Uri> for Dialer {
-    type Response = TokioIo<Gathered<Box<dyn Stream>, ()>>;
+    type Response = TokioIo<CoalescingStream<Box<dyn ByteStream>, ()>>;
     type Error = StdError;
-    type Future = Act<Result<Self::Response, StdError>>;
+    type Future = BoxedFuture<Result<Self::Response, StdError>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), StdError>> {
         Poll::Ready(Ok(()))
@@ -63,7 +63,7 @@ impl Service<Uri> for Dialer {
     fn call(&mut self, address: Uri) -> Self::Future {
         let dialer = self.clone();
         Box::pin(async move {
-            let stream: Box<dyn Stream> = match dialer {
+            let stream: Box<dyn ByteStream> = match dialer {
                 Dialer::Network(mut connector) => {
                     Box::new(connector.call(address).await?.into_inner())
                 }
@@ -72,7 +72,7 @@ impl Service<Uri> for Dialer {
                     spawn_blocking(move || server.upgrade().ok_or_else(closed)?.dial()).await??
                 }
             };
-            Ok(TokioIo::new(Gathered::new(stream, Arc::new(()))))
+            Ok(TokioIo::new(CoalescingStream::new(stream, Arc::new(()))))
         })
     }
 }
@@ -85,18 +85,18 @@ mod tests {
     use blockdb_proto::v1;
 
     use super::*;
-    use crate::client::routes::Destination;
-    use crate::client::transport::{Repeat, Transport, calling};
+    use crate::client::routes::CallDestination;
+    use crate::client::transport::{ClientTransport, RetryPolicy, calling};
 
     /// A folder whose owner does not respond, except that the third connection finds no database.
     #[derive(Debug)]
-    struct Folder {
+    struct UnresponsiveFolder {
         dials: AtomicU32,
         dialled: Sender<()>,
     }
 
-    impl Dial for Folder {
-        fn dial(&self) -> Result<Box<dyn Stream>> {
+    impl LocalDial for UnresponsiveFolder {
+        fn dial(&self) -> Result<Box<dyn ByteStream>> {
             let _ = self.dialled.send(());
             Err(match self.dials.fetch_add(1, Ordering::Relaxed) {
                 2 => Error::new(Code::NotFound, "there is no database"),
@@ -113,33 +113,38 @@ mod tests {
         }
     }
 
-    fn count(transport: &Arc<Transport>, repeat: Repeat) -> Code {
+    fn count(transport: &Arc<ClientTransport>, retry: RetryPolicy) -> Code {
         let count = calling!(count, v1::CountRequest::default());
-        transport.ask(transport.deadline(), repeat, Destination::CURRENT, count).unwrap_err().code()
+        transport
+            .call_blocking(transport.deadline(), retry, CallDestination::CURRENT, count)
+            .unwrap_err()
+            .code()
     }
 
     #[test]
     fn a_call_that_was_not_sent_is_repeated_unless_it_belongs_to_a_transaction() {
-        for (repeat, code) in [
-            (Repeat::Safe, Code::NotFound),
-            (Repeat::UntilSent, Code::NotFound),
-            (Repeat::UntilSentWithoutLimit, Code::NotFound),
-            (Repeat::Never, Code::Unavailable),
+        for (retry, code) in [
+            (RetryPolicy::Idempotent, Code::NotFound),
+            (RetryPolicy::UntilSent, Code::NotFound),
+            (RetryPolicy::UntilSentNoDeadline, Code::NotFound),
+            (RetryPolicy::Never, Code::Unavailable),
         ] {
-            let folder = Folder { dials: AtomicU32::new(0), dialled: channel().0 };
-            let transport = Transport::dialing(Arc::new(folder), Duration::from_secs(60)).unwrap();
-            assert_eq!(count(&Arc::new(transport), repeat), code, "{repeat:?}");
+            let folder = UnresponsiveFolder { dials: AtomicU32::new(0), dialled: channel().0 };
+            let transport =
+                ClientTransport::local(Arc::new(folder), Duration::from_secs(60)).unwrap();
+            assert_eq!(count(&Arc::new(transport), retry), code, "{retry:?}");
         }
     }
 
     #[test]
     fn a_call_that_is_repeated_ends_when_its_client_is_closed() {
         let (dialled, dials) = channel();
-        let folder = Folder { dials: AtomicU32::new(3), dialled };
-        let transport = Transport::dialing(Arc::new(folder), Duration::from_secs(3600)).unwrap();
+        let folder = UnresponsiveFolder { dials: AtomicU32::new(3), dialled };
+        let transport =
+            ClientTransport::local(Arc::new(folder), Duration::from_secs(3600)).unwrap();
         let transport = Arc::new(transport);
         std::thread::scope(|scope| {
-            let call = scope.spawn(|| count(&transport, Repeat::Safe));
+            let call = scope.spawn(|| count(&transport, RetryPolicy::Idempotent));
             dials.recv().unwrap();
             transport.close().unwrap();
             assert_eq!(call.join().unwrap(), Code::Closed);

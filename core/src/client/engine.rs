@@ -8,15 +8,15 @@ use std::path::Path;
 use blockdb_proto::v1;
 
 use crate::api::Db;
+use crate::api::bulk_input::{BulkInput, BulkRules};
 use crate::api::engine::{
-    CollectionInfos, Committed, Engine, Events, Follow, OpenFiles, Records, Session,
+    ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, OpenFiles, Records, Session,
 };
 use crate::api::find::{Explain, FindQuery, Page};
-use crate::api::incoming::{BulkRules, Incoming};
-use crate::api::leaves::{Opened, VerifiedLeaves};
+use crate::api::leaves::{VerifiedLeafRef, VerifiedLeaves};
 use crate::api::operation::Execution;
 use crate::api::operation_list::{OperationList, OperationResult, OperationResults};
-use crate::api::place::{LogBound, Span};
+use crate::api::position::{LogBound, Span};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
@@ -25,11 +25,11 @@ use crate::api::transaction::CommitInfo;
 use crate::api::trust::Trust;
 use crate::backup::BackupReport;
 use crate::client::client::Remote;
-use crate::client::feed::{Feed, Scope};
+use crate::client::feed::{FeedCursor, RemoteFeed};
 use crate::client::session::RemoteSession;
-use crate::client::stream::resuming::Remainder;
-use crate::client::transport::{Repeat, ask, calling, read};
-use crate::client::{import, parts, perform, verified, wire};
+use crate::client::stream::resuming::RemainingRead;
+use crate::client::transport::{RetryPolicy, ask, calling, read};
+use crate::client::{import, multipart, perform, verified, wire};
 use crate::collection::CollectionId;
 use crate::document::{Document, Object};
 use crate::error::{Error, Result};
@@ -46,7 +46,7 @@ impl Engine for Remote {
     fn collections(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
         let prefix = prefix.to_owned();
         let mut infos =
-            self.transport.complete(|transport| parts::collections(transport, prefix))?;
+            self.transport.run_operation(|transport| multipart::collections(transport, prefix))?;
         infos.retain(|info| last.is_none_or(|last| info.name.as_str() > last));
         Ok(Box::new(infos.into_iter().map(Ok)))
     }
@@ -63,29 +63,30 @@ impl Engine for Remote {
     ) -> Result<OperationResults> {
         let writes = self.transport.writes.clone();
         let id = request.copied();
-        let done = self.transport.complete(|transport| {
+        let response = self.transport.run_operation(|transport| {
             let operations = list.to_json();
             let options = Some(wire::options(&options));
             async move {
                 let transact = |id| {
                     let request = v1::TransactRequest { operations, options, request: Some(id) };
-                    parts::transact(transport, request)
+                    multipart::transact(transport, request)
                 };
                 writes.request(id, None, transact).await
             }
         })?;
-        let results =
-            done.results.into_iter().map(|result| match wire::needed(result.result, "result")? {
+        let results = response.results.into_iter().map(|result| {
+            match wire::needed(result.result, "result")? {
                 v1::operation_result::Result::Written(written) => {
                     Ok(OperationResult::Written(wire::read_written(written)))
                 }
                 v1::operation_result::Result::Read(read) => {
                     Ok(OperationResult::Read(read.record.map(wire::read_record).transpose()?))
                 }
-            });
+            }
+        });
         Ok(OperationResults {
-            transaction: done.transaction,
-            timestamp: done.timestamp,
+            transaction: response.transaction,
+            timestamp: response.timestamp,
             results: results.collect::<Result<_>>()?,
         })
     }
@@ -96,13 +97,14 @@ impl Engine for Remote {
     }
 
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
-        let scope = Scope::Prefix(prefix.to_owned(), cursor.map(str::to_owned));
-        Feed::begin(self.transport.clone(), scope, None, false).map(|feed| Box::new(feed) as Events)
+        let scope = FeedCursor::Prefix(prefix.to_owned(), cursor.map(str::to_owned));
+        RemoteFeed::begin(self.transport.clone(), scope, None, false)
+            .map(|feed| Box::new(feed) as Events)
     }
 
-    fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn Follow>> {
-        let scope = Scope::Prefix(prefix.to_owned(), cursor.map(str::to_owned));
-        Ok(Box::new(Feed::begin(self.transport.clone(), scope, None, true)?))
+    fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn ChangeFeed>> {
+        let scope = FeedCursor::Prefix(prefix.to_owned(), cursor.map(str::to_owned));
+        Ok(Box::new(RemoteFeed::begin(self.transport.clone(), scope, None, true)?))
     }
 
     fn backup(&self, dir: &Path) -> Result<BackupReport> {
@@ -113,7 +115,9 @@ impl Engine for Remote {
         let folder =
             dir.to_str().ok_or_else(|| Error::invalid("the folder's name is not UTF-8"))?;
         let request = v1::BackupRequest { folder: folder.to_owned() };
-        wire::read_told(&ask!(self.transport, Repeat::UntilSentWithoutLimit, backup, request)?.json)
+        wire::read_told(
+            &ask!(self.transport, RetryPolicy::UntilSentNoDeadline, backup, request)?.json,
+        )
     }
 
     fn database_id(&self) -> Option<CollectionId> {
@@ -130,9 +134,9 @@ impl Engine for Remote {
     }
 
     fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
-        let shared = self.shared.clone();
+        let batcher = self.batcher.clone();
         let id = request.copied();
-        let record = self.transport.complete(|transport| {
+        let record = self.transport.run_operation(|transport| {
             let collection = name.to_owned();
             let item = Some(wire::item(&item));
             async move {
@@ -140,7 +144,7 @@ impl Engine for Remote {
                     let transaction = None;
                     let request = Some(id);
                     let insert = v1::InsertRequest { collection, item, transaction, request };
-                    shared.insert(&transport, insert).await
+                    batcher.insert(&transport, insert).await
                 };
                 transport.writes.request(id, None, insert).await
             }
@@ -157,10 +161,10 @@ impl Engine for Remote {
         request: Option<&RequestId>,
     ) -> Result<Record> {
         let id = request.copied();
-        let record = self.transport.complete(|transport| {
+        let record = self.transport.run_operation(|transport| {
             let collection = name.to_owned();
             let key = key.to_owned();
-            let to = transport.leader_of(name);
+            let destination = transport.leader_of(name);
             let document = Some(wire::document(&document));
             async move {
                 let put = |id| {
@@ -170,7 +174,12 @@ impl Engine for Remote {
                     let request = Some(id);
                     let put =
                         v1::PutRequest { collection, key, document, expect, transaction, request };
-                    transport.call(transport.deadline(), Repeat::Safe, &to, calling!(put, put))
+                    transport.call(
+                        transport.deadline(),
+                        RetryPolicy::Idempotent,
+                        &destination,
+                        calling!(put, put),
+                    )
                 };
                 transport.writes.request(id, Some((&collection, &key)), put).await
             }
@@ -181,21 +190,21 @@ impl Engine for Remote {
     fn insert_by_rules(
         &self,
         name: &str,
-        items: &mut dyn Iterator<Item = Incoming>,
+        items: &mut dyn Iterator<Item = BulkInput>,
         options: BulkRules,
-        committed: Committed<'_>,
+        on_commit: OnBatchCommitted<'_>,
     ) -> Result<BulkResult> {
         // The items can be taken only once, so this must not run again because of a wait.
-        suspension::blocking(|| import::insert_many(self, name, items, options, committed))
+        suspension::blocking(|| import::insert_many(self, name, items, options, on_commit))
     }
 
     fn get(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Option<Record>> {
-        let shared = self.shared.clone();
-        let found = self.transport.complete(|transport| {
+        let batcher = self.batcher.clone();
+        let found = self.transport.run_operation(|transport| {
             let collection = name.to_owned();
             let key = key.to_owned();
             let request = v1::GetRequest { collection, key, revision, ..Default::default() };
-            async move { shared.get(&transport, request).await }
+            async move { batcher.get(&transport, request).await }
         });
         found?.record.map(wire::read_record).transpose()
     }
@@ -212,15 +221,16 @@ impl Engine for Remote {
     }
 
     fn get_many(&self, name: &str, keys: &[&str]) -> Result<Vec<Option<Record>>> {
-        self.transport.complete(|transport| {
+        self.transport.run_operation(|transport| {
             let keys = keys.iter().map(|key| (*key).to_owned()).collect();
-            parts::get_many(transport, name.to_owned(), keys)
+            multipart::get_many(transport, name.to_owned(), keys)
         })
     }
 
     fn history(&self, name: &str, key: &str) -> Result<Vec<Record>> {
-        self.transport
-            .complete(|transport| parts::history(transport, name.to_owned(), key.to_owned()))
+        self.transport.run_operation(|transport| {
+            multipart::history(transport, name.to_owned(), key.to_owned())
+        })
     }
 
     fn scan(
@@ -231,12 +241,12 @@ impl Engine for Remote {
         as_of: LogBound,
     ) -> Result<Records> {
         self.require_as_of(name, as_of)?;
-        Remainder::Scan { range: range.clone(), limit, as_of }.read(&self.transport, name)
+        RemainingRead::Scan { range: range.clone(), limit, as_of }.read(&self.transport, name)
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
         self.require_options(name, query)?;
-        Remainder::of_query(query).read(&self.transport, name)
+        RemainingRead::for_query(query).read(&self.transport, name)
     }
 
     fn page(
@@ -247,10 +257,11 @@ impl Engine for Remote {
         cursor: Option<&str>,
     ) -> Result<Page> {
         self.require_options(name, query)?;
-        let tally = query.tally.clone();
+        let warnings = query.warnings.clone();
         let query = wire::query(name, query, None)?;
         let cursor = cursor.map(str::to_owned);
-        self.transport.complete(|transport| parts::page(transport, (query, tally), limit, cursor))
+        self.transport
+            .run_operation(|transport| multipart::page(transport, (query, warnings), limit, cursor))
     }
 
     fn explain(&self, name: &str, query: &FindQuery) -> Result<Explain> {
@@ -268,15 +279,15 @@ impl Engine for Remote {
             transaction: None,
             as_of: wire::place(as_of),
             all_revisions: query.is_some_and(|query| query.all_revisions),
-            count_left_out: query.is_some_and(|query| query.tally.is_some()),
+            count_left_out: query.is_some_and(|query| query.warnings.is_some()),
         };
-        let counted = read!(self.transport, name, count, request)?;
-        wire::read_left_out(counted.left_out, query.and_then(|query| query.tally.as_ref()));
-        Ok(counted.count)
+        let response = read!(self.transport, name, count, request)?;
+        wire::read_warnings(response.left_out, query.and_then(|query| query.warnings.as_ref()));
+        Ok(response.count)
     }
 
     fn changes(&self, name: &str, span: Span) -> Result<Records> {
-        Remainder::Changes(span).read(&self.transport, name)
+        RemainingRead::Changes(span).read(&self.transport, name)
     }
 
     fn watch(
@@ -284,10 +295,10 @@ impl Engine for Remote {
         name: &str,
         after: LogBound,
         filter: Option<&Object>,
-    ) -> Result<Box<dyn Follow>> {
+    ) -> Result<Box<dyn ChangeFeed>> {
         let filter = filter.map(wire::object).transpose()?;
-        let scope = Scope::Collection(name.to_owned(), after);
-        Ok(Box::new(Feed::begin(self.transport.clone(), scope, filter, true)?))
+        let scope = FeedCursor::Collection(name.to_owned(), after);
+        Ok(Box::new(RemoteFeed::begin(self.transport.clone(), scope, filter, true)?))
     }
 
     fn get_verified(&self, name: &str, key: &str, trust: &Trust) -> Result<Record> {
@@ -309,7 +320,7 @@ impl Engine for Remote {
         log: (&str, &str),
         seqs: std::ops::Range<u64>,
         trust: &Arc<Trust>,
-        visit: &mut dyn FnMut(&[Opened<'_>]) -> Result<()>,
+        visit: &mut dyn FnMut(&[VerifiedLeafRef<'_>]) -> Result<()>,
     ) -> Result<()> {
         verified::visit(self, log, seqs, trust, visit)
     }

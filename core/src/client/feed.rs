@@ -12,59 +12,61 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Status, Streaming};
 
-use crate::api::engine::Follow;
-use crate::api::place::{Event, LogBound, Place};
+use crate::api::engine::ChangeFeed;
+use crate::api::position::{Event, LogBound, LogPosition};
 use crate::api::watch::Stopper;
-use crate::client::routes::Destination;
+use crate::client::completion::{poll_once, waker};
+use crate::client::routes::CallDestination;
 use crate::client::status::error_of;
-use crate::client::transport::{Act, Repeat, Transport, broken, calling, is_passing};
-use crate::client::waiting::{step, waker};
+use crate::client::transport::{
+    BoxedFuture, ClientTransport, RetryPolicy, calling, is_transient, truncated_error,
+};
 use crate::client::wire;
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::suspension::{self, repeatable};
 
 /// Pause before another attempt if a server ends a feed before its first message.
-const OPEN_AGAIN: Duration = Duration::from_millis(100);
+const REOPEN_DELAY: Duration = Duration::from_millis(100);
 
 /// The logs that a feed follows, and its current position.
 #[derive(Clone, Debug)]
-pub enum Scope {
+pub enum FeedCursor {
     /// One collection, after a position.
     Collection(String, LogBound),
     /// All collections whose names begin with a prefix, after a cursor.
     Prefix(String, Option<String>),
 }
 
-impl Scope {
+impl FeedCursor {
     /// Sets the position of a feed that was requested from the next commit on.
-    fn begin(&mut self, time: Timestamp) {
+    fn start_at(&mut self, time: Timestamp) {
         match self {
-            Scope::Collection(_, after) => *after = LogBound::Place(Place::Time(time)),
-            Scope::Prefix(_, cursor) => *cursor = Some(time.to_string()),
+            FeedCursor::Collection(_, after) => *after = LogBound::Place(LogPosition::Time(time)),
+            FeedCursor::Prefix(_, cursor) => *cursor = Some(time.to_string()),
         }
     }
 }
 
 /// The stream of a feed, and its next message. `None` if the feed was stopped or its client closed.
-type Heard = (Streaming<v1::Events>, Option<Result<Option<v1::Events>, Status>>);
+type ReceivedMessage = (Streaming<v1::Events>, Option<Result<Option<v1::Events>, Status>>);
 
 /// A feed of events.
-pub struct Feed {
+pub struct RemoteFeed {
     /// The connections of the client that has begun the feed.
-    transport: Arc<Transport>,
+    transport: Arc<ClientTransport>,
     /// Advances with each returned event, so that a new connection resumes after this event.
-    scope: Scope,
+    cursor: FeedCursor,
     /// The filter that the server applies. Each new connection sends it again.
     filter: Option<v1::Document>,
     /// True if the feed continues with new commits, false if it ends at the present.
-    follows: bool,
+    is_live: bool,
     /// The wait for the next message. `None` while the feed is not connected.
-    hearing: Option<Act<Heard>>,
+    pending_receive: Option<BoxedFuture<ReceivedMessage>>,
     /// The events of the last message that were not returned yet.
     ready: std::vec::IntoIter<v1::Event>,
     /// An error that the next call returns.
-    failed: Option<Error>,
+    deferred_error: Option<Error>,
     /// Lets another thread end the feed.
     stopper: Stopper,
     /// Notified by the stopper. If the transport is closed, [`ClientTransport::subscribe_closed`] reports it instead.
@@ -72,24 +74,28 @@ pub struct Feed {
 }
 
 /// Waits for the next message of `stream`. It must also arrive while no caller waits.
-fn hear(mut stream: Streaming<v1::Events>, stopped: Arc<Notify>, client: &Transport) -> Act<Heard> {
-    let mut closing = client.closing();
-    let need = client.driver.need();
+fn receive_next(
+    mut stream: Streaming<v1::Events>,
+    stopped: Arc<Notify>,
+    client: &ClientTransport,
+) -> BoxedFuture<ReceivedMessage> {
+    let mut closing = client.subscribe_closed();
+    let runtime_guard = client.driver.keep_running();
     Box::pin(async move {
-        let _need = need;
-        let heard = {
+        let _runtime_guard = runtime_guard;
+        let received = {
             let closed = closing.wait_for(|closed| *closed);
             let mut message = pin!(stream.message());
             let mut stopped = pin!(stopped.notified());
             let mut closed = pin!(closed);
             poll_fn(|cx| {
-                let ends =
+                let is_stopped =
                     stopped.as_mut().poll(cx).is_ready() || closed.as_mut().poll(cx).is_ready();
-                if ends { Poll::Ready(None) } else { message.as_mut().poll(cx).map(Some) }
+                if is_stopped { Poll::Ready(None) } else { message.as_mut().poll(cx).map(Some) }
             })
             .await
         };
-        (stream, heard)
+        (stream, received)
     })
 }
 
@@ -97,89 +103,104 @@ fn hear(mut stream: Streaming<v1::Events>, stopped: Arc<Notify>, client: &Transp
 /// is missed. If it ends the feed instead, because it is stopping, another server or the next one at this address
 /// continues it. The first past event can take longer to find.
 async fn open(
-    transport: Arc<Transport>,
+    transport: Arc<ClientTransport>,
     request: v1::FeedRequest,
     deadline: Instant,
 ) -> Result<(Streaming<v1::Events>, Option<v1::Events>)> {
-    let to = Destination::any(transport.is_spread());
+    let destination = CallDestination::any(transport.balances_reads());
     loop {
-        let feed = transport.call(deadline, Repeat::Safe, &to, calling!(feed, request.clone()));
+        let feed = transport.call(
+            deadline,
+            RetryPolicy::Idempotent,
+            &destination,
+            calling!(feed, request.clone()),
+        );
         let mut stream = feed.await?;
         if !request.follow {
             let first = stream.message().await.map_err(|status| error_of(&status))?;
             return Ok((stream, first));
         }
         let first =
-            timeout_at(deadline, stream.message()).await.map_err(|_| transport.too_late())?;
+            timeout_at(deadline, stream.message()).await.map_err(|_| transport.timeout_error())?;
         let error = match first {
             Ok(Some(events)) => return Ok((stream, Some(events))),
-            Ok(None) => broken("the beginning of the feed"),
+            Ok(None) => truncated_error("the beginning of the feed"),
             Err(status) => error_of(&status),
         };
-        let can_pass = is_passing(&error) && error.code() != Code::RateLimited;
-        if !can_pass || Instant::now() + OPEN_AGAIN >= deadline {
+        let is_retryable = is_transient(&error) && error.code() != Code::RateLimited;
+        if !is_retryable || Instant::now() + REOPEN_DELAY >= deadline {
             return Err(error);
         }
-        sleep(OPEN_AGAIN).await;
+        sleep(REOPEN_DELAY).await;
     }
 }
 
-impl Feed {
+impl RemoteFeed {
     /// Begins a feed.
     pub fn begin(
-        transport: Arc<Transport>,
-        scope: Scope,
+        transport: Arc<ClientTransport>,
+        cursor: FeedCursor,
         filter: Option<v1::Document>,
-        follows: bool,
-    ) -> Result<Feed> {
+        is_live: bool,
+    ) -> Result<RemoteFeed> {
         let ready = Vec::new().into_iter();
         let stopped = Arc::new(Notify::new());
         let wake = stopped.clone();
         let stopper = Stopper::new(move || wake.notify_one());
-        let hearing = None;
-        let failed = None;
-        let mut feed =
-            Feed { transport, scope, filter, follows, hearing, ready, failed, stopper, stopped };
+        let pending_receive = None;
+        let deferred_error = None;
+        let mut feed = RemoteFeed {
+            transport,
+            cursor,
+            filter,
+            is_live,
+            pending_receive,
+            ready,
+            deferred_error,
+            stopper,
+            stopped,
+        };
         feed.connect()?;
         Ok(feed)
     }
 
     fn connect(&mut self) -> Result<()> {
         let mut request = v1::FeedRequest {
-            follow: self.follows,
+            follow: self.is_live,
             filter: self.filter.clone(),
             ..Default::default()
         };
-        match &self.scope {
-            Scope::Collection(name, after) => {
+        match &self.cursor {
+            FeedCursor::Collection(name, after) => {
                 request.scope = Some(v1::feed_request::Scope::Collection(name.clone()));
                 request.after = wire::place(*after);
             }
-            Scope::Prefix(prefix, cursor) => {
+            FeedCursor::Prefix(prefix, cursor) => {
                 request.scope = Some(v1::feed_request::Scope::Prefix(prefix.clone()));
                 request.cursor = cursor.clone();
             }
         }
         let deadline = self.transport.deadline();
         let (stream, first) =
-            self.transport.complete(|transport| open(transport, request, deadline))?;
-        self.take((stream, Some(Ok(first)))).map(drop)
+            self.transport.run_operation(|transport| open(transport, request, deadline))?;
+        self.handle_message((stream, Some(Ok(first)))).map(drop)
     }
 
     /// Takes the events of a message, and begins to wait for the next one. Returns false if the feed has ended or was
     /// stopped. Fails with `closed` if the client was closed.
-    fn take(&mut self, (stream, heard): Heard) -> Result<bool> {
-        match heard {
+    fn handle_message(&mut self, (stream, received): ReceivedMessage) -> Result<bool> {
+        match received {
             None => self.transport.check_open().map(|()| false),
             Some(Ok(Some(events))) => {
                 if let Some(time_us) = events.begins_us {
-                    self.scope.begin(Timestamp::from_micros(time_us));
+                    self.cursor.start_at(Timestamp::from_micros(time_us));
                 }
                 self.ready = events.events.into_iter();
-                self.hearing = Some(hear(stream, self.stopped.clone(), &self.transport));
+                self.pending_receive =
+                    Some(receive_next(stream, self.stopped.clone(), &self.transport));
                 Ok(true)
             }
-            Some(Ok(None)) if self.follows => {
+            Some(Ok(None)) if self.is_live => {
                 let detail = "the server ended the feed, because it is stopping";
                 Err(Error::new(Code::Unavailable, detail))
             }
@@ -189,39 +210,39 @@ impl Feed {
     }
 
     /// Waits for the next message, at most for `remaining`, or without a limit. Returns `None` if none arrived.
-    fn hear(&mut self, left: Option<Duration>) -> Result<Option<Heard>> {
-        let Some(mut hearing) = self.hearing.take() else { return Ok(None) };
-        let call = suspension::here().filter(|_| left != Some(Duration::ZERO));
-        let heard = if call.is_some() || left == Some(Duration::ZERO) {
+    fn await_message(&mut self, remaining: Option<Duration>) -> Result<Option<ReceivedMessage>> {
+        let Some(mut pending_receive) = self.pending_receive.take() else { return Ok(None) };
+        let call = suspension::current_call().filter(|_| remaining != Some(Duration::ZERO));
+        let received = if call.is_some() || remaining == Some(Duration::ZERO) {
             let _context = self.transport.enter();
-            step(&mut hearing, &call.as_ref().map_or(Waker::noop().clone(), waker))
+            poll_once(&mut pending_receive, &call.as_ref().map_or(Waker::noop().clone(), waker))
         } else {
-            let heard;
-            (heard, hearing) = self.transport.wait(async move {
-                let heard = match left {
-                    Some(left) => timeout(left, &mut hearing).await.ok(),
-                    None => Some((&mut hearing).await),
+            let received;
+            (received, pending_receive) = self.transport.block_on(async move {
+                let received = match remaining {
+                    Some(remaining) => timeout(remaining, &mut pending_receive).await.ok(),
+                    None => Some((&mut pending_receive).await),
                 };
-                (heard, hearing)
+                (received, pending_receive)
             });
-            heard
+            received
         };
-        if heard.is_none() {
+        if received.is_none() {
             // The next call continues this wait.
-            self.hearing = Some(hearing);
+            self.pending_receive = Some(pending_receive);
             if let Some(call) = call {
-                return Err(call.suspend(left));
+                return Err(call.suspend(remaining));
             }
         }
-        Ok(heard)
+        Ok(received)
     }
 
     fn pop_event(&mut self) -> Option<Result<Event>> {
         let event = wire::read_event(self.ready.next()?);
         if let Ok(event) = &event {
-            match &mut self.scope {
-                Scope::Collection(_, after) => *after = LogBound::from(&event.record),
-                Scope::Prefix(_, cursor) => *cursor = Some(event.cursor.clone()),
+            match &mut self.cursor {
+                FeedCursor::Collection(_, after) => *after = LogBound::from(&event.record),
+                FeedCursor::Prefix(_, cursor) => *cursor = Some(event.cursor.clone()),
             }
         }
         Some(event)
@@ -229,23 +250,23 @@ impl Feed {
 }
 
 /// The deadline of a wait for new events, which a suspended call keeps between its runs. `None` if it has no limit.
-struct WaitsUntil(Option<Instant>);
+struct RemoteFeedDeadline(Option<Instant>);
 
-impl Follow for Feed {
+impl ChangeFeed for RemoteFeed {
     fn next(&mut self, timeout: Duration) -> Result<Option<Event>> {
         // A cancelled call runs once more. Nobody gets its result, so it must not take an event.
-        let is_over = self.stopper.is_stopped() || repeatable(suspension::is_cancelled);
-        if !is_over && let Some(event) = self.pop_event() {
+        let is_stopped = self.stopper.is_stopped() || repeatable(suspension::is_cancelled);
+        if !is_stopped && let Some(event) = self.pop_event() {
             return event.map(Some);
         }
         repeatable(|| {
-            let until = match suspension::take() {
-                Some(WaitsUntil(until)) => until,
+            let deadline = match suspension::take_stashed() {
+                Some(RemoteFeedDeadline(deadline)) => deadline,
                 None => self.transport.now().checked_add(timeout),
             };
-            let next = self.next_until(until);
+            let next = self.next_until(deadline);
             if suspension::is_suspended() {
-                suspension::keep(WaitsUntil(until));
+                suspension::stash(RemoteFeedDeadline(deadline));
             }
             next
         })
@@ -256,34 +277,35 @@ impl Follow for Feed {
     }
 }
 
-impl Feed {
-    fn next_until(&mut self, until: Option<Instant>) -> Result<Option<Event>> {
-        let earlier = self.failed.take();
+impl RemoteFeed {
+    fn next_until(&mut self, deadline: Option<Instant>) -> Result<Option<Event>> {
+        let deferred_error = self.deferred_error.take();
         while !self.stopper.is_stopped() && !suspension::is_cancelled() {
             if let Some(event) = self.pop_event() {
                 return event.map(Some);
             }
             self.transport.check_open()?;
-            if let Some(error) = earlier {
+            if let Some(error) = deferred_error {
                 return Err(error);
             }
-            let left = until.map(|until| until.saturating_duration_since(self.transport.now()));
-            let is_over = left == Some(Duration::ZERO);
-            if is_over && (self.hearing.is_none() || self.failed.is_some()) {
+            let remaining =
+                deadline.map(|deadline| deadline.saturating_duration_since(self.transport.now()));
+            let is_expired = remaining == Some(Duration::ZERO);
+            if is_expired && (self.pending_receive.is_none() || self.deferred_error.is_some()) {
                 return Ok(None);
             }
-            if self.hearing.is_none() {
+            if self.pending_receive.is_none() {
                 self.connect()?;
                 continue;
             }
-            let Some(heard) = self.hear(left)? else { return Ok(None) };
-            match self.take(heard) {
+            let Some(received) = self.await_message(remaining)? else { return Ok(None) };
+            match self.handle_message(received) {
                 Ok(true) => {}
                 Ok(false) => return Ok(None),
                 // The next round connects again.
-                Err(error) if is_passing(&error) => {}
+                Err(error) if is_transient(&error) => {}
                 // A caller that does not wait may ignore the error. So the next call returns it again.
-                Err(error) if is_over => self.failed = Some(error),
+                Err(error) if is_expired => self.deferred_error = Some(error),
                 Err(error) => return Err(error),
             }
         }
@@ -291,7 +313,7 @@ impl Feed {
     }
 }
 
-impl Iterator for Feed {
+impl Iterator for RemoteFeed {
     type Item = Result<Event>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -299,8 +321,8 @@ impl Iterator for Feed {
             if let Some(event) = self.pop_event() {
                 return Some(event);
             }
-            let heard = self.hear(None).transpose()?;
-            match heard.and_then(|heard| self.take(heard)) {
+            let received = self.await_message(None).transpose()?;
+            match received.and_then(|received| self.handle_message(received)) {
                 Ok(true) => {}
                 Ok(false) => return None,
                 // The server has disconnected this slow reader. The new stream also includes the events committed

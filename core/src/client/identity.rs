@@ -38,40 +38,40 @@ pub fn split_database(urls: &str) -> Result<(&str, Option<CollectionId>)> {
 
 /// The database of a client, which all its addresses share.
 #[derive(Debug)]
-pub(super) struct Identity {
+pub(super) struct DatabaseIdentity {
     /// The id, and the address that returned it.
-    known: OnceLock<(HeaderValue, String)>,
+    first_seen: OnceLock<(HeaderValue, String)>,
     /// Whether the client has more than one address.
-    has_others: bool,
+    has_other_nodes: bool,
     /// The id that the addresses name.
-    named: Option<CollectionId>,
+    expected_id: Option<CollectionId>,
 }
 
-impl Identity {
+impl DatabaseIdentity {
     /// `expected_id` is the id after `?database=` in the addresses, if they have one.
-    pub fn new(has_others: bool, named: Option<CollectionId>) -> Self {
-        let known = named.map_or_else(OnceLock::new, |id| {
+    pub fn new(has_other_nodes: bool, expected_id: Option<CollectionId>) -> Self {
+        let first_seen = expected_id.map_or_else(OnceLock::new, |id| {
             let id = HeaderValue::try_from(id.to_string());
             OnceLock::from((id.expect("an id has only letters, digits and dashes"), String::new()))
         });
-        Identity { known, has_others, named }
+        DatabaseIdentity { first_seen, has_other_nodes, expected_id }
     }
 
     /// The id, once it is known.
     pub fn id(&self) -> Option<CollectionId> {
-        CollectionId::parse(self.known.get()?.0.to_str().ok()?)
+        CollectionId::parse(self.first_seen.get()?.0.to_str().ok()?)
     }
 
     /// Whether the id is known and has to be compared.
-    pub fn is_compared(&self) -> bool {
-        self.has_others && self.known.get().is_some()
+    pub fn needs_comparison(&self) -> bool {
+        self.has_other_nodes && self.first_seen.get().is_some()
     }
 
     /// Adds the header to a request.
     pub fn add_to(&self, headers: &mut HeaderMap) {
-        match self.known.get() {
+        match self.first_seen.get() {
             None => headers.insert(DATABASE, HeaderValue::from_static(ANY)),
-            Some((id, _)) if self.has_others || self.named.is_some() => {
+            Some((id, _)) if self.has_other_nodes || self.expected_id.is_some() => {
                 headers.insert(DATABASE, id.clone())
             }
             // The database of a single server may be replaced while clients are connected.
@@ -84,15 +84,15 @@ impl Identity {
         let Some(id) = headers.get(DATABASE) else { return Ok(()) };
         if id != OTHER {
             // Another address may have responded first. Its requests are compared from now on.
-            let _ = self.known.set((id.clone(), url.to_owned()));
+            let _ = self.first_seen.set((id.clone(), url.to_owned()));
             return Ok(());
         }
-        if let Some(named) = self.named {
+        if let Some(expected_id) = self.expected_id {
             return Err(Error::invalid(format!(
-                "{url} has another database than {named}, which the address names; connect to a server of this database"
+                "{url} has another database than {expected_id}, which the address names; connect to a server of this database"
             )));
         }
-        let first = self.known.get().map_or("another address", |(_, first)| first);
+        let first = self.first_seen.get().map_or("another address", |(_, first)| first);
         Err(Error::invalid(format!(
             "{url} and {first} have different databases, but all addresses of a client must belong to one database; \
              connect with the addresses of one server or cluster"

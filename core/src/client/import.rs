@@ -8,13 +8,13 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::api::engine::Committed;
-use crate::api::incoming::{BulkRules, Incoming};
+use crate::api::bulk_input::{BulkInput, BulkRules};
+use crate::api::engine::OnBatchCommitted;
 use crate::api::results::BulkResult;
 use crate::client::client::Remote;
 use crate::client::status::error_of;
-use crate::client::transport::{Client, Repeat, broken};
-use crate::client::{inside, wire};
+use crate::client::transport::{GrpcClient, RetryPolicy, truncated_error};
+use crate::client::{enclosing_transactions, wire};
 use crate::error::{Error, Result};
 use crate::transaction::OnError;
 
@@ -24,12 +24,12 @@ const MESSAGE_ITEM_BYTES: usize = 1 << 20;
 /// Number of messages in the queue, so that the next one is encoded while one is sent.
 const MESSAGES_AHEAD: usize = 4;
 /// How often the client shows that it is alive. By default, a server disconnects it after a minute without a message.
-const ALIVE_EVERY: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Sends empty messages until the import ends, because the caller can take any time for its next item.
 async fn keep_alive(messages: mpsc::WeakSender<v1::InsertManyRequest>) {
     loop {
-        tokio::time::sleep(ALIVE_EVERY).await;
+        tokio::time::sleep(KEEP_ALIVE_INTERVAL).await;
         let Some(messages) = messages.upgrade() else { return };
         // If the queue is full, other messages are waiting. If it is closed, the caller gets the server's error.
         let _ = messages.try_send(v1::InsertManyRequest::default());
@@ -40,9 +40,9 @@ async fn keep_alive(messages: mpsc::WeakSender<v1::InsertManyRequest>) {
 pub fn insert_many(
     remote: &Remote,
     name: &str,
-    items: &mut dyn Iterator<Item = Incoming>,
+    items: &mut dyn Iterator<Item = BulkInput>,
     options: BulkRules,
-    committed: Committed<'_>,
+    on_commit: OnBatchCommitted<'_>,
 ) -> Result<BulkResult> {
     // Open the stream with a message that has only the options.
     let first = v1::InsertManyRequest {
@@ -55,81 +55,87 @@ pub fn insert_many(
         items: Vec::new(),
         pause: false,
     };
-    let _need = remote.transport.driver.need();
+    let _runtime_guard = remote.transport.driver.keep_running();
     // The server responds before it has any item. Until then, the call can be repeated at another address.
-    let opened = Arc::new(Mutex::new(None));
-    let opening = opened.clone();
-    let begin = move |mut client: Client| {
-        let (give, take) = mpsc::channel::<v1::InsertManyRequest>(MESSAGES_AHEAD);
+    let sender_slot = Arc::new(Mutex::new(None));
+    let attempt_slot = sender_slot.clone();
+    let begin = move |mut client: GrpcClient| {
+        let (request_sender, request_receiver) =
+            mpsc::channel::<v1::InsertManyRequest>(MESSAGES_AHEAD);
         // The channel is empty, so this cannot fail.
-        let _ = give.try_send(first.clone());
-        *opening.lock() = Some(give);
-        let request = inside::request(ReceiverStream::new(take));
+        let _ = request_sender.try_send(first.clone());
+        *attempt_slot.lock() = Some(request_sender);
+        let request = enclosing_transactions::request(ReceiverStream::new(request_receiver));
         async move { client.insert_many(request).await }
     };
-    let to = remote.transport.leader_of(name);
-    let mut answers = remote.transport.ask(remote.transport.deadline(), Repeat::Safe, to, begin)?;
-    let give = opened.lock().take().expect("the call has begun");
-    remote.transport.leave(keep_alive(give.downgrade()));
+    let destination = remote.transport.leader_of(name);
+    let mut responses = remote.transport.call_blocking(
+        remote.transport.deadline(),
+        RetryPolicy::Idempotent,
+        destination,
+        begin,
+    )?;
+    let request_sender = sender_slot.lock().take().expect("the call has begun");
+    remote.transport.spawn_detached(keep_alive(request_sender.downgrade()));
     // A task passes the responses to this thread, which reports each committed batch.
-    let (told, tell) = std::sync::mpsc::channel();
-    remote.transport.leave(async move {
-        while let Some(answer) = answers.message().await.transpose() {
-            let ends = answer.is_err();
-            if told.send(answer).is_err() || ends {
+    let (response_sender, response_receiver) = std::sync::mpsc::channel();
+    remote.transport.spawn_detached(async move {
+        while let Some(response) = responses.message().await.transpose() {
+            let is_last = response.is_err();
+            if response_sender.send(response).is_err() || is_last {
                 return;
             }
         }
     });
     let mut result = BulkResult::default();
-    let mut heard = |answer: Result<v1::InsertManyResponse, tonic::Status>| {
-        let answer = answer.map_err(|status| error_of(&status))?;
-        result = wire::read_bulk(wire::needed(answer.result, "result")?);
-        if answer.items > 0 {
-            committed(answer.items, &result);
+    let mut handle_response = |response: Result<v1::InsertManyResponse, tonic::Status>| {
+        let response = response.map_err(|status| error_of(&status))?;
+        result = wire::read_bulk(wire::needed(response.result, "result")?);
+        if response.items > 0 {
+            on_commit(response.items, &result);
         }
-        Ok::<bool, Error>(answer.done)
+        Ok::<bool, Error>(response.done)
     };
     // Send the items, and handle the responses that have arrived between two messages.
-    let mut messages = Messages { items };
+    let mut messages = ImportMessages { items };
     while let Some(message) = messages.next() {
-        for answer in tell.try_iter() {
-            heard(answer)?;
+        for response in response_receiver.try_iter() {
+            handle_response(response)?;
         }
-        let give = give.clone();
+        let request_sender = request_sender.clone();
         // A closed channel means that the server has sent its final response, which is read below.
-        if !remote.transport.wait(async move { give.send(message).await.is_ok() }) {
+        if !remote.transport.block_on(async move { request_sender.send(message).await.is_ok() }) {
             break;
         }
     }
     // End the request stream, and wait for the final response.
-    drop(give);
-    for answer in tell {
-        if heard(answer)? {
-            remote.note_written();
+    drop(request_sender);
+    for response in response_receiver {
+        if handle_response(response)? {
+            remote.refresh_log_position();
             return Ok(result);
         }
     }
-    Err(broken("the import"))
+    Err(truncated_error("the import"))
 }
 
 /// Groups items into messages of limited size.
-struct Messages<'a> {
-    items: &'a mut dyn Iterator<Item = Incoming>,
+struct ImportMessages<'a> {
+    items: &'a mut dyn Iterator<Item = BulkInput>,
 }
 
-impl Messages<'_> {
+impl ImportMessages<'_> {
     fn next(&mut self) -> Option<v1::InsertManyRequest> {
         let mut items = Vec::new();
         let mut bytes = 0;
         let mut pause = false;
         while !pause && items.len() < MESSAGE_ITEMS_MAX && bytes < MESSAGE_ITEM_BYTES {
             match self.items.next() {
-                Some(Incoming::Item(item)) => {
+                Some(BulkInput::Item(item)) => {
                     bytes += item.document.len_bytes();
                     items.push(wire::item(&item));
                 }
-                Some(Incoming::Pause) => pause = true,
+                Some(BulkInput::Pause) => pause = true,
                 None => break,
             }
         }
@@ -150,13 +156,13 @@ mod tests {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         runtime.unwrap().block_on(async {
-            let (give, mut take) = mpsc::channel(MESSAGES_AHEAD);
-            let task = tokio::spawn(keep_alive(give.downgrade()));
+            let (request_sender, mut request_receiver) = mpsc::channel(MESSAGES_AHEAD);
+            let task = tokio::spawn(keep_alive(request_sender.downgrade()));
             for _ in 0..2 {
-                assert_eq!(take.recv().await, Some(v1::InsertManyRequest::default()));
+                assert_eq!(request_receiver.recv().await, Some(v1::InsertManyRequest::default()));
             }
-            drop(give);
-            assert_eq!(take.recv().await, None);
+            drop(request_sender);
+            assert_eq!(request_receiver.recv().await, None);
             task.await.unwrap();
         });
     }

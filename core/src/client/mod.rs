@@ -19,30 +19,30 @@
 //! Operations are async functions, and each caller waits for its own. Verified reads trust no statement of the server
 //! without a proof.
 
+mod batching;
 #[allow(clippy::module_inception, reason = "the file has the client itself")]
 mod client;
+mod completion;
 mod connections;
 pub(crate) mod dialing;
+pub mod enclosing_transactions;
 mod engine;
 mod feed;
-mod greeting;
+mod handshake;
 pub mod identity;
 mod import;
-pub mod inside;
-pub mod lanes;
-mod parts;
+mod multipart;
 mod perform;
 pub mod pool;
 pub mod reads;
+pub mod request_slots;
 mod routes;
 mod security;
 mod session;
-mod shared;
 pub mod status;
 mod stream;
 mod transport;
 mod verified;
-mod waiting;
 pub mod wire;
 
 use std::sync::Arc;
@@ -54,11 +54,11 @@ use crate::error::Result;
 
 pub use client::Remote;
 use reads::Reads;
-use security::Given;
+use security::SecurityOptions;
 pub use security::{Credentials, Security};
 #[doc(hidden)]
 pub use transport::call_stream;
-pub use transport::gathered::{Gathered, Observer};
+pub use transport::write_coalescing::{CoalescingStream, Observer};
 
 /// How to reach a server.
 ///
@@ -75,9 +75,9 @@ pub struct ConnectOptions {
     /// How long connecting waits while no server listens, unless the timeout is shorter.
     starts_within: Duration,
     reads: Option<Reads>,
-    security: Given,
+    security: SecurityOptions,
     /// The trusted keys, the state file, and the sources of files, time and randomness.
-    surroundings: Options,
+    local_options: Options,
 }
 
 impl Default for ConnectOptions {
@@ -86,8 +86,8 @@ impl Default for ConnectOptions {
             timeout_ms: 30_000,
             starts_within: Duration::MAX,
             reads: None,
-            security: Given::default(),
-            surroundings: Options::new(),
+            security: SecurityOptions::default(),
+            local_options: Options::new(),
         }
     }
 }
@@ -147,18 +147,18 @@ impl ConnectOptions {
     /// Reads the token and the certificates that these options name.
     #[doc(hidden)]
     pub fn security(&self) -> Result<Security> {
-        Security::read(&self.security, &*self.surroundings.host.vfs)
+        Security::read(&self.security, &*self.local_options.host.vfs)
     }
 
     /// [`Options::verifier_key`](crate::Options::verifier_key)
     pub fn verifier_key(mut self, key: &str) -> Self {
-        self.surroundings = self.surroundings.verifier_key(key);
+        self.local_options = self.local_options.verifier_key(key);
         self
     }
 
     /// [`Options::state`](crate::Options::state)
     pub fn state(mut self, path: impl Into<std::path::PathBuf>) -> Self {
-        self.surroundings = self.surroundings.state(path);
+        self.local_options = self.local_options.state(path);
         self
     }
 
@@ -168,9 +168,9 @@ impl ConnectOptions {
     /// Errors: `invalid_argument` for an invalid address, or if the addresses belong to different databases;
     /// `unavailable` if no server responds in time.
     pub fn connect(&self, urls: &str) -> Result<Db> {
-        let trust = self.surroundings.trust()?;
+        let trust = self.local_options.load_trust()?;
         let timeout = Duration::from_millis(self.timeout_ms.max(1));
-        let random = &*self.surroundings.host.random;
+        let random = &*self.local_options.host.random;
         let urls = addresses(urls).join(",");
         let remote = Remote::connect(
             &urls,
@@ -187,11 +187,15 @@ impl ConnectOptions {
     /// [`ConnectOptions::security`], because a forked process may have given up the right to read those files.
     #[doc(hidden)]
     pub fn connect_later(&self, urls: &str, security: &Security) -> Result<Db> {
-        let trust = self.surroundings.trust()?;
+        let trust = self.local_options.load_trust()?;
         let timeout = Duration::from_millis(self.timeout_ms.max(1));
-        let transport =
-            transport::Transport::new(&addresses(urls).join(","), timeout, self.reads, security)?;
-        let remote = Remote::over(Arc::new(transport), &*self.surroundings.host.random);
+        let transport = transport::ClientTransport::new(
+            &addresses(urls).join(","),
+            timeout,
+            self.reads,
+            security,
+        )?;
+        let remote = Remote::from_transport(Arc::new(transport), &*self.local_options.host.random);
         Ok(Db { engine: Arc::new(remote), trust })
     }
 }
@@ -214,6 +218,12 @@ pub fn addresses(urls: &str) -> Vec<String> {
     };
     all().map(complete).collect()
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{
+    CoalescingStream as Gathered, enclosing_transactions as inside, request_slots as lanes,
+};
 
 #[cfg(test)]
 mod tests {

@@ -33,7 +33,7 @@ pub const fn connection_window_bytes(stream_bytes: u32) -> u32 {
 
 /// How a request uses its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Use {
+pub enum TrafficClass {
     /// A short request and a short response. The server may wait for a lock before it answers.
     Call,
     /// A long response, or one without an end.
@@ -43,39 +43,39 @@ pub enum Use {
     Upload,
 }
 
-impl Use {
+impl TrafficClass {
     /// The class of a gRPC request with this path.
-    pub fn of(path: &str) -> Use {
+    pub fn of(path: &str) -> TrafficClass {
         match path.rsplit('/').next().unwrap_or_default() {
-            "InsertMany" => Use::Upload,
-            "Scan" | "Find" | "Changes" | "Feed" | "ProveRange" | "Verify" => Use::Stream,
-            _ => Use::Call,
+            "InsertMany" => TrafficClass::Upload,
+            "Scan" | "Find" | "Changes" | "Feed" | "ProveRange" | "Verify" => TrafficClass::Stream,
+            _ => TrafficClass::Call,
         }
     }
 }
 
 /// The number of requests of each [`TrafficClass`] on a connection.
-type Load = [u32; 3];
+type ConnectionLoad = [u32; 3];
 
 /// Returns the number of the connection for a request, out of those with these loads. `None` if it needs another one.
-fn choose(loads: &[Load], used: Use, requests_max: u32) -> Option<usize> {
-    let requests_max = if used == Use::Upload { 1 } else { requests_max };
+fn choose(loads: &[ConnectionLoad], class: TrafficClass, requests_max: u32) -> Option<usize> {
+    let requests_max = if class == TrafficClass::Upload { 1 } else { requests_max };
     loads.iter().position(|load| {
         let total: u32 = load.iter().sum();
-        total == load[used as usize] && total < requests_max
+        total == load[class as usize] && total < requests_max
     })
 }
 
 /// Like [`choose`] if no other connection can be opened: the one with the fewest requests.
-fn choose_any(loads: &[Load], requests_max: u32) -> Option<usize> {
+fn choose_least_loaded(loads: &[ConnectionLoad], requests_max: u32) -> Option<usize> {
     let totals = loads.iter().map(|load| load.iter().sum::<u32>()).enumerate();
     totals.filter(|(_, total)| *total < requests_max).min_by_key(|(_, total)| *total).map(|it| it.0)
 }
 
 /// The connections to one server. Clones share them.
-pub struct Pool<C>(Arc<Shared<C>>);
+pub struct Pool<C>(Arc<PoolInner<C>>);
 
-struct Shared<C> {
+struct PoolInner<C> {
     /// Creates a connection. It runs while `connections` is locked.
     connect: Box<dyn Fn() -> C + Send + Sync>,
     /// [`REQUESTS_MAX`], or the limit of the server if that is lower.
@@ -89,7 +89,7 @@ struct Shared<C> {
 struct PoolEntries<C> {
     open: Vec<C>,
     /// The load of the connection with the same index.
-    loads: Vec<Load>,
+    loads: Vec<ConnectionLoad>,
 }
 
 impl<C> Clone for Pool<C> {
@@ -108,7 +108,7 @@ impl<C: Clone> Pool<C> {
     /// A pool whose connections are made by `connect`, when they are needed.
     pub fn new(connect: impl Fn() -> C + Send + Sync + 'static) -> Self {
         let requests_max = AtomicU32::new(REQUESTS_MAX);
-        Pool(Arc::new(Shared {
+        Pool(Arc::new(PoolInner {
             connect: Box::new(connect),
             requests_max,
             connections: Mutex::new(PoolEntries { open: Vec::new(), loads: Vec::new() }),
@@ -122,18 +122,18 @@ impl<C: Clone> Pool<C> {
 
     /// Returns the connection for a request. It counts there until the returned [`ConnectionPermit`] is dropped.
     /// `too_large` if all connections are full.
-    pub fn take(&self, used: Use) -> Result<(C, Place<C>)> {
+    pub fn take(&self, class: TrafficClass) -> Result<(C, ConnectionPermit<C>)> {
         let requests_max = self.0.requests_max.load(Ordering::Relaxed);
         let mut connections = self.0.connections.lock();
         let PoolEntries { open, loads } = &mut *connections;
-        let number = match choose(loads, used, requests_max) {
-            Some(number) => number,
+        let index = match choose(loads, class, requests_max) {
+            Some(index) => index,
             None if open.len() < CONNECTIONS_MAX => {
                 open.push((self.0.connect)());
-                loads.push(Load::default());
+                loads.push(ConnectionLoad::default());
                 open.len() - 1
             }
-            None => choose_any(loads, requests_max).ok_or_else(|| {
+            None => choose_least_loaded(loads, requests_max).ok_or_else(|| {
                 let detail = format!(
                     "{} calls and feeds of this client are in progress, which is its limit; end some of them, or connect a \
                      second client",
@@ -142,44 +142,44 @@ impl<C: Clone> Pool<C> {
                 Error::new(Code::TooLarge, detail)
             })?,
         };
-        loads[number][used as usize] += 1;
-        Ok((open[number].clone(), Place { pool: self.clone(), number, used }))
+        loads[index][class as usize] += 1;
+        Ok((open[index].clone(), ConnectionPermit { pool: self.clone(), index, class }))
     }
 }
 
 /// Counts a request in the load of its connection until it is dropped.
-pub struct Place<C> {
+pub struct ConnectionPermit<C> {
     pool: Pool<C>,
-    number: usize,
-    used: Use,
+    index: usize,
+    class: TrafficClass,
 }
 
-impl<C> Drop for Place<C> {
+impl<C> Drop for ConnectionPermit<C> {
     fn drop(&mut self) {
-        self.pool.0.connections.lock().loads[self.number][self.used as usize] -= 1;
+        self.pool.0.connections.lock().loads[self.index][self.class as usize] -= 1;
     }
 }
 
 /// The body of a response. Its request keeps its [`ConnectionPermit`] until the body has ended or is dropped.
-pub struct Placed<B, C> {
+pub struct PermitBody<B, C> {
     body: B,
-    place: Option<Place<C>>,
+    permit: Option<ConnectionPermit<C>>,
 }
 
-impl<B, C> Placed<B, C> {
+impl<B, C> PermitBody<B, C> {
     /// Wraps `body`.
-    pub fn new(body: B, place: Place<C>) -> Self {
-        Placed { body, place: Some(place) }
+    pub fn new(body: B, permit: ConnectionPermit<C>) -> Self {
+        PermitBody { body, permit: Some(permit) }
     }
 }
 
-impl<B: Default, C> Default for Placed<B, C> {
+impl<B: Default, C> Default for PermitBody<B, C> {
     fn default() -> Self {
-        Placed { body: B::default(), place: None }
+        PermitBody { body: B::default(), permit: None }
     }
 }
 
-impl<B: Body + Unpin, C> Body for Placed<B, C> {
+impl<B: Body + Unpin, C> Body for PermitBody<B, C> {
     type Data = B::Data;
     type Error = B::Error;
 
@@ -189,7 +189,7 @@ impl<B: Body + Unpin, C> Body for Placed<B, C> {
     ) -> Poll<Option<Result<Frame<B::Data>, B::Error>>> {
         let frame = Pin::new(&mut self.body).poll_frame(cx);
         if matches!(frame, Poll::Ready(None | Some(Err(_)))) {
-            self.place = None;
+            self.permit = None;
         }
         frame
     }
@@ -203,6 +203,10 @@ impl<B: Body + Unpin, C> Body for Placed<B, C> {
     }
 }
 
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{ConnectionPermit as Place, PermitBody as Placed, TrafficClass as Use};
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -213,35 +217,39 @@ mod tests {
         Pool::new(move || next.fetch_add(1, Ordering::Relaxed))
     }
 
-    fn take_many(pool: &Pool<u32>, used: Use, count: u32) -> Vec<(u32, Place<u32>)> {
-        (0..count).map(|_| pool.take(used).unwrap()).collect()
+    fn take_many(
+        pool: &Pool<u32>,
+        class: TrafficClass,
+        count: u32,
+    ) -> Vec<(u32, ConnectionPermit<u32>)> {
+        (0..count).map(|_| pool.take(class).unwrap()).collect()
     }
 
     #[test]
     fn calls_wait_neither_for_streams_nor_for_uploads_nor_for_many_other_calls() {
         let pool = numbered();
-        let streams = take_many(&pool, Use::Stream, REQUESTS_MAX + 1);
+        let streams = take_many(&pool, TrafficClass::Stream, REQUESTS_MAX + 1);
         assert_eq!((streams[0].0, streams[REQUESTS_MAX as usize].0), (0, 1));
-        let uploads = take_many(&pool, Use::Upload, 2);
+        let uploads = take_many(&pool, TrafficClass::Upload, 2);
         assert_eq!((uploads[0].0, uploads[1].0), (2, 3));
-        let calls = take_many(&pool, Use::Call, REQUESTS_MAX + 1);
+        let calls = take_many(&pool, TrafficClass::Call, REQUESTS_MAX + 1);
         assert_eq!((calls[0].0, calls[REQUESTS_MAX as usize].0), (4, 5));
         // Connections without requests can be used for anything.
         drop((streams, uploads));
-        assert_eq!(take_many(&pool, Use::Upload, 2).iter().map(|it| it.0).sum::<u32>(), 1);
-        assert_eq!(pool.take(Use::Call).unwrap().0, 0);
+        assert_eq!(take_many(&pool, TrafficClass::Upload, 2).iter().map(|it| it.0).sum::<u32>(), 1);
+        assert_eq!(pool.take(TrafficClass::Call).unwrap().0, 0);
     }
 
     #[test]
     fn a_client_with_too_many_requests_learns_its_limit() {
         let pool = numbered();
         pool.limit(2);
-        let uploads = take_many(&pool, Use::Upload, CONNECTIONS_MAX as u32);
+        let uploads = take_many(&pool, TrafficClass::Upload, CONNECTIONS_MAX as u32);
         // Short calls share the connections of others if there can be no more.
-        let calls = take_many(&pool, Use::Call, CONNECTIONS_MAX as u32);
-        let error = pool.take(Use::Stream).map(drop).unwrap_err();
+        let calls = take_many(&pool, TrafficClass::Call, CONNECTIONS_MAX as u32);
+        let error = pool.take(TrafficClass::Stream).map(drop).unwrap_err();
         assert!(error.code() == Code::TooLarge && error.detail().contains("200 calls"), "{error}");
         drop((uploads, calls));
-        pool.take(Use::Stream).unwrap();
+        pool.take(TrafficClass::Stream).unwrap();
     }
 }

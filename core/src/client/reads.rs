@@ -27,7 +27,7 @@ pub const GROUP: &str = "blockdb-group";
 /// Replaces [`LEADER`] in such a response: the address of the leader of this group.
 pub const GROUP_LEADER: &str = "blockdb-group-leader";
 /// After a failure, a node gets no reads for this time.
-const AVOIDED: Duration = Duration::from_secs(5);
+const FAILURE_COOLDOWN: Duration = Duration::from_secs(5);
 
 /// How new the data must be that a node of a cluster returns.
 ///
@@ -84,34 +84,34 @@ impl FromStr for Reads {
 
 /// The headers of reads that any node may serve.
 #[derive(Clone, Debug)]
-pub(super) struct Mark {
+pub(super) struct ReadHeaders {
     /// The value of the header `READS`.
-    reads: MetadataValue<Ascii>,
+    consistency: MetadataValue<Ascii>,
     /// The log position in `ReadBalancer::seen_position`. It is only read here.
-    seen: Arc<AtomicU64>,
+    seen_position: Arc<AtomicU64>,
 }
 
-impl Mark {
+impl ReadHeaders {
     pub fn add_to(&self, headers: &mut MetadataMap) {
-        headers.insert(READS, self.reads.clone());
-        headers.insert(SEEN, self.seen.load(Ordering::Acquire).into());
+        headers.insert(READS, self.consistency.clone());
+        headers.insert(SEEN, self.seen_position.load(Ordering::Acquire).into());
     }
 }
 
 /// Distributes the reads of a client over the nodes.
 #[derive(Debug)]
-pub(super) struct Spread {
+pub(super) struct ReadBalancer {
     /// The newest position in the cluster's log that this client has received.
-    seen: Arc<AtomicU64>,
+    seen_position: Arc<AtomicU64>,
     /// The round-robin counter that chooses the node for the next read.
     next: AtomicUsize,
     /// Host and port of each node.
     addresses: Vec<String>,
     /// When each node last failed.
-    failed: Mutex<Vec<Option<Instant>>>,
+    failed_at: Mutex<Vec<Option<Instant>>>,
 }
 
-impl Spread {
+impl ReadBalancer {
     /// Creates the distribution over the nodes at `urls`, which are separated by commas.
     pub fn new(urls: &str) -> Self {
         let address = |url: &str| {
@@ -119,42 +119,50 @@ impl Spread {
             address.split('/').next().unwrap_or_default().to_owned()
         };
         let addresses: Vec<String> = urls.split(',').map(address).collect();
-        let failed = Mutex::new(vec![None; addresses.len()]);
-        Spread { seen: Arc::default(), next: AtomicUsize::new(0), addresses, failed }
+        let failed_at = Mutex::new(vec![None; addresses.len()]);
+        ReadBalancer {
+            seen_position: Arc::default(),
+            next: AtomicUsize::new(0),
+            addresses,
+            failed_at,
+        }
     }
 
     /// Returns the headers for reads that ask for `reads`.
-    pub fn mark(&self, reads: Reads) -> Result<Mark> {
-        let reads = reads.to_string().parse();
-        let reads = reads.map_err(|_| Error::invalid("reads cannot be sent as a header"))?;
-        Ok(Mark { reads, seen: self.seen.clone() })
+    pub fn read_headers(&self, consistency: Reads) -> Result<ReadHeaders> {
+        let consistency = consistency.to_string().parse();
+        let consistency =
+            consistency.map_err(|_| Error::invalid("reads cannot be sent as a header"))?;
+        Ok(ReadHeaders { consistency, seen_position: self.seen_position.clone() })
     }
 
     /// Stores the log position from the headers of a response, if it is the newest.
-    pub fn note_seen(&self, headers: &MetadataMap) {
-        if let Some(place) = headers.get(SEEN).and_then(|value| value.to_str().ok()?.parse().ok()) {
-            self.seen.fetch_max(place, Ordering::AcqRel);
+    pub fn record_position(&self, headers: &MetadataMap) {
+        if let Some(position) =
+            headers.get(SEEN).and_then(|value| value.to_str().ok()?.parse().ok())
+        {
+            self.seen_position.fetch_max(position, Ordering::AcqRel);
         }
     }
 
     /// Returns the index of the node whose address is in the header `name`. `None` if the user has not given this address.
-    pub fn node_in(&self, headers: &MetadataMap, name: &str) -> Option<usize> {
+    pub fn node_from_header(&self, headers: &MetadataMap, name: &str) -> Option<usize> {
         let address = headers.get(name)?.to_str().ok()?;
         self.addresses.iter().position(|it| it == address)
     }
 
     /// Returns the next node in turn. Nodes that failed recently are skipped, unless all did.
     pub fn next(&self, now: Instant) -> usize {
-        let failed = self.failed.lock();
+        let failed = self.failed_at.lock();
         let first = self.next.fetch_add(1, Ordering::Relaxed);
-        let in_turn = (0..failed.len()).map(|step| (first + step) % failed.len());
-        let is_well = |node: &usize| failed[*node].is_none_or(|at| now >= at + AVOIDED);
-        in_turn.clone().find(is_well).unwrap_or(first % failed.len())
+        let round_robin = (0..failed.len()).map(|step| (first + step) % failed.len());
+        let is_healthy = |node: &usize| failed[*node].is_none_or(|at| now >= at + FAILURE_COOLDOWN);
+        round_robin.clone().find(is_healthy).unwrap_or(first % failed.len())
     }
 
     /// Records that a node failed, so that it is skipped for a while.
-    pub fn avoid(&self, node: usize, now: Instant) {
-        self.failed.lock()[node] = Some(now);
+    pub fn mark_failed(&self, node: usize, now: Instant) {
+        self.failed_at.lock()[node] = Some(now);
     }
 }
 
@@ -176,23 +184,23 @@ mod tests {
 
     #[test]
     fn only_addresses_that_the_user_has_given_are_followed() {
-        let spread = Spread::new("http://a:1,http://b:1");
+        let balancer = ReadBalancer::new("http://a:1,http://b:1");
         for (address, node) in [("b:1", Some(1)), ("b:2", None), ("c:1", None)] {
             let mut headers = MetadataMap::new();
             headers.insert(GROUP_LEADER, MetadataValue::from_static(address));
-            assert_eq!(spread.node_in(&headers, GROUP_LEADER), node);
+            assert_eq!(balancer.node_from_header(&headers, GROUP_LEADER), node);
         }
     }
 
     #[test]
     fn nodes_take_turns_and_failed_ones_are_left_out() {
-        let spread = Spread::new("http://a,http://b,http://c");
+        let balancer = ReadBalancer::new("http://a,http://b,http://c");
         let now = Instant::now();
-        assert_eq!([0; 4].map(|_| spread.next(now)), [0, 1, 2, 0]);
-        spread.avoid(1, now);
-        assert_eq!([0; 3].map(|_| spread.next(now)), [2, 2, 0]);
-        assert_eq!([0; 3].map(|_| spread.next(now + AVOIDED)), [1, 2, 0]);
-        (0..3).for_each(|node| spread.avoid(node, now));
-        assert!(spread.next(now) < 3);
+        assert_eq!([0; 4].map(|_| balancer.next(now)), [0, 1, 2, 0]);
+        balancer.mark_failed(1, now);
+        assert_eq!([0; 3].map(|_| balancer.next(now)), [2, 2, 0]);
+        assert_eq!([0; 3].map(|_| balancer.next(now + FAILURE_COOLDOWN)), [1, 2, 0]);
+        (0..3).for_each(|node| balancer.mark_failed(node, now));
+        assert!(balancer.next(now) < 3);
     }
 }

@@ -12,8 +12,8 @@ use tonic::{Request, Status};
 use crate::access::is_token;
 use crate::api::trust::read_bounded;
 use crate::client::identity::DATABASE;
-use crate::client::lanes::{GIVEN_UP, Writes};
-use crate::client::reads::Mark;
+use crate::client::reads::ReadHeaders;
+use crate::client::request_slots::{GIVEN_UP, WriteTracker};
 use crate::collection::CollectionId;
 use crate::disk::Vfs;
 use crate::error::{Code, Error, Result};
@@ -23,11 +23,11 @@ use crate::text::{decode, decode_pem};
 /// more than 300 KiB.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Every JSON Web Token begins with this text, which is `{"` in base64.
-const WEB_TOKEN: &str = "eyJ";
+const JWT_PREFIX: &str = "eyJ";
 
 /// The values that the caller of [`ConnectOptions`](crate::ConnectOptions) has set.
 #[derive(Clone, Default)]
-pub(super) struct Given {
+pub(super) struct SecurityOptions {
     /// A token, or a file with one.
     pub token: Option<String>,
     /// Certificates of authorities in PEM, or a file with them.
@@ -36,7 +36,7 @@ pub(super) struct Given {
     pub certificate: Option<(String, String)>,
 }
 
-impl fmt::Debug for Given {
+impl fmt::Debug for SecurityOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Given").field("token", &self.token.is_some()).finish_non_exhaustive()
     }
@@ -46,9 +46,9 @@ impl fmt::Debug for Given {
 #[derive(Clone, Default)]
 pub struct Credentials {
     token: Option<MetadataValue<Ascii>>,
-    mark: Option<Mark>,
+    read_headers: Option<ReadHeaders>,
     database: Option<MetadataValue<Ascii>>,
-    pub(super) writes: Arc<Writes>,
+    pub(super) writes: Arc<WriteTracker>,
 }
 
 impl Credentials {
@@ -61,8 +61,8 @@ impl Credentials {
     }
 
     /// Adds the headers of reads that any node may serve.
-    pub(super) fn reading(self, mark: Mark) -> Self {
-        Credentials { mark: Some(mark), ..self }
+    pub(super) fn with_read_headers(self, read_headers: ReadHeaders) -> Self {
+        Credentials { read_headers: Some(read_headers), ..self }
     }
 }
 
@@ -83,8 +83,8 @@ impl Interceptor for Credentials {
         if let Some(ids) = self.writes.header().and_then(|ids| ids.parse().ok()) {
             request.metadata_mut().insert(GIVEN_UP, ids);
         }
-        if let Some(mark) = &self.mark {
-            mark.add_to(request.metadata_mut());
+        if let Some(read_headers) = &self.read_headers {
+            read_headers.add_to(request.metadata_mut());
         }
         Ok(request)
     }
@@ -104,11 +104,11 @@ impl fmt::Debug for Security {
     }
 }
 
-fn of_environment(name: &str) -> Option<String> {
+fn env_var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|text| !text.is_empty())
 }
 
-fn read(vfs: &dyn Vfs, what: &str, path: &str) -> Result<Vec<u8>> {
+fn read_pem_file(vfs: &dyn Vfs, what: &str, path: &str) -> Result<Vec<u8>> {
     let missing = || Error::new(Code::NotFound, format!("{what}: there is no file {path:?}"));
     Ok(decode_pem(&read_bounded(vfs, path.as_ref(), FILE_BYTES_MAX)?.ok_or_else(missing)?))
 }
@@ -118,7 +118,7 @@ fn read(vfs: &dyn Vfs, what: &str, path: &str) -> Result<Vec<u8>> {
 fn read_token(vfs: &dyn Vfs, text: &str) -> Result<String> {
     // A program may have read the text from a file with a byte-order mark.
     let text = text.trim_start_matches('\u{FEFF}').trim();
-    if is_token(text) || text.starts_with(WEB_TOKEN) {
+    if is_token(text) || text.starts_with(JWT_PREFIX) {
         return Ok(text.to_owned());
     }
     let unknown = || {
@@ -128,18 +128,18 @@ fn read_token(vfs: &dyn Vfs, text: &str) -> Result<String> {
     };
     let bytes = read_bounded(vfs, text.as_ref(), FILE_BYTES_MAX).map_err(|_| unknown())?;
     let bytes = bytes.ok_or_else(unknown)?;
-    let held = decode(&bytes).map_err(|_| unknown())?;
-    let held = held.trim();
-    match is_token(held) || held.starts_with(WEB_TOKEN) {
-        true => Ok(held.to_owned()),
+    let content = decode(&bytes).map_err(|_| unknown())?;
+    let content = content.trim();
+    match is_token(content) || content.starts_with(JWT_PREFIX) {
+        true => Ok(content.to_owned()),
         false => Err(Error::invalid("the file given as token contains no token")),
     }
 }
 
 impl Security {
     /// Reads the given values. Missing ones are read from the environment.
-    pub(super) fn read(given: &Given, vfs: &dyn Vfs) -> Result<Security> {
-        let token = given.token.clone().or_else(|| of_environment("BLOCKDB_TOKEN"));
+    pub(super) fn read(options: &SecurityOptions, vfs: &dyn Vfs) -> Result<Security> {
+        let token = options.token.clone().or_else(|| env_var("BLOCKDB_TOKEN"));
         let token = token.map(|text| read_token(vfs, &text)).transpose()?;
         let credentials = token.map(|token| {
             let mut value: MetadataValue<Ascii> = format!("Bearer {token}")
@@ -148,20 +148,16 @@ impl Security {
             value.set_sensitive(true);
             Ok::<_, Error>(value)
         });
-        let authority = given.authority.clone().or_else(|| of_environment("BLOCKDB_CA"));
+        let authority = options.authority.clone().or_else(|| env_var("BLOCKDB_CA"));
         let authority = authority.map(|text| match text.contains("-----BEGIN") {
             true => Ok(decode_pem(text.as_bytes())),
-            false => read(vfs, "ca", &text),
+            false => read_pem_file(vfs, "ca", &text),
         });
-        let pair = || {
-            Some((
-                of_environment("BLOCKDB_CLIENT_CERTIFICATE")?,
-                of_environment("BLOCKDB_CLIENT_KEY")?,
-            ))
-        };
-        let identity = given.certificate.clone().or_else(pair).map(|(certificate, key)| {
-            let certificate = read(vfs, "client certificate", &certificate)?;
-            Ok::<_, Error>(Identity::from_pem(certificate, read(vfs, "client key", &key)?))
+        let pair =
+            || Some((env_var("BLOCKDB_CLIENT_CERTIFICATE")?, env_var("BLOCKDB_CLIENT_KEY")?));
+        let identity = options.certificate.clone().or_else(pair).map(|(certificate, key)| {
+            let certificate = read_pem_file(vfs, "client certificate", &certificate)?;
+            Ok::<_, Error>(Identity::from_pem(certificate, read_pem_file(vfs, "client key", &key)?))
         });
         Ok(Security {
             credentials: Credentials { token: credentials.transpose()?, ..Credentials::default() },
@@ -187,16 +183,16 @@ impl Security {
                 "the address of a server contains no user and no password; use a token",
             ));
         }
-        let wrong = || {
+        let invalid_address = || {
             Error::invalid(format!(
                 "invalid address {url:?}: use one like http://127.0.0.1:7420 or https://db.example.com:7420"
             ))
         };
         let is_encrypted = url.starts_with("https://");
         if !is_encrypted && !url.starts_with("http://") {
-            return Err(wrong());
+            return Err(invalid_address());
         }
-        let endpoint = Endpoint::from_shared(url.to_owned()).map_err(|_| wrong())?;
+        let endpoint = Endpoint::from_shared(url.to_owned()).map_err(|_| invalid_address())?;
         let path = endpoint.uri().path();
         if !path.trim_matches('/').is_empty() {
             return Err(Error::invalid(format!(
@@ -213,14 +209,16 @@ impl Security {
         let authority = endpoint.uri().authority().map_or("", |authority| authority.as_str());
         let after_host = authority.rsplit(']').next().unwrap_or_default();
         if after_host.contains(':') && endpoint.uri().port_u16().is_none() {
-            return Err(wrong());
+            return Err(invalid_address());
         }
-        let host = endpoint.uri().host().ok_or_else(wrong)?.trim_matches(['[', ']']).to_owned();
+        let host =
+            endpoint.uri().host().ok_or_else(invalid_address)?.trim_matches(['[', ']']).to_owned();
         // Without TLS, a token may only be sent to this machine.
         if !is_encrypted {
             let address = host.parse::<std::net::IpAddr>();
-            let is_here = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
-            return match self.credentials.token.is_some() && !is_here {
+            let is_loopback =
+                host == "localhost" || address.is_ok_and(|address| address.is_loopback());
+            return match self.credentials.token.is_some() && !is_loopback {
                 true => Err(Error::invalid(format!(
                     "cannot send a token to {url:?} without encryption; use an https address"
                 ))),

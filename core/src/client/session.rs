@@ -14,31 +14,31 @@ use crate::api::find::FindQuery;
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::retries::{Pace, is_abort};
+use crate::api::retries::{RetryTimer, is_abort};
 use crate::api::transaction::CommitInfo;
-use crate::client::greeting::greeting;
-use crate::client::lanes::Writes;
-use crate::client::routes::Destination;
+use crate::client::handshake::probe_request;
+use crate::client::request_slots::WriteTracker;
+use crate::client::routes::CallDestination;
 use crate::client::status::error_of;
 use crate::client::stream::RecordStream;
-use crate::client::transport::{Client, Repeat, Transport, ask, calling};
-use crate::client::{inside, parts, wire};
+use crate::client::transport::{ClientTransport, GrpcClient, RetryPolicy, ask, calling};
+use crate::client::{enclosing_transactions, multipart, wire};
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::suspension;
 use crate::shard::read::KeyRange;
-use crate::transaction::locks::Running;
+use crate::transaction::locks::EnclosingTransactions;
 use crate::transaction::{TransactionOptions, TransactionState};
 
 /// How often the lease of a transaction is renewed. It lasts for ten seconds.
-const RENEWED_EVERY: Duration = Duration::from_secs(3);
+const LEASE_RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A transaction, identified by its id. Calls within it are never repeated, because the server may have
 /// executed them.
 #[derive(Debug)]
 pub struct RemoteSession {
     /// The connections of the client that has begun the transaction.
-    transport: Arc<Transport>,
+    transport: Arc<ClientTransport>,
     /// The id that the server has assigned.
     id: String,
     /// When the server began the transaction, in microseconds since the epoch.
@@ -48,36 +48,36 @@ pub struct RemoteSession {
     /// The state as far as this client knows it. Only `finish` changes it, and the lock is never held during a call.
     state: Mutex<TransactionState>,
     /// Shared with the iterators, because a failed read can also abort the transaction.
-    progress: Arc<Progress>,
+    abort_state: Arc<AbortState>,
     /// The writes of this transaction that have no response yet. If one was cancelled, the
     /// transaction cannot commit.
-    writes: Arc<Writes>,
+    writes: Arc<WriteTracker>,
     /// Renews the lease while the transaction is open.
-    renewing: JoinHandle<()>,
+    renewal_task: JoinHandle<()>,
 }
 
 /// The state that a transaction shares with the iterators over its records.
 #[derive(Debug, Default)]
-struct Progress {
+struct AbortState {
     /// Whether the commit has begun.
     is_committing: AtomicBool,
     /// The error with which the transaction was aborted. It has committed nothing, and all later calls return this error.
-    abort: Mutex<Option<Error>>,
+    abort_error: Mutex<Option<Error>>,
 }
 
-impl Progress {
-    fn abort(&self) -> Option<Error> {
-        self.abort.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(Error::again)
+impl AbortState {
+    fn abort_error(&self) -> Option<Error> {
+        self.abort_error.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(Error::again)
     }
 
     /// Notes whether the error of a call has aborted the transaction, and returns the error for the caller.
     ///
     /// Before its commit, a transaction that has lost its server has written nothing. Once the commit has begun, only the
     /// server can say so, because a second attempt could write everything twice.
-    fn note(&self, transport: &Transport, error: Error) -> Error {
+    fn record_error(&self, transport: &ClientTransport, error: Error) -> Error {
         let is_lost = matches!(error.code(), Code::Unavailable | Code::NotLeader)
             && !self.is_committing.load(Ordering::Acquire);
-        let error = match is_lost && transport.has_successors() {
+        let error = match is_lost && transport.can_fail_over() {
             true => {
                 let detail = format!("the transaction has lost its server: {}", error.detail());
                 Error::new(Code::Conflict, detail)
@@ -91,7 +91,7 @@ impl Progress {
             _ => is_lost || is_abort(error.code()),
         };
         if is_aborted {
-            let mut abort = self.abort.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut abort = self.abort_error.lock().unwrap_or_else(PoisonError::into_inner);
             abort.get_or_insert_with(|| error.again());
         }
         error
@@ -100,16 +100,16 @@ impl Progress {
 
 /// Renews the lease of a transaction. The server rolls a transaction back if it gets no request for it. With this, the function
 /// of a transaction may take as long as with an embedded database, unless its process has ended.
-async fn renew(transport: Weak<Transport>, id: String) {
+async fn renew_lease(transport: Weak<ClientTransport>, id: String) {
     loop {
-        sleep(RENEWED_EVERY).await;
+        sleep(LEASE_RENEWAL_INTERVAL).await;
         let Some(transport) = transport.upgrade() else { return };
         if transport.check_open().is_err() {
             return;
         }
-        let request = inside::request_within(&id, greeting());
-        let list = |mut client: Client| async move { client.list_collections(request).await };
-        let renewed = transport.ask_once(&Destination::CURRENT, list).await;
+        let request = enclosing_transactions::request_within(&id, probe_request());
+        let list = |mut client: GrpcClient| async move { client.list_collections(request).await };
+        let renewed = transport.call_once(&CallDestination::CURRENT, list).await;
         // The next server does not know the transaction.
         if renewed.is_err_and(|status| error_of(&status).code() != Code::RateLimited) {
             return;
@@ -120,69 +120,84 @@ async fn renew(transport: Weak<Transport>, id: String) {
 impl RemoteSession {
     /// Begins a transaction before `deadline`. It keeps the age of the attempt `previous_id`.
     pub fn begin(
-        transport: &Arc<Transport>,
+        transport: &Arc<ClientTransport>,
         deadline: Instant,
         options: TransactionOptions,
-        again: Option<String>,
+        previous_id: Option<String>,
     ) -> Result<Box<dyn Session>> {
-        let request = v1::BeginRequest { options: Some(wire::options(&options)), again };
-        let repeat = if request.again.is_none() { Repeat::Safe } else { Repeat::Never };
-        let begun =
-            transport.ask(deadline, repeat, Destination::CURRENT, calling!(begin, request))?;
-        let renew = renew(Arc::downgrade(transport), begun.transaction.clone());
-        let renewing = transport.spawn(Box::pin(renew));
+        let request =
+            v1::BeginRequest { options: Some(wire::options(&options)), again: previous_id };
+        let retry =
+            if request.again.is_none() { RetryPolicy::Idempotent } else { RetryPolicy::Never };
+        let response = transport.call_blocking(
+            deadline,
+            retry,
+            CallDestination::CURRENT,
+            calling!(begin, request),
+        )?;
+        let renew = renew_lease(Arc::downgrade(transport), response.transaction.clone());
+        let renewal_task = transport.spawn(Box::pin(renew));
         Ok(Box::new(RemoteSession {
             transport: transport.clone(),
-            id: begun.transaction,
-            started_us: begun.started_us,
+            id: response.transaction,
+            started_us: response.started_us,
             options,
             state: Mutex::new(TransactionState::Active),
-            progress: Arc::default(),
+            abort_state: Arc::default(),
             writes: Arc::default(),
-            renewing,
+            renewal_task,
         }))
     }
 
     /// Notes how the transaction has ended.
-    fn set(&self, state: TransactionState) {
-        self.renewing.abort();
+    fn finish(&self, state: TransactionState) {
+        self.renewal_task.abort();
         *self.state.lock().unwrap_or_else(PoisonError::into_inner) = state;
     }
 
     /// Notes what the error of a call means for the transaction.
-    fn noted<T>(&self, result: Result<T>) -> Result<T> {
+    fn track_errors<T>(&self, result: Result<T>) -> Result<T> {
         result.map_err(|error| {
             // With these errors, the server has ended the transaction.
-            let ends =
+            let fatal_codes =
                 [Code::Conflict, Code::Deadlock, Code::LockTimeout, Code::TransactionExpired];
-            if ends.contains(&error.code()) && self.state() == TransactionState::Active {
-                self.set(TransactionState::RolledBack);
+            if fatal_codes.contains(&error.code()) && self.state() == TransactionState::Active {
+                self.finish(TransactionState::RolledBack);
             }
-            self.progress.note(&self.transport, error)
+            self.abort_state.record_error(&self.transport, error)
         })
     }
 
     /// Returns the records of a scan or a query. The node can also be lost while they are read.
-    fn records<F>(&self, ask: impl Fn(Client) -> F + Send + Sync + 'static) -> Result<Records>
+    fn stream_records<F>(
+        &self,
+        send: impl Fn(GrpcClient) -> F + Send + Sync + 'static,
+    ) -> Result<Records>
     where
         F: Future<Output = Result<Response<Streaming<v1::Records>>, Status>> + Send + 'static,
     {
         self.check_usable()?;
         let transport = self.transport.clone();
-        let progress = self.progress.clone();
-        let records =
-            RecordStream::begin(&transport, Repeat::Never, Destination::CURRENT, None, ask);
-        let noted =
-            move |record: Result<Record>| record.map_err(|error| progress.note(&transport, error));
-        Ok(Box::new(self.noted(records)?.map(noted)))
+        let abort_state = self.abort_state.clone();
+        let records = RecordStream::begin(
+            &transport,
+            RetryPolicy::Never,
+            CallDestination::CURRENT,
+            None,
+            send,
+        );
+        let track = move |record: Result<Record>| {
+            record.map_err(|error| abort_state.record_error(&transport, error))
+        };
+        Ok(Box::new(self.track_errors(records)?.map(track)))
     }
 
     /// Rolls the transaction back and fails if it was aborted, or if a write was cancelled before the commit began.
     /// The server may stage such a write at any time, also after a later one.
     fn check_usable(&self) -> Result<()> {
-        let has_open_write =
-            !self.progress.is_committing.load(Ordering::Acquire) && self.writes.header().is_some();
-        let error = match self.progress.abort() {
+        let has_open_write = !self.abort_state.is_committing.load(Ordering::Acquire)
+            && self.writes.header().is_some();
+        let error = match self.abort_state.abort_error() {
             Some(abort) => abort,
             None if has_open_write => Error::invalid(
                 "a write of the transaction was cancelled or got no response, and the server may still execute it, so \
@@ -195,27 +210,27 @@ impl RemoteSession {
     }
 
     /// Makes a write, and returns its key.
-    fn write<F>(&self, ask: impl Fn(Client) -> F + Send + Sync + 'static) -> Result<String>
+    fn write<F>(&self, send: impl Fn(GrpcClient) -> F + Send + Sync + 'static) -> Result<String>
     where
         F: Future<Output = Result<Response<v1::Record>, Status>> + Send + 'static,
     {
         let deadline = self.transport.deadline();
-        let to = Destination::CURRENT;
-        let record = self.transport.complete(|transport| {
+        let destination = CallDestination::CURRENT;
+        let record = self.transport.run_operation(|transport| {
             // In this order, a write that is cancelled meanwhile is either not sent, or noticed by the next call.
-            let sent = self.writes.begin(suspension::stop_flag());
+            let in_flight = self.writes.begin(suspension::stop_flag());
             let checked = self.check_usable();
             async move {
                 checked?;
-                let record = transport.call(deadline, Repeat::Never, &to, ask).await;
+                let record = transport.call(deadline, RetryPolicy::Never, &destination, send).await;
                 let code = record.as_ref().err().map(Error::code);
                 if !matches!(code, Some(Code::Timeout | Code::Unavailable)) {
-                    sent.end();
+                    in_flight.end();
                 }
                 record
             }
         });
-        Ok(self.noted(record)?.key)
+        Ok(self.track_errors(record)?.key)
     }
 }
 
@@ -270,8 +285,8 @@ impl Session for RemoteSession {
             for_update,
             as_of: None,
         };
-        let found = ask!(self.transport, Repeat::Never, get, request);
-        self.noted(found)?.record.map(wire::read_record).transpose()
+        let found = ask!(self.transport, RetryPolicy::Never, get, request);
+        self.track_errors(found)?.record.map(wire::read_record).transpose()
     }
 
     fn scan(&self, name: &str, range: &KeyRange, limit: Option<u64>) -> Result<Records> {
@@ -285,12 +300,12 @@ impl Session for RemoteSession {
             transaction: Some(self.id.clone()),
             as_of: None,
         };
-        self.records(calling!(scan, request))
+        self.stream_records(calling!(scan, request))
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
         let request = wire::query(name, query, Some(&self.id))?;
-        self.records(calling!(find, request))
+        self.stream_records(calling!(find, request))
     }
 
     fn count(&self, name: &str, query: &FindQuery) -> Result<u64> {
@@ -303,27 +318,27 @@ impl Session for RemoteSession {
             all_revisions: query.all_revisions,
             count_left_out: false,
         };
-        let counted = ask!(self.transport, Repeat::Never, count, request);
-        self.noted(counted).map(|counted| counted.count)
+        let counted = ask!(self.transport, RetryPolicy::Never, count, request);
+        self.track_errors(counted).map(|counted| counted.count)
     }
 
-    fn commit(&self, told: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>> {
+    fn commit(&self, wants_info: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>> {
         self.check_usable()?;
-        self.progress.is_committing.store(true, Ordering::Release);
+        self.abort_state.is_committing.store(true, Ordering::Release);
         let request = v1::CommitRequest {
             transaction: self.id.clone(),
             request: request.map(wire::request),
-            without_records: !told,
+            without_records: !wants_info,
         };
         // The server answers a repeated commit with the stored result.
-        let committed = match told {
-            true => self.transport.complete(|transport| parts::commit(transport, request)),
-            false => ask!(self.transport, Repeat::Safe, commit, request),
+        let committed = match wants_info {
+            true => self.transport.run_operation(|transport| multipart::commit(transport, request)),
+            false => ask!(self.transport, RetryPolicy::Idempotent, commit, request),
         };
-        let committed = self.noted(committed)?;
-        self.set(TransactionState::Committed);
+        let committed = self.track_errors(committed)?;
+        self.finish(TransactionState::Committed);
         let records = committed.records.into_iter().map(wire::read_written).collect();
-        Ok(told.then(|| CommitInfo {
+        Ok(wants_info.then(|| CommitInfo {
             transaction: self.id.clone(),
             timestamp: committed.timestamp,
             records,
@@ -334,15 +349,16 @@ impl Session for RemoteSession {
         if self.state() != TransactionState::Active {
             return;
         }
-        self.set(TransactionState::RolledBack);
+        self.finish(TransactionState::RolledBack);
         let request = v1::TransactionRequest { transaction: self.id.clone() };
         // The state has changed already, so this must not run again because of a wait. If the request is lost, the server
         // ends the transaction when its lease expires.
-        let _ = suspension::blocking(|| ask!(self.transport, Repeat::Never, rollback, request));
+        let _ =
+            suspension::blocking(|| ask!(self.transport, RetryPolicy::Never, rollback, request));
     }
 
     fn was_aborted(&self) -> bool {
-        self.progress.abort().is_some()
+        self.abort_state.abort_error().is_some()
     }
 
     fn again(&self) -> Result<Box<dyn Session>> {
@@ -360,16 +376,16 @@ impl Session for RemoteSession {
         }
     }
 
-    fn pace(&self) -> Pace {
-        Pace::real()
+    fn pace(&self) -> RetryTimer {
+        RetryTimer::real()
     }
 
     fn enter(&self) {
-        Running::enter_remote(&self.id);
+        EnclosingTransactions::enter_remote(&self.id);
     }
 
     fn leave(&self) {
-        Running::leave_remote(&self.id);
+        EnclosingTransactions::leave_remote(&self.id);
     }
 }
 

@@ -12,7 +12,7 @@ use tonic::codegen::StdError;
 use tonic_types::{ErrorDetails, StatusExt, pb};
 
 use crate::error::{BulkStop, Code, Error, Reason, Violation};
-use crate::released;
+use crate::legacy_messages;
 
 /// Limits for the parts of a status. gRPC clients accept 8 KiB of headers. The headers contain the message
 /// twice, and most of the status in base64.
@@ -24,12 +24,12 @@ const VIOLATIONS_BYTES_MAX: usize = 600;
 /// The domain of the error codes in `ErrorInfo`.
 const DOMAIN: &str = "blockdb";
 /// The metadata key of the violated rules, which are JSON.
-const ERRORS: &str = "errors";
+const ERRORS_KEY: &str = "errors";
 /// The metadata key of the [`Reason`]. The value is empty without one, so only servers of earlier builds lack the key.
-const REASON: &str = "reason";
+const REASON_KEY: &str = "reason";
 /// The metadata keys of a [`BulkStop`].
-const ITEM: &str = "item";
-const INSERTED: &str = "inserted";
+const ITEM_KEY: &str = "item";
+const INSERTED_KEY: &str = "inserted";
 
 /// Converts an error to a status.
 pub fn status_of(error: &Error) -> Status {
@@ -40,27 +40,28 @@ pub fn status_of(error: &Error) -> Status {
         code => code,
     };
     let reason = error.reason().filter(|reason| reason.code() == code).map_or("", Reason::as_str);
-    let mut metadata = HashMap::from([(REASON.to_owned(), reason.to_owned())]);
+    let mut metadata = HashMap::from([(REASON_KEY.to_owned(), reason.to_owned())]);
     if let Some(BulkStop { item, inserted }) = error.bulk_stop() {
-        metadata.insert(INSERTED.to_owned(), inserted.to_string());
-        metadata.extend(item.map(|item| (ITEM.to_owned(), item.to_string())));
+        metadata.insert(INSERTED_KEY.to_owned(), inserted.to_string());
+        metadata.extend(item.map(|item| (ITEM_KEY.to_owned(), item.to_string())));
     }
     let mut details = ErrorDetails::new();
-    let mut detail = shortened(&error.detail_with_place());
-    let all = error.errors();
-    if !all.is_empty() {
+    let mut detail = truncate_message(&error.detail_with_place());
+    let violations = error.errors();
+    if !violations.is_empty() {
         let length =
             |violation: &Violation| serde_json::to_string(violation).map_or(0, |it| it.len() + 1);
-        let shown = &all[..fitting(all.iter().map(length), ERRORS_BYTES_MAX)];
-        metadata.insert(ERRORS.to_owned(), serde_json::to_string(shown).unwrap_or_default());
-        if shown.len() < all.len() {
-            detail += &format!("; only the first {} fit into this response", shown.len());
+        let included =
+            &violations[..count_fitting(violations.iter().map(length), ERRORS_BYTES_MAX)];
+        metadata.insert(ERRORS_KEY.to_owned(), serde_json::to_string(included).unwrap_or_default());
+        if included.len() < violations.len() {
+            detail += &format!("; only the first {} fit into this response", included.len());
         }
-        let words = shown.iter().map(|violation| {
+        let text = included.iter().map(|violation| {
             (&violation.path, format!("{}, found {}", violation.rule, violation.found))
         });
-        let lengths = words.clone().map(|(path, what)| path.len() + what.len() + 8);
-        for (path, what) in words.take(fitting(lengths, VIOLATIONS_BYTES_MAX)) {
+        let lengths = text.clone().map(|(path, what)| path.len() + what.len() + 8);
+        for (path, what) in text.take(count_fitting(lengths, VIOLATIONS_BYTES_MAX)) {
             details.add_bad_request_violation(path, what);
         }
     }
@@ -69,7 +70,7 @@ pub fn status_of(error: &Error) -> Status {
 }
 
 /// Returns how many of the first `lengths` fit into `bytes_max`.
-fn fitting(lengths: impl Iterator<Item = usize>, bytes_max: usize) -> usize {
+fn count_fitting(lengths: impl Iterator<Item = usize>, bytes_max: usize) -> usize {
     let mut sum = 0;
     lengths
         .take_while(|length| {
@@ -80,7 +81,7 @@ fn fitting(lengths: impl Iterator<Item = usize>, bytes_max: usize) -> usize {
 }
 
 /// Shortens a message so that it fits into a header.
-fn shortened(detail: &str) -> String {
+fn truncate_message(detail: &str) -> String {
     match detail.len() > MESSAGE_BYTES_MAX {
         true => format!("{}…", &detail[..detail.floor_char_boundary(MESSAGE_BYTES_MAX)]),
         false => detail.to_owned(),
@@ -92,28 +93,32 @@ pub fn error_of(status: &Status) -> Error {
     let details = status.get_error_details();
     let info = details.error_info().filter(|info| info.domain == DOMAIN);
     let Some((code, info)) = info.and_then(|info| Some((Code::parse(&info.reason)?, info))) else {
-        let words = words(status);
-        return match words.contains(MALFORMED) {
+        let words = status_text(status);
+        return match words.contains(MALFORMED_TEXT) {
             // A repeated call would get the same response.
             true => Error::new(Code::Internal, format!("the response was malformed: {words}")),
-            false if words.contains(CUT_OFF) => Error::new(
-                own_code(status.code()),
+            false if words.contains(CONNECTION_LOST_TEXT) => Error::new(
+                from_grpc_code(status.code()),
                 "the connection ended during the call; the server, or the process that has the folder open, may have \
                  stopped",
             ),
-            false => Error::new(own_code(status.code()), words),
+            false => Error::new(from_grpc_code(status.code()), words),
         };
     };
-    let errors = info.metadata.get(ERRORS).map(|text| serde_json::from_str::<Vec<Violation>>(text));
+    let errors =
+        info.metadata.get(ERRORS_KEY).map(|text| serde_json::from_str::<Vec<Violation>>(text));
     let errors = errors.and_then(Result::ok).unwrap_or_default();
     let detail = status.message();
     let number = |key: &str| info.metadata.get(key)?.parse().ok();
-    let (reason, stop) = match info.metadata.get(REASON) {
+    let (reason, stop) = match info.metadata.get(REASON_KEY) {
         Some(word) => {
-            let stop = number(INSERTED).map(|inserted| BulkStop { item: number(ITEM), inserted });
+            let stop =
+                number(INSERTED_KEY).map(|inserted| BulkStop { item: number(ITEM_KEY), inserted });
             (Reason::parse(word), stop)
         }
-        None => (released::reason(code, detail), released::bulk_stop(detail)),
+        None => {
+            (legacy_messages::infer_reason(code, detail), legacy_messages::infer_bulk_stop(detail))
+        }
     };
     Error::new(code, detail).with_reason(reason).with_bulk_stop(stop).with_errors(errors)
 }
@@ -143,25 +148,25 @@ pub fn is_of_server(status: &Status) -> bool {
 }
 
 /// The text of the HTTP/2 library for a response that violates the protocol.
-const MALFORMED: &str = "unspecific protocol error detected";
+const MALFORMED_TEXT: &str = "unspecific protocol error detected";
 /// The text of the HTTP library for a response whose connection was lost.
-const CUT_OFF: &str = "error reading a body from connection";
+const CONNECTION_LOST_TEXT: &str = "error reading a body from connection";
 
 /// Returns the text of a status without a BlockDB code, with its causes.
-fn words(status: &Status) -> String {
-    let mut words = match status.message() {
+fn status_text(status: &Status) -> String {
+    let mut text = match status.message() {
         "" => format!("the server responded with {}", status.code()),
         message => message.to_owned(),
     };
     let mut source = std::error::Error::source(status);
     while let Some(cause) = source {
-        let cause_words = cause.to_string();
-        if !words.contains(&cause_words) {
-            words += &format!(": {cause_words}");
+        let cause_text = cause.to_string();
+        if !text.contains(&cause_text) {
+            text += &format!(": {cause_text}");
         }
         source = cause.source();
     }
-    words
+    text
 }
 
 /// The status of a request to `url` that failed without a response. [`is_lasting`] tells whether waiting can help.
@@ -172,19 +177,19 @@ pub fn of_connection(url: &str, error: StdError) -> Status {
 
 /// The source of a status if the request was not sent.
 #[derive(Debug)]
-struct Unsent;
+struct UnsentMarker;
 
-impl fmt::Display for Unsent {
+impl fmt::Display for UnsentMarker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the request was not sent")
     }
 }
 
-impl std::error::Error for Unsent {}
+impl std::error::Error for UnsentMarker {}
 
 /// Whether a request to a server without an address was not sent, because no connection could be opened.
 pub fn is_unsent(status: &Status) -> bool {
-    std::error::Error::source(status).is_some_and(|source| source.is::<Unsent>())
+    std::error::Error::source(status).is_some_and(|source| source.is::<UnsentMarker>())
 }
 
 /// The status of a request to a server without an address that failed without a response.
@@ -192,9 +197,9 @@ pub fn of_dialled(error: &(dyn std::error::Error + 'static)) -> Status {
     let mut source = Some(error);
     while let Some(cause) = source {
         // No connection could be opened.
-        if let Some(own) = cause.downcast_ref::<Error>() {
-            let mut status = status_of(own);
-            status.set_source(Arc::new(Unsent));
+        if let Some(dial_error) = cause.downcast_ref::<Error>() {
+            let mut status = status_of(dial_error);
+            status.set_source(Arc::new(UnsentMarker));
             return status;
         }
         source = cause.source();
@@ -212,25 +217,25 @@ pub fn explain(url: &str, status: &Status) -> (tonic::Code, String) {
         source = inner.source();
     }
     let is_closed = ["closed", "reset", "broken pipe"].iter().any(|word| cause.contains(word));
-    let (code, advice) = match advice(url, &cause) {
-        Some(advice) => (LASTING, advice),
-        None if cause.contains("refused") => (status.code(), listening(url)),
-        None if is_closed => (status.code(), closed(url)),
+    let (code, advice) = match permanent_error_advice(url, &cause) {
+        Some(advice) => (PERMANENT_CODE, advice),
+        None if cause.contains("refused") => (status.code(), refused_advice(url)),
+        None if is_closed => (status.code(), closed_advice(url)),
         None => (status.code(), String::new()),
     };
     (code, format!("cannot use {url}: {cause}{advice}"))
 }
 
 /// The gRPC code of errors that stay until someone changes the address, the certificates or the server.
-const LASTING: tonic::Code = tonic::Code::FailedPrecondition;
+const PERMANENT_CODE: tonic::Code = tonic::Code::FailedPrecondition;
 
 /// Whether a status without a BlockDB code is permanent, so that waiting does not help.
 pub fn is_lasting(status: &Status) -> bool {
-    status.code() == LASTING && !is_of_server(status)
+    status.code() == PERMANENT_CODE && !is_of_server(status)
 }
 
 /// Advice for permanent errors, whose texts name only the symptom.
-fn advice(url: &str, cause: &str) -> Option<String> {
+fn permanent_error_advice(url: &str, cause: &str) -> Option<String> {
     let address = url.split_once("://").map_or(url, |(_, address)| address);
     let has = |symptom: &str| cause.contains(symptom);
     Some(if has("InvalidContentType") {
@@ -252,7 +257,7 @@ fn advice(url: &str, cause: &str) -> Option<String> {
 }
 
 /// Advice if no process listens at `url`.
-fn listening(url: &str) -> String {
+fn refused_advice(url: &str) -> String {
     let after_host = url.rsplit([']', '/']).next().unwrap_or_default();
     match after_host.contains(':') {
         true => "; check the address, and that the server is running".to_owned(),
@@ -261,7 +266,7 @@ fn listening(url: &str) -> String {
 }
 
 /// The possible reasons of a server at `url` for closing a connection.
-fn closed(url: &str) -> String {
+fn closed_advice(url: &str) -> String {
     let reasons = "; the server has ended, or has too many connections (`limits.connections_per_address_max`)";
     match url.strip_prefix("http://") {
         Some(address) => format!("{reasons}; if it has TLS, use https://{address}"),
@@ -296,7 +301,7 @@ fn grpc_code(code: Code) -> tonic::Code {
 }
 
 /// Converts the code of a status that comes from the connection or a proxy, and not from a BlockDB server.
-fn own_code(code: tonic::Code) -> Code {
+fn from_grpc_code(code: tonic::Code) -> Code {
     use tonic::Code as Grpc;
     match code {
         Grpc::InvalidArgument | Grpc::OutOfRange => Code::InvalidArgument,
@@ -349,7 +354,7 @@ mod tests {
         assert_eq!(error_of(&status_of(&corrupt)).to_string(), corrupt.to_string());
         let lost = error_of(&Status::unavailable("connection refused"));
         assert_eq!((lost.code(), lost.retryable()), (Code::Unavailable, true));
-        let cut = error_of(&Status::unknown(format!("h2 protocol error: {CUT_OFF}")));
+        let cut = error_of(&Status::unknown(format!("h2 protocol error: {CONNECTION_LOST_TEXT}")));
         assert!(cut.detail().starts_with("the connection ended during the call"), "{cut}");
         let malformed = "h2 protocol error: http2 error: unspecific protocol error detected";
         let malformed = error_of(&Status::internal(malformed));
@@ -376,7 +381,7 @@ mod tests {
     fn only_the_text_of_a_server_without_reasons_is_read() {
         let text = "the archive a is not available: no answer";
         let received = |word: Option<&str>| {
-            let metadata = word.map(|word| (REASON.to_owned(), word.to_owned()));
+            let metadata = word.map(|word| (REASON_KEY.to_owned(), word.to_owned()));
             let metadata: HashMap<_, _> = metadata.into_iter().collect();
             let details = ErrorDetails::with_error_info("unavailable", DOMAIN, metadata);
             error_of(&Status::with_error_details(tonic::Code::Unavailable, text, details))
@@ -389,7 +394,7 @@ mod tests {
 
     #[test]
     fn an_error_of_a_connection_names_the_address_to_use() {
-        let told = |url: &str, cause: &str| explain(url, &Status::unavailable(cause)).1;
+        let explained = |url: &str, cause: &str| explain(url, &Status::unavailable(cause)).1;
         for (url, cause, advice) in [
             ("https://a:1", "received corrupt message of type InvalidContentType", "http://a:1"),
             ("http://a:1", "connection error detected: frame with invalid size", "https://a:1"),
@@ -399,7 +404,7 @@ mod tests {
             ("http://a:1", "stream closed because of a broken pipe", "https://a:1"),
             ("https://a:1", "connection reset", "(`limits.connections_per_address_max`)"),
         ] {
-            let text = told(url, cause);
+            let text = explained(url, cause);
             assert!(text.contains(url) && text.ends_with(advice), "{text}");
         }
     }

@@ -9,35 +9,35 @@ use blockdb_proto::{Message, v1};
 use tokio::time::Instant;
 use tonic::{Response, Status, Streaming};
 
-use crate::api::place::LogBound;
+use crate::api::position::LogBound;
 use crate::api::record::Record;
-use crate::client::routes::Destination;
+use crate::client::routes::CallDestination;
 use crate::client::status::error_of;
-use crate::client::transport::{Client, Repeat, Transport};
+use crate::client::transport::{ClientTransport, GrpcClient, RetryPolicy};
 use crate::client::wire;
 use crate::error::{Error, Result};
-use crate::host::quick::QUICK_RECORDS_MAX;
-use crate::query::Tally;
-use crate::shard::state::is_elsewhere;
+use crate::host::non_blocking::NON_BLOCKING_RECORDS_MAX;
+use crate::query::QueryWarnings;
+use crate::shard::state::is_other_group;
 
 /// A result with a small limit is read at once up to this size. This is more than a page of the bindings, so that their
 /// first page waits only once.
-const AT_ONCE_BYTES: usize = 2 << 20;
+const PREFETCH_BYTES: usize = 2 << 20;
 
 /// Iterates over the records that a server sends.
 pub struct RecordStream {
-    transport: Arc<Transport>,
+    transport: Arc<ClientTransport>,
     /// `None` after the last message.
     stream: Option<Streaming<v1::Records>>,
     ready: std::vec::IntoIter<v1::Record>,
     /// The warnings about skipped values that have arrived with the first records.
-    left_out: Vec<v1::LeftOut>,
+    skipped: Vec<v1::LeftOut>,
     /// Receives the warnings, if the caller collects them.
-    tally: Option<Tally>,
+    warnings: Option<QueryWarnings>,
     /// The number of records up to the limit of the query. Only set if the caller collects warnings.
-    left: Option<u64>,
+    remaining: Option<u64>,
     /// The error that follows the records that are ready.
-    failed: Option<Error>,
+    deferred_error: Option<Error>,
     /// The state that the server reads, once it has named it.
     snapshot: Option<v1::Place>,
     /// Whether the first message has confirmed `skip`.
@@ -49,19 +49,19 @@ impl RecordStream {
     /// [`ClientTransport::call`]. The server may search for long, or wait for locks, so only the beginning of the
     /// response has a time limit.
     pub fn begin<F>(
-        transport: &Arc<Transport>,
-        repeat: Repeat,
-        to: Destination,
+        transport: &Arc<ClientTransport>,
+        retry: RetryPolicy,
+        destination: CallDestination,
         limit: Option<u64>,
-        ask: impl Fn(Client) -> F + Send + Sync + 'static,
+        send: impl Fn(GrpcClient) -> F + Send + Sync + 'static,
     ) -> Result<Self>
     where
         F: Future<Output = Result<Response<Streaming<v1::Records>>, Status>> + Send + 'static,
     {
         let deadline = transport.deadline();
-        let is_short = limit.is_some_and(|limit| limit <= QUICK_RECORDS_MAX);
-        let (first, stream, failed) = transport.complete(|transport| async move {
-            let mut stream = transport.call(deadline, repeat, &to, &ask).await?;
+        let is_short = limit.is_some_and(|limit| limit <= NON_BLOCKING_RECORDS_MAX);
+        let (first, stream, deferred_error) = transport.run_operation(|transport| async move {
+            let mut stream = transport.call(deadline, retry, &destination, &send).await?;
             let mut first = v1::Records::default();
             loop {
                 let next = match stream.message().await.map_err(|status| error_of(&status)) {
@@ -69,11 +69,11 @@ impl RecordStream {
                     // The collection has moved after the response began, so the node could not forward the call any more.
                     Err(error)
                         if first.records.is_empty()
-                            && repeat == Repeat::Safe
-                            && is_elsewhere(&error)
+                            && retry == RetryPolicy::Idempotent
+                            && is_other_group(&error)
                             && Instant::now() < deadline =>
                     {
-                        stream = transport.call(deadline, repeat, &to, &ask).await?;
+                        stream = transport.call(deadline, retry, &destination, &send).await?;
                         first = v1::Records::default();
                         continue;
                     }
@@ -84,7 +84,7 @@ impl RecordStream {
                 first.left_out.extend(next.left_out);
                 first.snapshot = first.snapshot.or(next.snapshot);
                 first.has_skipped |= next.has_skipped;
-                if !is_short || first.encoded_len() > AT_ONCE_BYTES {
+                if !is_short || first.encoded_len() > PREFETCH_BYTES {
                     return Ok((first, Some(stream), None));
                 }
             }
@@ -93,10 +93,10 @@ impl RecordStream {
             transport: transport.clone(),
             stream,
             ready: first.records.into_iter(),
-            left_out: first.left_out,
-            tally: None,
-            left: None,
-            failed,
+            skipped: first.left_out,
+            warnings: None,
+            remaining: None,
+            deferred_error,
             snapshot: first.snapshot,
             has_skipped: first.has_skipped,
         })
@@ -109,29 +109,29 @@ impl RecordStream {
 
     /// Whether all records have arrived.
     pub fn is_complete(&self) -> bool {
-        self.stream.is_none() && self.failed.is_none()
+        self.stream.is_none() && self.deferred_error.is_none()
     }
 
     /// The state that the server reads. `None` until the server has named it, which earlier versions never do.
     pub fn snapshot(&self) -> Result<Option<LogBound>> {
-        self.snapshot.clone().map(|place| wire::read_place(Some(place))).transpose()
+        self.snapshot.clone().map(|position| wire::read_place(Some(position))).transpose()
     }
 
     /// Passes the warnings of a query with this `limit` to `warnings`.
-    pub fn tallying(mut self, tally: Option<Tally>, limit: Option<u64>) -> Self {
-        wire::read_left_out(std::mem::take(&mut self.left_out), tally.as_ref());
-        RecordStream { left: limit.filter(|_| tally.is_some()), tally, ..self }
+    pub fn with_warnings(mut self, warnings: Option<QueryWarnings>, limit: Option<u64>) -> Self {
+        wire::read_warnings(std::mem::take(&mut self.skipped), warnings.as_ref());
+        RecordStream { remaining: limit.filter(|_| warnings.is_some()), warnings, ..self }
     }
 
     fn fetch(&mut self) -> Result<Option<v1::Records>> {
         let Some(mut stream) = self.stream.take() else {
-            return self.failed.take().map_or(Ok(None), Err);
+            return self.deferred_error.take().map_or(Ok(None), Err);
         };
         let (message, stream) =
-            self.transport.wait(async move { (stream.message().await, stream) });
+            self.transport.block_on(async move { (stream.message().await, stream) });
         let mut message = message.map_err(|status| error_of(&status))?;
-        let left_out = message.as_mut().map(|message| std::mem::take(&mut message.left_out));
-        wire::read_left_out(left_out.unwrap_or_default(), self.tally.as_ref());
+        let skipped = message.as_mut().map(|message| std::mem::take(&mut message.left_out));
+        wire::read_warnings(skipped.unwrap_or_default(), self.warnings.as_ref());
         if let Some(snapshot) = message.as_mut().and_then(|message| message.snapshot.take()) {
             self.snapshot = Some(snapshot);
         }
@@ -146,10 +146,10 @@ impl Iterator for RecordStream {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             if let Some(record) = self.ready.next() {
-                self.left = self.left.map(|left| left.saturating_sub(1));
+                self.remaining = self.remaining.map(|remaining| remaining.saturating_sub(1));
                 // A caller that has set a limit may stop at the last record, so fetch the warnings before returning
                 // it.
-                let end = if self.left == Some(0) { self.fetch() } else { Ok(None) };
+                let end = if self.remaining == Some(0) { self.fetch() } else { Ok(None) };
                 return Some(end.and_then(|_| wire::read_record(record)));
             }
             match self.fetch() {

@@ -4,10 +4,10 @@
 pub mod call_stream;
 mod calls;
 pub(super) mod driver;
-pub(super) mod gathered;
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
+pub(super) mod write_coalescing;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -23,32 +23,32 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::service::interceptor::InterceptedService;
 
-use crate::client::connections::Connections;
-use crate::client::dialing::Dial;
-use crate::client::identity::{Identity, split_database};
-use crate::client::lanes::Writes;
-use crate::client::reads::{Reads, Spread};
-use crate::client::routes::{Destination, Routes};
+use crate::client::connections::NodeConnections;
+use crate::client::dialing::LocalDial;
+use crate::client::identity::{DatabaseIdentity, split_database};
+use crate::client::reads::{ReadBalancer, Reads};
+use crate::client::request_slots::WriteTracker;
+use crate::client::routes::{CallDestination, RouteCache};
 use crate::client::security::{Credentials, Security};
 use crate::client::status::error_of;
 use crate::error::{Code, Error, Result};
 use crate::host::backoff::Backoff;
 use crate::limits::MESSAGE_BYTES_MAX;
 
-use driver::Driver;
+use driver::RuntimeDriver;
 
 /// The generated client of the gRPC service.
-pub type Client = BlockDbClient<InterceptedService<Connections, Credentials>>;
+pub type GrpcClient = BlockDbClient<InterceptedService<NodeConnections, Credentials>>;
 
 /// A boxed future.
-pub(super) type Act<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub(super) type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// `calling!(method, request)` is a function that makes the gRPC call `method` once.
 macro_rules! calling {
     ($method:ident, $request:expr) => {{
         let request = $request;
-        move |mut client: $crate::client::transport::Client| {
-            let request = $crate::client::inside::request(request.clone());
+        move |mut client: $crate::client::transport::GrpcClient| {
+            let request = $crate::client::enclosing_transactions::request(request.clone());
             async move { client.$method(request).await }
         }
     }};
@@ -58,12 +58,12 @@ pub(super) use calling;
 /// `ask!(transport, repeat, method, request)` makes the gRPC call `method`.
 macro_rules! ask {
     ($transport:expr, $repeat:expr, $method:ident, $request:expr) => {{
-        use $crate::client::routes::Destination;
+        use $crate::client::routes::CallDestination;
         use $crate::client::transport::calling;
-        $transport.ask(
+        $transport.call_blocking(
             $transport.deadline(),
             $repeat,
-            Destination::CURRENT,
+            CallDestination::CURRENT,
             calling!($method, $request),
         )
     }};
@@ -74,10 +74,10 @@ pub(super) use ask;
 /// transactions. Any node of a cluster may serve it if the client has set how new the data must be.
 macro_rules! read {
     ($transport:expr, $name:expr, $method:ident, $request:expr) => {{
-        use $crate::client::transport::{Repeat, calling};
-        $transport.ask(
+        use $crate::client::transport::{RetryPolicy, calling};
+        $transport.call_blocking(
             $transport.deadline(),
-            Repeat::Safe,
+            RetryPolicy::Idempotent,
             $transport.reader_of($name),
             calling!($method, $request),
         )
@@ -86,110 +86,127 @@ macro_rules! read {
 pub(super) use read;
 
 /// The first pause before a call is repeated.
-pub(super) const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSES: Backoff = Backoff::new(PAUSE_MIN, Duration::from_millis(500));
+pub(super) const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
+const RETRY_BACKOFF: Backoff = Backoff::new(RETRY_DELAY_MIN, Duration::from_millis(500));
 /// How long connecting waits for the other addresses of a client, to compare their databases. Nodes in one place answer
 /// within this time, and a machine that has vanished delays the first call only by this.
-const COMPARED_WITHIN: Duration = Duration::from_millis(100);
+const ID_CHECK_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Whether a call may be repeated after a temporary error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Repeat {
+pub enum RetryPolicy {
     /// The call has one effect, even if the server receives it several times.
-    Safe,
+    Idempotent,
     /// The call may be repeated as long as no connection could be opened to send it. After that it is like `Never`. Clients of
     /// a shared folder need this while another process takes it over.
     UntilSent,
     /// Like `UntilSent`, but the response may take any time. Pings notice a server that does not respond.
-    UntilSentWithoutLimit,
+    UntilSentNoDeadline,
     /// The server may have executed the call, and a repetition would have another effect.
     Never,
 }
 
 /// The connections to one server, or to several nodes of one cluster.
 #[derive(Debug)]
-pub struct Transport {
+pub struct ClientTransport {
     /// Owns the runtime, and decides which thread runs it.
-    pub(super) driver: Driver,
+    pub(super) driver: RuntimeDriver,
     /// The connections to each address.
-    connections: Vec<Connections>,
+    connections: Vec<NodeConnections>,
     /// Checks that all addresses serve the same database.
-    pub(super) identity: Arc<Identity>,
+    pub(super) identity: Arc<DatabaseIdentity>,
     /// One gRPC client for each address, in the order of `connections`.
-    clients: Vec<Client>,
+    clients: Vec<GrpcClient>,
     /// The clients for reads that any node may serve. Empty if the leader answers all reads.
-    readers: Vec<Client>,
+    readers: Vec<GrpcClient>,
     /// Chooses the node for each read that any node may serve.
-    spread: Spread,
+    balancer: ReadBalancer,
     /// Index of the address that calls go to: the last one that worked, or that of the leader if a response
     /// named it.
     current: AtomicUsize,
     /// Calls on a collection go to the leader of its group instead, if it is known.
-    routes: Routes,
+    routes: RouteCache,
     /// The timeout of a call, including its retries.
     timeout: Duration,
     /// True once the transport is closed.
     closed: watch::Sender<bool>,
     /// The owner of a shared folder, if this is its local client.
-    server: Option<Arc<dyn Dial>>,
+    server: Option<Arc<dyn LocalDial>>,
     /// Tracks the writes in flight. Each call sends the numbers of the cancelled ones to the server.
-    pub(super) writes: Arc<Writes>,
+    pub(super) writes: Arc<WriteTracker>,
 }
 
-impl Transport {
+impl ClientTransport {
     /// Prepares connections to `urls`, which are separated by commas. They are opened by the first call.
     pub fn new(
         urls: &str,
         timeout: Duration,
         reads: Option<Reads>,
         security: &Security,
-    ) -> Result<Transport> {
-        let (urls, named) = split_database(urls)?;
-        let has_others = urls.contains(',');
-        let identity = Arc::new(Identity::new(has_others, named));
+    ) -> Result<ClientTransport> {
+        let (urls, expected_id) = split_database(urls)?;
+        let has_other_nodes = urls.contains(',');
+        let identity = Arc::new(DatabaseIdentity::new(has_other_nodes, expected_id));
         let connect = |url: &str| {
-            Connections::new(url.trim(), timeout, has_others, security, identity.clone())
+            NodeConnections::new(url.trim(), timeout, has_other_nodes, security, identity.clone())
         };
         let connections = urls.split(',').map(connect).collect::<Result<Vec<_>>>()?;
-        let spread = Spread::new(urls);
+        let balancer = ReadBalancer::new(urls);
         let credentials = security.credentials();
-        Transport::over(connections, identity, spread, timeout, reads, credentials, None)
+        ClientTransport::from_connections(
+            connections,
+            identity,
+            balancer,
+            timeout,
+            reads,
+            credentials,
+            None,
+        )
     }
 
     /// Prepares connections to a server without an address.
-    pub fn dialing(server: Arc<dyn Dial>, timeout: Duration) -> Result<Transport> {
-        let identity = Arc::new(Identity::new(false, None));
-        let connections = vec![Connections::dialing(&server, identity.clone())];
-        let spread = Spread::new("");
+    pub fn local(server: Arc<dyn LocalDial>, timeout: Duration) -> Result<ClientTransport> {
+        let identity = Arc::new(DatabaseIdentity::new(false, None));
+        let connections = vec![NodeConnections::local(&server, identity.clone())];
+        let balancer = ReadBalancer::new("");
         let credentials = Credentials::default();
-        Transport::over(connections, identity, spread, timeout, None, credentials, Some(server))
+        ClientTransport::from_connections(
+            connections,
+            identity,
+            balancer,
+            timeout,
+            None,
+            credentials,
+            Some(server),
+        )
     }
 
-    fn over(
-        connections: Vec<Connections>,
-        identity: Arc<Identity>,
-        spread: Spread,
+    fn from_connections(
+        connections: Vec<NodeConnections>,
+        identity: Arc<DatabaseIdentity>,
+        balancer: ReadBalancer,
         timeout: Duration,
         reads: Option<Reads>,
         credentials: Credentials,
-        server: Option<Arc<dyn Dial>>,
-    ) -> Result<Transport> {
+        server: Option<Arc<dyn LocalDial>>,
+    ) -> Result<ClientTransport> {
         let clients_with = |credentials: Credentials| {
-            connections.iter().map(|each| client(each, credentials.clone())).collect()
+            connections.iter().map(|each| new_client(each, credentials.clone())).collect()
         };
-        let mark = reads.map(|reads| spread.mark(reads)).transpose()?;
-        let readers = mark.map(|mark| clients_with(credentials.clone().reading(mark)));
+        let read_headers = reads.map(|reads| balancer.read_headers(reads)).transpose()?;
+        let readers = read_headers
+            .map(|read_headers| clients_with(credentials.clone().with_read_headers(read_headers)));
         let writes = credentials.writes.clone();
         let clients = clients_with(credentials);
-        Ok(Transport {
-            driver: Driver::start()?,
+        Ok(ClientTransport {
+            driver: RuntimeDriver::start()?,
             connections,
             identity,
             clients,
             readers: readers.unwrap_or_default(),
-            spread,
+            balancer,
             current: AtomicUsize::new(0),
-            routes: Routes::default(),
+            routes: RouteCache::default(),
             timeout,
             closed: watch::Sender::new(false),
             server,
@@ -200,12 +217,13 @@ impl Transport {
     /// Fails if an address has another database than the one that has responded first. An address that does not
     /// respond soon is not waited for, because its first call is checked too.
     pub fn compare_databases(&self) -> Result<()> {
-        if !self.identity.is_compared() {
+        if !self.identity.needs_comparison() {
             return Ok(());
         }
         let all = self.connections.clone();
-        let compared = self.wait(async move {
-            let mut comparing: JoinSet<_> = all.into_iter().map(Connections::compare).collect();
+        let compared = self.block_on(async move {
+            let mut comparing: JoinSet<_> =
+                all.into_iter().map(NodeConnections::check_database_id).collect();
             let all_compared = async {
                 while let Some(compared) = comparing.join_next().await {
                     // A comparison that panicked shows nothing.
@@ -213,7 +231,7 @@ impl Transport {
                 }
                 Ok(())
             };
-            timeout(COMPARED_WITHIN, all_compared).await
+            timeout(ID_CHECK_TIMEOUT, all_compared).await
         });
         compared.unwrap_or(Ok(())).map_err(|status| error_of(&status))
     }
@@ -230,17 +248,17 @@ impl Transport {
     }
 
     /// The server, if it is another process of this machine.
-    pub fn local_server(&self) -> Option<&dyn Dial> {
+    pub fn local_server(&self) -> Option<&dyn LocalDial> {
         self.server.as_deref()
     }
 
     /// Whether another server continues if the one in use ends. It does not know open transactions.
-    pub fn has_successors(&self) -> bool {
-        self.addresses() > 1 || self.is_local()
+    pub fn can_fail_over(&self) -> bool {
+        self.address_count() > 1 || self.is_local()
     }
 
     /// Reports when the transport is closed.
-    pub fn closing(&self) -> watch::Receiver<bool> {
+    pub fn subscribe_closed(&self) -> watch::Receiver<bool> {
         self.closed.subscribe()
     }
 
@@ -253,44 +271,45 @@ impl Transport {
     }
 
     /// Runs `future` to its end and blocks this thread meanwhile. The thread may belong to another runtime.
-    pub fn wait<T, F>(&self, future: F) -> T
+    pub fn block_on<T, F>(&self, future: F) -> T
     where
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        boxed(future, |future| self.finish(future))
+        run_boxed(future, |future| self.block_on_boxed(future))
     }
 
     /// [`ClientTransport::block_on`] for a boxed future. It is compiled once. Compiled for each gRPC method, it would
     /// add a megabyte to every app.
-    pub(super) fn finish(&self, future: Act<()>) {
-        let _need = self.driver.need();
+    pub(super) fn block_on_boxed(&self, future: BoxedFuture<()>) {
+        let _runtime_guard = self.driver.keep_running();
         if Handle::try_current().is_err() {
             return self.driver.handle().block_on(future);
         }
-        let (give, take) = mpsc::sync_channel(1);
-        self.leave(async move {
+        let (sender, receiver) = mpsc::sync_channel(1);
+        self.spawn_detached(async move {
             future.await;
             // The receiver still exists, because its thread is blocked until this message.
-            let _ = give.send(());
+            let _ = sender.send(());
         });
-        take.recv()
+        receiver
+            .recv()
             .expect("the runtime lives as long as the transport, and the future does not panic");
     }
 
     /// True if reads are distributed over the nodes of a cluster.
-    pub fn is_spread(&self) -> bool {
+    pub fn balances_reads(&self) -> bool {
         !self.readers.is_empty()
     }
 
     /// The destination of a call on `collection` that a leader has to answer.
-    pub fn leader_of(&self, collection: &str) -> Destination {
+    pub fn leader_of(&self, collection: &str) -> CallDestination {
         self.routes.destination(collection, false)
     }
 
     /// The destination of a call that only reads `collection`, outside of transactions.
-    pub fn reader_of(&self, collection: &str) -> Destination {
-        self.routes.destination(collection, self.is_spread())
+    pub fn reader_of(&self, collection: &str) -> CallDestination {
+        self.routes.destination(collection, self.balances_reads())
     }
 
     /// The group of `collection`, if the cluster has several groups and a response has named it.
@@ -299,19 +318,19 @@ impl Transport {
     }
 
     /// The number of addresses.
-    pub fn addresses(&self) -> usize {
+    pub fn address_count(&self) -> usize {
         self.clients.len()
     }
 
     /// The index of the address that calls go to.
-    pub fn at(&self) -> usize {
+    pub fn current_node(&self) -> usize {
         self.current.load(Ordering::Relaxed)
     }
 
     /// Sends further calls to the address after the index `node`, unless another call has already changed the address.
-    pub fn move_on(&self, at: usize) {
-        let next = (at + 1) % self.clients.len();
-        let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
+    pub fn fail_over(&self, node: usize) {
+        let next = (node + 1) % self.clients.len();
+        let _ = self.current.compare_exchange(node, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
     /// Gives futures on this thread the clock of the runtime.
@@ -320,13 +339,13 @@ impl Transport {
     }
 
     /// Starts a task of the runtime.
-    pub fn spawn(&self, task: Act<()>) -> JoinHandle<()> {
+    pub fn spawn(&self, task: BoxedFuture<()>) -> JoinHandle<()> {
         self.driver.handle().spawn(task)
     }
 
     /// Pauses, by the clock of the runtime.
     pub fn pause(&self, length: Duration) {
-        self.wait(async move { sleep(length).await });
+        self.block_on(async move { sleep(length).await });
     }
 
     /// The time, by the clock of the runtime.
@@ -346,12 +365,12 @@ impl Transport {
     }
 
     /// Runs `future` in the background.
-    pub fn leave(&self, future: impl Future<Output = ()> + Send + 'static) {
+    pub fn spawn_detached(&self, future: impl Future<Output = ()> + Send + 'static) {
         self.spawn(Box::pin(future));
     }
 
     /// The error for a call without a response at its deadline.
-    pub fn too_late(&self) -> Error {
+    pub fn timeout_error(&self) -> Error {
         let detail = format!(
             "no response within {} ms; the server may have executed the call",
             self.timeout.as_millis()
@@ -361,31 +380,31 @@ impl Transport {
 }
 
 /// Returns the output of `future`, which `finish` runs to its end.
-pub(super) fn boxed<T: Send + 'static>(
+pub(super) fn run_boxed<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
-    finish: impl FnOnce(Act<()>),
+    finish: impl FnOnce(BoxedFuture<()>),
 ) -> T {
     let output = Arc::new(Mutex::new(None));
-    let given = output.clone();
+    let slot = output.clone();
     finish(Box::pin(async move {
         let output = future.await;
-        *given.lock() = Some(output);
+        *slot.lock() = Some(output);
     }));
     output.lock().take().expect("it has finished")
 }
 
 /// Whether an error is temporary: caused by the connection or the server's current state, and not by the call.
-pub fn is_passing(error: &Error) -> bool {
+pub fn is_transient(error: &Error) -> bool {
     let codes = [Code::Unavailable, Code::NotLeader, Code::RateLimited, Code::Timeout];
     codes.contains(&error.code())
 }
 
 /// The error for a response that ended too early.
-pub fn broken(what: &str) -> Error {
+pub fn truncated_error(what: &str) -> Error {
     Error::new(Code::Unavailable, format!("the connection ended before {what} was complete"))
 }
 
-fn client(connections: &Connections, credentials: Credentials) -> Client {
+fn new_client(connections: &NodeConnections, credentials: Credentials) -> GrpcClient {
     BlockDbClient::with_interceptor(connections.clone(), credentials)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)

@@ -1,24 +1,24 @@
 //! Verified reads from a server. The server sends leaves and proofs. They are checked here, with the keys in
 //! this client's configuration and with the remembered checkpoint of the log.
 
-mod erased;
+mod erasure_search;
 
 use std::sync::Arc;
 
 use blockdb_proto::v1;
 use tonic::Streaming;
 
-use self::erased::Search;
-pub(super) use self::erased::Searched;
+use self::erasure_search::ErasureSearch;
+pub(super) use self::erasure_search::SearchedRange;
 use crate::api::engine::Records;
-use crate::api::leaves::{Opened, VerifiedLeaf, VerifiedLeaves};
+use crate::api::leaves::{VerifiedLeaf, VerifiedLeafRef, VerifiedLeaves};
 use crate::api::operation::proofs::{self, path_between};
 use crate::api::operation::{Control, perform};
 use crate::api::record::Record;
 use crate::api::trust::Trust;
 use crate::client::client::Remote;
 use crate::client::status::error_of;
-use crate::client::transport::{Repeat, calling};
+use crate::client::transport::{RetryPolicy, calling};
 use crate::client::wire;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
@@ -30,39 +30,40 @@ use crate::proof::{
 
 /// Returns the newest revision of a key that the server has, after verifying that it is in the log.
 pub fn get(remote: &Remote, name: &str, key: &str, trust: &Trust) -> Result<Record> {
-    let sent = remote.transport.complete(|transport| {
-        let shared = remote.shared.clone();
+    let response = remote.transport.run_operation(|transport| {
+        let batcher = remote.batcher.clone();
         let collection = name.to_owned();
         let key = key.to_owned();
         let request = v1::ProveRequest { collection, key, ..Default::default() };
-        async move { shared.prove(&transport, request).await }
+        async move { batcher.prove(&transport, request).await }
     })?;
-    let receipt = Receipt::decode(&sent.receipt)?;
+    let receipt = Receipt::decode(&response.receipt)?;
     let proof = TlogProof::parse(&receipt.proof)?;
     // The call waits without a thread for the proof, which can take long, but not for the next steps.
-    let verified = suspension::blocking(|| observe(remote, name, &proof.checkpoint, trust))?;
+    let verified =
+        suspension::blocking(|| verify_checkpoint(remote, name, &proof.checkpoint, trust))?;
     let leaf = decode_leaf(&receipt.leaf)?;
     let is_other = |found: &[u8]| found != key.as_bytes();
     if leaf.key.is_some_and(is_other) || leaf.seq != proof.index {
-        return Err(not_for(key));
+        return Err(wrong_key_error(key));
     }
     proof.verify(&proof::hash_leaf(&receipt.leaf), verified.checkpoint())?;
     let opening = receipt.opening.ok_or_else(|| {
         Error::new(Code::NotFound, format!("the document of {key:?} was erased; its proof remains"))
     })?;
     leaf.check_body(&opening.salt, &opening.body)?;
-    let record = record(name, &leaf, opening.body.into())?
+    let record = record_from_leaf(name, &leaf, opening.body.into())?
         .ok_or_else(|| violation(format!("the server's leaf for {key:?} is not a record")))?;
     // The key can be in the body.
-    if record.key == key { Ok(record) } else { Err(not_for(key)) }
+    if record.key == key { Ok(record) } else { Err(wrong_key_error(key)) }
 }
 
-fn not_for(key: &str) -> Error {
+fn wrong_key_error(key: &str) -> Error {
     violation(format!("the server's proof is not for the record {key:?}"))
 }
 
 /// Verifies a checkpoint that the server sent for this collection's log.
-pub(super) fn observe(
+pub(super) fn verify_checkpoint(
     remote: &Remote,
     name: &str,
     note: &str,
@@ -70,12 +71,14 @@ pub(super) fn observe(
 ) -> Result<Arc<VerifiedCheckpoint>> {
     let origin = Checkpoint::parse_text(Note::parse(note)?.text())?.origin;
     trust.require_log(&origin, name)?;
-    let path = |held: u64, shown: u64| path_between(remote, name, shown.min(held), shown.max(held));
+    let path = |trusted_size: u64, received_size: u64| {
+        path_between(remote, name, received_size.min(trusted_size), received_size.max(trusted_size))
+    };
     Ok(trust.observe(&origin, note, path)?.checkpoint)
 }
 
 /// The record of a leaf with this body, which was checked.
-fn record(name: &str, leaf: &LeafRef<'_>, body: bytes::Bytes) -> Result<Option<Record>> {
+fn record_from_leaf(name: &str, leaf: &LeafRef<'_>, body: bytes::Bytes) -> Result<Option<Record>> {
     if leaf.kind != proof::LeafKind::Record {
         return Ok(None);
     }
@@ -87,7 +90,7 @@ fn record(name: &str, leaf: &LeafRef<'_>, body: bytes::Bytes) -> Result<Option<R
         revision: leaf.revision.unwrap_or(1),
         timestamp: Timestamp::from_micros(leaf.time_us),
         schema: leaf.schema.filter(|version| *version > 0),
-        transaction: leaf.txn.map(crate::api::record::transaction_id),
+        transaction: leaf.txn.map(crate::api::record::format_transaction_id),
         actor: leaf.actor.map(str::to_owned),
         document: Document::from_canonical(body.slice_ref(document))?,
     }))
@@ -103,11 +106,11 @@ pub fn scan(
 ) -> Result<Records> {
     let first_seq = after.map_or(0, |after| after.saturating_add(1));
     // If the call ran again, it would find another end of the log.
-    let scan = suspension::blocking(|| begin_within(remote, name, first_seq, until, trust))?;
+    let scan = suspension::blocking(|| begin_clamped_scan(remote, name, first_seq, until, trust))?;
     let Some(mut scan) = scan else { return Ok(Box::new(std::iter::empty())) };
-    let runs = std::iter::from_fn(move || scan.run(records));
-    Ok(Box::new(runs.flat_map(|run| {
-        let (records, error) = match run {
+    let batches = std::iter::from_fn(move || scan.next_batch(to_records));
+    Ok(Box::new(batches.flat_map(|batch_result| {
+        let (records, error) = match batch_result {
             Ok(records) => (records, None),
             Err(error) => (Vec::new(), Some(error)),
         };
@@ -126,8 +129,8 @@ pub fn leaves(
     if first_seq >= end_seq {
         return Ok(Box::new(std::iter::empty()));
     }
-    let mut scan = begin(remote, name, first_seq, end_seq, trust)?;
-    Ok(Box::new(std::iter::from_fn(move || scan.run(owned))))
+    let mut scan = begin_scan(remote, name, first_seq, end_seq, trust)?;
+    Ok(Box::new(std::iter::from_fn(move || scan.next_batch(to_owned_leaves))))
 }
 
 /// Passes the verified leaves of a range of the log `origin` to `visit`, message by message. The caller must look for the erasures of
@@ -137,12 +140,12 @@ pub(super) fn visit(
     (name, origin): (&str, &str),
     seqs: std::ops::Range<u64>,
     trust: &Arc<Trust>,
-    visit: &mut dyn FnMut(&[Opened<'_>]) -> Result<()>,
+    visit: &mut dyn FnMut(&[VerifiedLeafRef<'_>]) -> Result<()>,
 ) -> Result<()> {
     if seqs.is_empty() {
         return Ok(());
     }
-    let mut scan = begin(remote, name, seqs.start, seqs.end, trust)?;
+    let mut scan = begin_scan(remote, name, seqs.start, seqs.end, trust)?;
     scan.check_same_log(&Checkpoint { origin: origin.to_owned(), ..scan.checkpoint.clone() })?;
     while let Some(message) = scan.fetch()? {
         visit(&scan.verify(&message)?)?;
@@ -151,53 +154,53 @@ pub(super) fn visit(
 }
 
 /// Begins a scan that ends after `until`, or at the end of the log. Returns `None` if this range is empty.
-fn begin_within(
+fn begin_clamped_scan(
     remote: &Remote,
     name: &str,
     first_seq: u64,
     until: Option<u64>,
     trust: &Arc<Trust>,
-) -> Result<Option<Scan>> {
+) -> Result<Option<RemoteLeafScan>> {
     // Only a signed checkpoint shows where the log ends. Otherwise, the server could leave out the last records.
-    let size = newest(remote, name, trust)?.checkpoint().size;
+    let size = fetch_checkpoint(remote, name, trust)?.checkpoint().size;
     let end_seq = until.map_or(size, |until| until.saturating_add(1).min(size));
     if first_seq < end_seq {
-        return begin(remote, name, first_seq, end_seq, trust).map(Some);
+        return begin_scan(remote, name, first_seq, end_seq, trust).map(Some);
     }
     // The server refuses a range that begins after the end of the log.
-    request(remote, name, first_seq, first_seq)?;
+    request_range(remote, name, first_seq, first_seq)?;
     Ok(None)
 }
 
 /// Requests and verifies a checkpoint of the whole log.
-pub(super) fn newest(
+pub(super) fn fetch_checkpoint(
     remote: &Remote,
     name: &str,
     trust: &Trust,
 ) -> Result<Arc<VerifiedCheckpoint>> {
     let checkpoint = proofs::Checkpoint { collection: name.to_owned(), last: false };
     let signed = perform(remote, &checkpoint, &Control::default())?;
-    observe(remote, name, &wire::needed(signed.note, "note")?, trust)
+    verify_checkpoint(remote, name, &wire::needed(signed.note, "note")?, trust)
 }
 
 /// Requests a range that is not empty, and verifies the checkpoint in the first message. The log must contain the range.
-fn begin(
+fn begin_scan(
     remote: &Remote,
     name: &str,
     first_seq: u64,
     end_seq: u64,
     trust: &Arc<Trust>,
-) -> Result<Scan> {
-    let (first, stream) = request(remote, name, first_seq, end_seq)?;
-    let first = first.ok_or_else(|| missing(first_seq))?;
+) -> Result<RemoteLeafScan> {
+    let (first, stream) = request_range(remote, name, first_seq, end_seq)?;
+    let first = first.ok_or_else(|| missing_leaves_error(first_seq))?;
     let note = wire::needed(first.checkpoint.clone(), "checkpoint")?;
-    let observed = suspension::blocking(|| observe(remote, name, &note, trust))?;
+    let observed = suspension::blocking(|| verify_checkpoint(remote, name, &note, trust))?;
     let checkpoint = observed.checkpoint().clone();
     if checkpoint.size < end_seq {
-        return Err(missing(checkpoint.size));
+        return Err(missing_leaves_error(checkpoint.size));
     }
-    Ok(Scan {
-        remote: remote.share(),
+    Ok(RemoteLeafScan {
+        remote: remote.clone_handle(),
         trust: trust.clone(),
         is_paused: false,
         search: None,
@@ -212,32 +215,38 @@ fn begin(
 }
 
 /// Requests a range. Returns the first message, if there is one, and the stream of the others.
-fn request(
+fn request_range(
     remote: &Remote,
     name: &str,
     first_seq: u64,
     end_seq: u64,
 ) -> Result<(Option<v1::ProvenLeaves>, Streaming<v1::ProvenLeaves>)> {
     let request = v1::ProveRangeRequest { collection: name.to_owned(), first_seq, end_seq };
-    let to = remote.transport.leader_of(name);
+    let destination = remote.transport.leader_of(name);
     let prove = calling!(prove_range, request);
-    let mut stream = remote.transport.ask(remote.transport.deadline(), Repeat::Safe, to, prove)?;
-    let (first, stream) = remote.transport.wait(async move { (stream.message().await, stream) });
+    let mut stream = remote.transport.call_blocking(
+        remote.transport.deadline(),
+        RetryPolicy::Idempotent,
+        destination,
+        prove,
+    )?;
+    let (first, stream) =
+        remote.transport.block_on(async move { (stream.message().await, stream) });
     Ok((first.map_err(|status| error_of(&status))?, stream))
 }
 
 /// The records among verified leaves.
-fn records(name: &str, leaves: Vec<Opened<'_>>) -> Result<Vec<Record>> {
+fn to_records(name: &str, leaves: Vec<VerifiedLeafRef<'_>>) -> Result<Vec<Record>> {
     let mut records = Vec::with_capacity(leaves.len());
     for (leaf, opening) in leaves {
         if let Some((_, body)) = opening {
-            records.extend(record(name, &leaf, body.clone())?);
+            records.extend(record_from_leaf(name, &leaf, body.clone())?);
         }
     }
     Ok(records)
 }
 
-fn owned(_: &str, leaves: Vec<Opened<'_>>) -> Result<Vec<VerifiedLeaf>> {
+fn to_owned_leaves(_: &str, leaves: Vec<VerifiedLeafRef<'_>>) -> Result<Vec<VerifiedLeaf>> {
     let leaves = leaves.into_iter().map(|(leaf, opening)| VerifiedLeaf {
         leaf: leaf.to_owned(),
         opening: opening.map(|(salt, body)| (*salt, body.clone())),
@@ -246,12 +255,12 @@ fn owned(_: &str, leaves: Vec<Opened<'_>>) -> Result<Vec<VerifiedLeaf>> {
 }
 
 /// A range of verified leaves, which arrives in several messages.
-struct Scan {
+struct RemoteLeafScan {
     remote: Remote,
     trust: Arc<Trust>,
     /// Whether the stream was closed for a search for erasures, and has to be requested again.
     is_paused: bool,
-    search: Option<Search>,
+    search: Option<ErasureSearch>,
     name: String,
     checkpoint: Checkpoint,
     /// The collection id, which must be the same in all leaves.
@@ -263,9 +272,9 @@ struct Scan {
     message: Option<v1::ProvenLeaves>,
 }
 
-impl Scan {
+impl RemoteLeafScan {
     /// Verifies the leaves of the next message.
-    fn verify<'m>(&mut self, message: &'m v1::ProvenLeaves) -> Result<Vec<Opened<'m>>> {
+    fn verify<'m>(&mut self, message: &'m v1::ProvenLeaves) -> Result<Vec<VerifiedLeafRef<'m>>> {
         if message.first_seq != self.next_seq || message.leaves.is_empty() {
             return Err(violation(format!("leaf {} is missing", self.next_seq)));
         }
@@ -273,7 +282,8 @@ impl Scan {
             return Err(violation(format!("the server sends leaves after {}", self.end_seq - 1)));
         }
         let hashes = batch::hash_leaves(message.leaves.iter().map(|proven| &proven.leaf[..]));
-        let mut opened: Vec<Opened<'m>> = Vec::with_capacity(message.leaves.len());
+        let mut verified_leaves: Vec<VerifiedLeafRef<'m>> =
+            Vec::with_capacity(message.leaves.len());
         for (proven, seq) in message.leaves.iter().zip(self.next_seq..) {
             let leaf = decode_leaf(&proven.leaf)?;
             let collection = *self.collection.get_or_insert(leaf.collection);
@@ -289,9 +299,10 @@ impl Scan {
                 }
                 _ => None,
             };
-            opened.push((leaf, opening));
+            verified_leaves.push((leaf, opening));
         }
-        let with_body = || opened.iter().filter_map(|(leaf, opening)| Some((leaf, (*opening)?)));
+        let with_body =
+            || verified_leaves.iter().filter_map(|(leaf, opening)| Some((leaf, (*opening)?)));
         let commitments =
             batch::commitments(with_body().map(|(_, (salt, body))| (salt, &body[..])));
         for ((leaf, (_, body)), commitment) in with_body().zip(commitments) {
@@ -304,16 +315,16 @@ impl Scan {
         let Checkpoint { size, root, .. } = &self.checkpoint;
         proof::verify_range(self.next_seq, &hashes, *size, &range, root)?;
         self.next_seq += hashes.len() as u64;
-        Ok(opened)
+        Ok(verified_leaves)
     }
 
     /// Requests another range of the same log.
-    fn again(&self, first_seq: u64, end_seq: u64) -> Result<Scan> {
+    fn reopen(&self, first_seq: u64, end_seq: u64) -> Result<RemoteLeafScan> {
         let scan = suspension::blocking(|| {
-            begin(&self.remote, &self.name, first_seq, end_seq, &self.trust)
+            begin_scan(&self.remote, &self.name, first_seq, end_seq, &self.trust)
         })?;
         self.check_same_log(&scan.checkpoint)?;
-        Ok(Scan { collection: self.collection, ..scan })
+        Ok(RemoteLeafScan { collection: self.collection, ..scan })
     }
 
     fn check_same_log(&self, checkpoint: &Checkpoint) -> Result<()> {
@@ -329,7 +340,7 @@ impl Scan {
 
     fn fetch(&mut self) -> Result<Option<v1::ProvenLeaves>> {
         if self.is_paused && self.message.is_none() && self.next_seq < self.end_seq {
-            *self = self.again(self.next_seq, self.end_seq)?;
+            *self = self.reopen(self.next_seq, self.end_seq)?;
         }
         if let Some(message) = self.message.take() {
             return Ok(Some(message));
@@ -337,22 +348,22 @@ impl Scan {
         let stream = self.stream.take().filter(|_| self.next_seq < self.end_seq);
         let Some(mut stream) = stream else { return Ok(None) };
         let (message, stream) =
-            self.remote.transport.wait(async move { (stream.message().await, stream) });
+            self.remote.transport.block_on(async move { (stream.message().await, stream) });
         let message = message.map_err(|status| error_of(&status))?;
-        let message = message.ok_or_else(|| missing(self.next_seq))?;
+        let message = message.ok_or_else(|| missing_leaves_error(self.next_seq))?;
         self.stream = Some(stream);
         Ok(Some(message))
     }
 
     /// Returns the content of the next message, as read by `read`. Returns nothing more after an error.
-    fn run<T>(
+    fn next_batch<T>(
         &mut self,
-        read: impl FnOnce(&str, Vec<Opened<'_>>) -> Result<Vec<T>>,
+        read: impl FnOnce(&str, Vec<VerifiedLeafRef<'_>>) -> Result<Vec<T>>,
     ) -> Option<Result<Vec<T>>> {
         let message = self.fetch().transpose()?;
-        let run = message.and_then(|message| {
+        let batch_result = message.and_then(|message| {
             let leaves = self.verify(&message)?;
-            if suspension::blocking(|| self.explain(&leaves))? {
+            if suspension::blocking(|| self.check_missing_documents(&leaves))? {
                 return read(&self.name, leaves);
             }
             // The next call continues the search for this message.
@@ -361,15 +372,15 @@ impl Scan {
             self.message = Some(message);
             Ok(Vec::new())
         });
-        if run.is_err() {
+        if batch_result.is_err() {
             self.stream = None;
             self.is_paused = false;
         }
-        Some(run)
+        Some(batch_result)
     }
 }
 
-fn missing(seq: u64) -> Error {
+fn missing_leaves_error(seq: u64) -> Error {
     violation(format!("the leaves from {seq} on are missing"))
 }
 

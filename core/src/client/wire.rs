@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::api::find::FindQuery;
 use crate::api::info::BlockInfo;
-use crate::api::place::{Event, LogBound, Place};
+use crate::api::position::{Event, LogBound, LogPosition};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
@@ -15,9 +15,9 @@ use crate::api::transaction::WrittenInfo;
 use crate::document::{Document, Object, Timestamp};
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::supervision;
+use crate::legacy_messages;
 use crate::proof::Hash;
-use crate::query::{Tally, Warning};
-use crate::released;
+use crate::query::{QueryWarnings, Warning};
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
 
@@ -34,7 +34,7 @@ pub fn document(document: &Document) -> v1::Document {
 
 /// Converts an object, as a document.
 pub fn object(object: &Object) -> Result<v1::Document> {
-    Document::from_value(object).map(|made| document(&made))
+    Document::from_value(object).map(|encoded| document(&encoded))
 }
 
 /// Reads a document in CBOR or JSON.
@@ -124,10 +124,10 @@ pub fn place(bound: LogBound) -> Option<v1::Place> {
     use v1::place::Place::{Seq, TimeUs};
     let (place, record) = match bound {
         LogBound::Open => return None,
-        LogBound::Place(Place::Seq(seq)) => (Seq(seq), None),
-        LogBound::Place(Place::Time(time)) => (TimeUs(time.micros()), None),
+        LogBound::Place(LogPosition::Seq(seq)) => (Seq(seq), None),
+        LogBound::Place(LogPosition::Time(time)) => (TimeUs(time.micros()), None),
         LogBound::Record { seq, .. } => (Seq(seq), Some(bound.to_string())),
-        LogBound::Event(mark) => (Seq(mark.seq), Some(bound.to_string())),
+        LogBound::Event(feed_position) => (Seq(feed_position.seq), Some(bound.to_string())),
     };
     Some(v1::Place { place: Some(place), record })
 }
@@ -139,8 +139,8 @@ pub fn read_place(place: Option<v1::Place>) -> Result<LogBound> {
         return LogBound::parse(&record);
     }
     let place = place.map(|place| match place {
-        v1::place::Place::Seq(seq) => Place::Seq(seq),
-        v1::place::Place::TimeUs(time_us) => Place::Time(Timestamp::from_micros(time_us)),
+        v1::place::Place::Seq(seq) => LogPosition::Seq(seq),
+        v1::place::Place::TimeUs(time_us) => LogPosition::Time(Timestamp::from_micros(time_us)),
     });
     Ok(LogBound::from(place))
 }
@@ -196,12 +196,12 @@ pub fn query(name: &str, query: &FindQuery, transaction: Option<&str>) -> Result
         transaction: transaction.map(str::to_owned),
         as_of: place(query.as_of),
         all_revisions: query.all_revisions,
-        count_left_out: query.tally.is_some(),
+        count_left_out: query.warnings.is_some(),
     })
 }
 
 /// Takes the warnings of a query, for a response.
-pub fn left_out(tally: &Tally) -> Vec<v1::LeftOut> {
+pub fn left_out(warnings: &QueryWarnings) -> Vec<v1::LeftOut> {
     let write = |Warning { code, field, count, is_exact, message, since, until }| v1::LeftOut {
         code,
         field,
@@ -211,11 +211,11 @@ pub fn left_out(tally: &Tally) -> Vec<v1::LeftOut> {
         since,
         until,
     };
-    tally.take().into_iter().map(write).collect()
+    warnings.take().into_iter().map(write).collect()
 }
 
 /// Adds the warnings of a response to those that the caller collects.
-pub(super) fn read_left_out(entries: Vec<v1::LeftOut>, tally: Option<&Tally>) {
+pub(super) fn read_warnings(entries: Vec<v1::LeftOut>, warnings: Option<&QueryWarnings>) {
     let read = |v1::LeftOut { code, field, count, is_exact, message, since, until }| Warning {
         code,
         field,
@@ -225,8 +225,8 @@ pub(super) fn read_left_out(entries: Vec<v1::LeftOut>, tally: Option<&Tally>) {
         since,
         until,
     };
-    if let Some(tally) = tally {
-        tally.add(entries.into_iter().map(read));
+    if let Some(warnings) = warnings {
+        warnings.add(entries.into_iter().map(read));
     }
 }
 
@@ -311,7 +311,7 @@ pub fn read_bulk(result: v1::BulkResult) -> BulkResult {
         let code = Code::parse(&error.code).unwrap_or(Code::Internal);
         let reason = match &error.reason {
             Some(word) => Reason::parse(word),
-            None => released::reason(code, &error.detail),
+            None => legacy_messages::infer_reason(code, &error.detail),
         };
         BulkError { index: error.index, code, reason, detail: error.detail }
     });
@@ -345,8 +345,8 @@ pub fn hashes(hashes: &[Hash]) -> Vec<Bytes> {
 
 /// Reads hashes.
 pub fn read_hashes(hashes: &[Bytes]) -> Result<Vec<Hash>> {
-    let wrong = || Error::new(Code::IntegrityViolation, "a hash must have 32 bytes");
-    hashes.iter().map(|hash| Hash::try_from(&hash[..]).map_err(|_| wrong())).collect()
+    let wrong_length = || Error::new(Code::IntegrityViolation, "a hash must have 32 bytes");
+    hashes.iter().map(|hash| Hash::try_from(&hash[..]).map_err(|_| wrong_length())).collect()
 }
 
 /// Serializes a value as JSON.

@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::collection::index::{IndexDescriptor, IndexOptions};
 use crate::collection::name::validate_name_of;
-use crate::collection::{CollectionOptions, Settings};
+use crate::collection::{CollectionOptions, CollectionSettings};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::INDEXES_MAX;
 use crate::query::words::WordFields;
 use crate::query::{FieldPath, IndexFields};
-use crate::schema::similar::is_near;
-use crate::schema::{DeclaredFields, Lookup};
+use crate::schema::similar::is_similar_name;
+use crate::schema::{DeclaredFields, FieldLookup};
 
 /// An index in the declaration of a collection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -93,7 +93,7 @@ impl CollectionOptions {
     pub fn model<T: DeserializeOwned>(mut self) -> Self {
         let mut fields = None;
         // This always fails, because there is no value to read.
-        let _ = T::deserialize(FieldNames(&mut fields));
+        let _ = T::deserialize(FieldNameCollector(&mut fields));
         self.model_fields = fields;
         self
     }
@@ -107,35 +107,35 @@ impl CollectionOptions {
     }
 
     /// Refuses invalid indexes, and names that the model, the schema, the indexes and the settings do not agree on.
-    pub(crate) fn check_names(&self, settings: &Settings) -> Result<()> {
+    pub(crate) fn check_names(&self, settings: &CollectionSettings) -> Result<()> {
         if self.indexes.is_empty() && self.model_fields.is_none() {
             return Ok(());
         }
-        let names = Names {
+        let names = KnownFields {
             model: self.model_fields.as_deref(),
-            schema: self.schema.as_ref().map(DeclaredFields::of),
+            schema: self.schema.as_ref().map(DeclaredFields::from_schema),
         };
         names.check_model()?;
 
         check_limit("the number of indexes of a collection", self.indexes.len(), INDEXES_MAX)?;
         for (position, index) in self.indexes.iter().enumerate() {
-            let user = format!("index {:?}", index.name);
+            let used_by = format!("index {:?}", index.name);
             if self.indexes[..position].iter().any(|earlier| earlier.name == index.name) {
-                return Err(Error::invalid(format!("{user} is declared twice")));
+                return Err(Error::invalid(format!("{used_by} is declared twice")));
             }
-            for path in index.check().map_err(|error| error.within(&user))? {
-                names.check(&user, &path, Need::Stored)?;
+            for path in index.check().map_err(|error| error.within(&used_by))? {
+                names.check(&used_by, &path, FieldRequirement::Declared)?;
             }
         }
 
-        for (setting, field, need) in [
-            ("key_field", &settings.key_field, Need::Stored),
-            ("ended_field", &settings.ended_field, Need::Possible),
-            ("time_field", &settings.time_field, Need::Possible),
+        for (setting, field, requirement) in [
+            ("key_field", &settings.key_field, FieldRequirement::Declared),
+            ("ended_field", &settings.ended_field, FieldRequirement::Allowed),
+            ("time_field", &settings.time_field, FieldRequirement::Allowed),
         ] {
             // Earlier versions accepted every text as the key field.
             if let Some(Ok(path)) = field.as_deref().map(FieldPath::parse) {
-                names.check(setting, &path, need)?;
+                names.check(setting, &path, requirement)?;
             }
         }
         Ok(())
@@ -144,40 +144,40 @@ impl CollectionOptions {
 
 /// How strictly the field of an index or a setting is checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Need {
+enum FieldRequirement {
     /// The model or the schema must have the field, if there is a model.
-    Stored,
+    Declared,
     /// Other programs may write the field, so only a forbidden or misspelt name is refused.
-    Possible,
+    Allowed,
 }
 
 /// The fields that a declaration knows.
-struct Names<'a> {
+struct KnownFields<'a> {
     model: Option<&'a [String]>,
     schema: Option<DeclaredFields<'a>>,
 }
 
-impl Names<'_> {
-    fn in_schema(&self, path: &[&str]) -> Option<Lookup> {
+impl KnownFields<'_> {
+    fn in_schema(&self, path: &[&str]) -> Option<FieldLookup> {
         self.schema.as_ref().map(|schema| schema.look_up(path))
     }
 
-    fn in_model(&self, path: &[&str]) -> Option<Lookup> {
-        self.model.map(|model| look_up(model, path))
+    fn in_model(&self, path: &[&str]) -> Option<FieldLookup> {
+        self.model.map(|model| look_up_in_model(model, path))
     }
 
     /// Refuses a field of the model that the schema forbids, or has under another spelling.
     fn check_model(&self) -> Result<()> {
         for field in self.model.unwrap_or_default() {
             let path: Vec<&str> = field.split('.').collect();
-            let Some(Lookup::Unknown { is_forbidden, similar }) = self.in_schema(&path) else {
+            let Some(FieldLookup::Unknown { is_forbidden, similar }) = self.in_schema(&path) else {
                 continue;
             };
             // The model can have both spellings on purpose.
-            let is_own = |name: &String| {
-                self.in_model(&Vec::from_iter(name.split('.'))) == Some(Lookup::Known)
+            let is_in_model = |name: &String| {
+                self.in_model(&Vec::from_iter(name.split('.'))) == Some(FieldLookup::Known)
             };
-            let similar = similar.filter(|name| !is_own(name));
+            let similar = similar.filter(|name| !is_in_model(name));
             if is_forbidden || similar.is_some() {
                 return Err(unknown_field("the model", field, "the schema", similar));
             }
@@ -186,20 +186,22 @@ impl Names<'_> {
     }
 
     /// Refuses a field of an index or a setting that no document of the program can have.
-    fn check(&self, user: &str, path: &FieldPath, need: Need) -> Result<()> {
+    fn check(&self, used_by: &str, path: &FieldPath, requirement: FieldRequirement) -> Result<()> {
         let names: Vec<&str> = path.names().collect();
-        let refuse = |owner, similar| Err(unknown_field(user, &names.join("."), owner, similar));
+        let refuse = |missing_in, similar| {
+            Err(unknown_field(used_by, &names.join("."), missing_in, similar))
+        };
         match (self.in_model(&names), self.in_schema(&names)) {
-            (_, Some(Lookup::Unknown { is_forbidden: true, similar })) => {
+            (_, Some(FieldLookup::Unknown { is_forbidden: true, similar })) => {
                 refuse("the schema", similar)
             }
-            (Some(Lookup::Known), _) | (_, Some(Lookup::Known)) => Ok(()),
-            (Some(Lookup::Unknown { similar, .. }), _)
-                if similar.is_some() || need == Need::Stored =>
+            (Some(FieldLookup::Known), _) | (_, Some(FieldLookup::Known)) => Ok(()),
+            (Some(FieldLookup::Unknown { similar, .. }), _)
+                if similar.is_some() || requirement == FieldRequirement::Declared =>
             {
                 refuse("the model", similar)
             }
-            (_, Some(Lookup::Unknown { similar: Some(similar), .. })) => {
+            (_, Some(FieldLookup::Unknown { similar: Some(similar), .. })) => {
                 refuse("the schema", Some(similar))
             }
             _ => Ok(()),
@@ -207,16 +209,18 @@ impl Names<'_> {
     }
 }
 
-fn unknown_field(user: &str, field: &str, owner: &str, similar: Option<String>) -> Error {
+fn unknown_field(used_by: &str, field: &str, missing_in: &str, similar: Option<String>) -> Error {
     let advice = match similar {
         Some(similar) => format!("did you mean {similar:?}?"),
-        None => format!("use the name under which the field is stored, or add it to {owner}"),
+        None => format!("use the name under which the field is stored, or add it to {missing_in}"),
     };
-    Error::invalid(format!("{user} names the field {field:?}, which {owner} lacks; {advice}"))
+    Error::invalid(format!(
+        "{used_by} names the field {field:?}, which {missing_in} lacks; {advice}"
+    ))
 }
 
 /// Looks for the field with the names `path` among the dotted paths of a model.
-fn look_up(model: &[String], path: &[&str]) -> Lookup {
+fn look_up_in_model(model: &[String], path: &[&str]) -> FieldLookup {
     let mut candidates: Vec<Vec<&str>> = model.iter().map(|it| it.split('.').collect()).collect();
     // A dot in a name also separates two names, as in queries.
     let path: Vec<&str> = path.iter().flat_map(|name| name.split('.')).collect();
@@ -227,19 +231,19 @@ fn look_up(model: &[String], path: &[&str]) -> Lookup {
             break;
         }
         if !siblings.contains(name) {
-            let similar = siblings.into_iter().find(|sibling| is_near(sibling, name));
+            let similar = siblings.into_iter().find(|sibling| is_similar_name(sibling, name));
             let similar = similar.map(|sibling| [&path[..depth], &[sibling]].concat().join("."));
-            return Lookup::Unknown { is_forbidden: false, similar };
+            return FieldLookup::Unknown { is_forbidden: false, similar };
         }
         candidates.retain(|it| it.get(depth) == Some(name));
     }
-    Lookup::Known
+    FieldLookup::Known
 }
 
 /// A deserializer without data. It only records the field names of the struct that is deserialized.
-struct FieldNames<'a>(&'a mut Option<Vec<String>>);
+struct FieldNameCollector<'a>(&'a mut Option<Vec<String>>);
 
-impl<'de> Deserializer<'de> for FieldNames<'_> {
+impl<'de> Deserializer<'de> for FieldNameCollector<'_> {
     type Error = de::value::Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
@@ -269,11 +273,11 @@ mod tests {
     use crate::document::Document;
 
     /// The error of a declaration with an index on `field`, or "accepted".
-    fn verdict(model: Option<&[&str]>, schema: Option<Document>, field: &str) -> String {
+    fn check_declaration(model: Option<&[&str]>, schema: Option<Document>, field: &str) -> String {
         let mut options = CollectionOptions::new().index("i", &[field], IndexOptions::default());
         options.model_fields = model.map(|it| it.iter().map(|name| name.to_string()).collect());
         options.schema = schema.map(|schema| schema.to_object());
-        let checked = options.check_names(&Settings::default());
+        let checked = options.check_names(&CollectionSettings::default());
         checked.map_or_else(|error| error.detail().to_owned(), |()| "accepted".to_owned())
     }
 
@@ -283,7 +287,7 @@ mod tests {
         for field in
             ["-requestId", "payer", "payer.city", "extra.a.b", "$number(requestId)", "$actor"]
         {
-            assert_eq!(verdict(model, None, field), "accepted", "{field}");
+            assert_eq!(check_declaration(model, None, field), "accepted", "{field}");
         }
         for (field, advice) in [
             ("request_id", "did you mean \"requestId\"?"),
@@ -291,7 +295,7 @@ mod tests {
             ("payer.zip", "add it to the model"),
             ("requestId,-extra", "add it to the model"),
         ] {
-            let verdict = verdict(model, None, field);
+            let verdict = check_declaration(model, None, field);
             assert!(verdict.ends_with(advice), "{field}: {verdict}");
         }
     }
@@ -305,17 +309,21 @@ mod tests {
                 "$defs": { "line": { "properties": { "price": {} }, "additionalProperties": false } },
             })
         };
-        assert_eq!(verdict(None, schema(true), "other"), "accepted");
-        assert_eq!(verdict(None, schema(false), "lines.price"), "accepted");
-        assert!(verdict(None, schema(true), "stauts").ends_with("did you mean \"status\"?"));
-        assert!(verdict(None, schema(false), "other").ends_with("add it to the schema"));
-        assert!(verdict(None, schema(true), "lines.count").ends_with("add it to the schema"));
+        assert_eq!(check_declaration(None, schema(true), "other"), "accepted");
+        assert_eq!(check_declaration(None, schema(false), "lines.price"), "accepted");
+        assert!(
+            check_declaration(None, schema(true), "stauts").ends_with("did you mean \"status\"?")
+        );
+        assert!(check_declaration(None, schema(false), "other").ends_with("add it to the schema"));
+        assert!(
+            check_declaration(None, schema(true), "lines.count").ends_with("add it to the schema")
+        );
     }
 
     #[test]
     fn the_model_and_the_schema_must_spell_a_field_alike() {
         let schema = || Some(doc! { "properties": { "user_id": {} } });
-        let verdict = |model: &[&str]| verdict(Some(model), schema(), "$actor");
+        let verdict = |model: &[&str]| check_declaration(Some(model), schema(), "$actor");
         assert!(verdict(&["userId"]).starts_with("the model names the field \"userId\""));
         assert_eq!(verdict(&["userId", "user_id", "note"]), "accepted");
     }

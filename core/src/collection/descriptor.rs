@@ -2,7 +2,7 @@
 //! `collection/<uuid>`. Each administrative operation appends the whole descriptor as the next
 //! revision.
 
-use crate::collection::{CollectionId, IndexDescriptor, Settings};
+use crate::collection::{CollectionId, CollectionSettings, IndexDescriptor};
 use crate::disk::fields::Field;
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
@@ -10,7 +10,7 @@ use crate::proof::answer::Definition;
 
 /// The lifecycle state of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Status {
+pub enum CollectionStatus {
     /// In use.
     Live,
     /// Hidden. The name can be used again. Documents, tables and indexes are still on disk.
@@ -26,32 +26,35 @@ pub enum Status {
     Moved,
 }
 
-impl Status {
+impl CollectionStatus {
     /// The value in the system record.
     pub fn as_str(self) -> &'static str {
         match self {
-            Status::Live => "live",
-            Status::Dropped => "dropped",
-            Status::Purged => "purged",
-            Status::Arriving => "arriving",
-            Status::Leaving => "leaving",
-            Status::Moved => "moved",
+            CollectionStatus::Live => "live",
+            CollectionStatus::Dropped => "dropped",
+            CollectionStatus::Purged => "purged",
+            CollectionStatus::Arriving => "arriving",
+            CollectionStatus::Leaving => "leaving",
+            CollectionStatus::Moved => "moved",
         }
     }
 
     /// Whether the collection belongs to this group, and to no other one.
-    pub fn is_own(self) -> bool {
-        matches!(self, Status::Live | Status::Dropped | Status::Purged)
+    pub fn is_owned_here(self) -> bool {
+        matches!(
+            self,
+            CollectionStatus::Live | CollectionStatus::Dropped | CollectionStatus::Purged
+        )
     }
 
     /// Whether this group has all leaves of the collection.
-    pub fn is_complete(self) -> bool {
-        self.is_own() || self == Status::Leaving
+    pub fn has_all_leaves(self) -> bool {
+        self.is_owned_here() || self == CollectionStatus::Leaving
     }
 
     /// Whether its documents and tables have been deleted or are being deleted.
-    pub fn is_emptied(self) -> bool {
-        matches!(self, Status::Purged | Status::Moved)
+    pub fn is_data_deleted(self) -> bool {
+        matches!(self, CollectionStatus::Purged | CollectionStatus::Moved)
     }
 }
 
@@ -80,15 +83,15 @@ pub struct Descriptor {
     /// The number of earlier logs with this name, from dropped collections. After a restore or a recovery it is
     /// taken from the clock in milliseconds, so that it exceeds the number of all logs that may
     /// have existed since the backup.
-    pub predecessors: u64,
+    pub predecessor_count: u64,
     /// The lifecycle state.
-    pub status: Status,
+    pub status: CollectionStatus,
     /// The time of creation, in microseconds since the epoch.
     pub created_us: i64,
     /// The authenticated principal that created it.
     pub created_by: Option<String>,
     /// The settings.
-    pub settings: Settings,
+    pub settings: CollectionSettings,
     /// The final state; present after a drop.
     pub tombstone: Option<Tombstone>,
     /// The schema for new documents. Earlier versions are in earlier revisions of the record.
@@ -98,10 +101,10 @@ pub struct Descriptor {
     /// The number of the next index.
     pub next_index_id: u32,
     /// The legal holds.
-    pub holds: Vec<Hold>,
+    pub holds: Vec<LegalHold>,
     /// The position of the newest leaf with a postponed erasure that is not complete (`shard/erasure/postponed.rs`).
-    pub postponed_seq: Option<u64>,
-    /// The position of the leaf that begins this log, if the recovery of a group has added it (`shard/incarnation/renewal.rs`). It stays
+    pub postponed_erasure_seq: Option<u64>,
+    /// The position of the leaf that begins this log, if the recovery of a group has added it (`shard/log_generation/forced_recovery.rs`). It stays
     /// known when the collection moves.
     pub recovered_seq: Option<u64>,
     /// The log generation before the first recovery since the collection was created or restored.
@@ -115,7 +118,7 @@ pub struct Descriptor {
 
 /// A legal hold: records that nobody may erase until it is released. Without keys and filter, it covers all records.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Hold {
+pub struct LegalHold {
     /// The name, unique within the collection.
     pub name: String,
     /// Keys whose records are covered. Empty if keys are personal, because the descriptor is never erased.
@@ -128,7 +131,7 @@ pub struct Hold {
     pub set_us: i64,
 }
 
-impl Hold {
+impl LegalHold {
     /// The object in a collection's descriptor. It is also part of the leaf that records the hold.
     pub fn to_object(&self) -> Object {
         let mut object = Object::new();
@@ -153,7 +156,7 @@ impl Hold {
         self.keys.is_empty() && self.seqs.is_empty() && self.filter.is_none()
     }
 
-    /// Reads the form of [`Hold::to_object`].
+    /// Reads the form of [`LegalHold::to_object`].
     pub fn from_object(object: &Object) -> Result<Self> {
         let keys = match object.get("keys") {
             None => Vec::new(),
@@ -176,9 +179,9 @@ impl Hold {
             Some(Value::Object(filter)) => Some(filter.clone()),
             Some(_) => return Err(malformed("filter")),
         };
-        let name = text(object, "name")?.to_owned();
-        let set_us = time(object, "set_at")?;
-        Ok(Hold { name, keys, seqs, filter, set_us })
+        let name = text_field(object, "name")?.to_owned();
+        let set_us = time_field_us(object, "set_at")?;
+        Ok(LegalHold { name, keys, seqs, filter, set_us })
     }
 }
 
@@ -207,7 +210,7 @@ pub struct SchemaVersion {
 
 const KEY_PREFIX: &str = "collection/";
 /// The field of the settings that contains the legal holds.
-pub const HOLDS: &str = "legal_holds";
+pub const LEGAL_HOLDS_FIELD: &str = "legal_holds";
 
 impl Descriptor {
     /// The key of the system record.
@@ -225,15 +228,15 @@ impl Descriptor {
         let mut object = Object::new();
         object.insert("id", Value::String(self.id.to_string()));
         object.insert("name", Value::String(self.name.clone()));
-        if self.predecessors > 0 {
-            object.insert("predecessors", Value::Int(self.predecessors as i64));
+        if self.predecessor_count > 0 {
+            object.insert("predecessors", Value::Int(self.predecessor_count as i64));
         }
         object.insert("status", Value::String(self.status.as_str().to_owned()));
         object.insert("created_at", Value::Timestamp(Timestamp::from_micros(self.created_us)));
         if let Some(by) = &self.created_by {
             object.insert("created_by", Value::String(by.clone()));
         }
-        object.insert("settings", Value::Object(self.rules()));
+        object.insert("settings", Value::Object(self.settings_with_holds()));
         if self.settings.provable {
             object.insert("provable", true);
         }
@@ -253,14 +256,14 @@ impl Descriptor {
             object.insert("import_secret", profile.secret.as_str());
         }
         object.extend(self.journal.as_deref().map(|name| ("journal", name)));
-        if let Some(seq) = self.postponed_seq {
+        if let Some(seq) = self.postponed_erasure_seq {
             object.insert("postponed_erasure", Value::Int(seq as i64));
         }
         if let Some(seq) = self.recovered_seq {
             object.insert("recovered", Value::Int(seq as i64));
         }
-        if let Some(incarnation) = self.recovered_from {
-            object.insert("recovered_from", Value::Int(incarnation as i64));
+        if let Some(generation) = self.recovered_from {
+            object.insert("recovered_from", Value::Int(generation as i64));
         }
         if let Some(tombstone) = &self.tombstone {
             let dropped = Timestamp::from_micros(tombstone.dropped_us);
@@ -280,26 +283,26 @@ impl Descriptor {
         };
         let optional = |name| object.get(name).and_then(Value::as_str).map(str::to_owned);
         let [time_field, time_format, time_zone] = super::settings::TIME_SETTINGS.map(optional);
-        let status = match text(&object, "status")? {
-            "live" => Status::Live,
-            "dropped" => Status::Dropped,
-            "purged" => Status::Purged,
-            "arriving" => Status::Arriving,
-            "leaving" => Status::Leaving,
-            "moved" => Status::Moved,
+        let status = match text_field(&object, "status")? {
+            "live" => CollectionStatus::Live,
+            "dropped" => CollectionStatus::Dropped,
+            "purged" => CollectionStatus::Purged,
+            "arriving" => CollectionStatus::Arriving,
+            "leaving" => CollectionStatus::Leaving,
+            "moved" => CollectionStatus::Moved,
             _ => return Err(malformed("status")),
         };
         Ok(Descriptor {
-            id: CollectionId::parse(text(&object, "id")?).ok_or_else(|| malformed("id"))?,
-            name: text(&object, "name")?.to_owned(),
-            predecessors: number(&object, "predecessors")?,
+            id: CollectionId::parse(text_field(&object, "id")?).ok_or_else(|| malformed("id"))?,
+            name: text_field(&object, "name")?.to_owned(),
+            predecessor_count: number_field(&object, "predecessors")?,
             status,
-            created_us: time(&object, "created_at")?,
+            created_us: time_field_us(&object, "created_at")?,
             created_by: match object.get("created_by") {
                 None => None,
-                Some(_) => Some(text(&object, "created_by")?.to_owned()),
+                Some(_) => Some(text_field(&object, "created_by")?.to_owned()),
             },
-            settings: Settings {
+            settings: CollectionSettings {
                 provable: object.get("provable") == Some(&Value::Bool(true)),
                 time_field,
                 time_format,
@@ -307,7 +310,9 @@ impl Descriptor {
                 ..settings
             },
             tombstone: match status {
-                Status::Dropped | Status::Purged => Some(tombstone(&object)?),
+                CollectionStatus::Dropped | CollectionStatus::Purged => {
+                    Some(parse_tombstone(&object)?)
+                }
                 _ => None,
             },
             schema: match object.get("schema") {
@@ -317,15 +322,18 @@ impl Descriptor {
             },
             indexes: match object.get("indexes") {
                 None => Vec::new(),
-                Some(Value::Array(indexes)) => indexes.iter().map(index).collect::<Result<_>>()?,
+                Some(Value::Array(indexes)) => {
+                    indexes.iter().map(parse_index).collect::<Result<_>>()?
+                }
                 Some(_) => return Err(malformed("indexes")),
             },
-            next_index_id: u32::try_from(number(&object, "next_index_id")?)
+            next_index_id: u32::try_from(number_field(&object, "next_index_id")?)
                 .map_err(|_| malformed("next_index_id"))?,
             holds,
-            postponed_seq: Some(number(&object, "postponed_erasure")?).filter(|seq| *seq > 0),
-            recovered_seq: Some(number(&object, "recovered")?).filter(|seq| *seq > 0),
-            recovered_from: Some(number(&object, "recovered_from")?).filter(|it| *it > 0),
+            postponed_erasure_seq: Some(number_field(&object, "postponed_erasure")?)
+                .filter(|seq| *seq > 0),
+            recovered_seq: Some(number_field(&object, "recovered")?).filter(|seq| *seq > 0),
+            recovered_from: Some(number_field(&object, "recovered_from")?).filter(|it| *it > 0),
             journal: optional("journal"),
             import_profile: (optional("import_profile").zip(optional("import_secret")))
                 .map(|(text, secret)| ImportProfile { text, secret }),
@@ -333,36 +341,36 @@ impl Descriptor {
     }
 
     /// The settings with the legal holds. It is also the body of the leaf that records a change of them.
-    pub fn rules(&self) -> Object {
+    pub fn settings_with_holds(&self) -> Object {
         let mut rules = self.settings.to_object();
         if !self.holds.is_empty() {
             // Older programs refuse a setting that they do not know, instead of ignoring the holds.
             let holds = self.holds.iter().map(|hold| Value::Object(hold.to_object()));
-            rules.insert(HOLDS, Value::Array(holds.collect()));
+            rules.insert(LEGAL_HOLDS_FIELD, Value::Array(holds.collect()));
         }
         rules
     }
 
     /// Whether the hourly round of expiry may have to erase records of this collection.
     pub fn awaits_expiry(&self) -> bool {
-        self.status == Status::Live
-            && (self.settings.retain_max_days > 0 || self.postponed_seq.is_some())
+        self.status == CollectionStatus::Live
+            && (self.settings.retain_max_days > 0 || self.postponed_erasure_seq.is_some())
     }
 
     /// The number of this log among all logs with the same name, starting at 1.
-    pub fn incarnation(&self) -> u64 {
-        self.predecessors.saturating_add(1)
+    pub fn log_generation(&self) -> u64 {
+        self.predecessor_count.saturating_add(1)
     }
 
     /// The log generation with which the collection was created or restored. A recovery does not change it.
-    pub fn lineage(&self) -> u64 {
-        self.recovered_from.unwrap_or(self.incarnation())
+    pub fn base_generation(&self) -> u64 {
+        self.recovered_from.unwrap_or(self.log_generation())
     }
 
     /// The last part of the log's origin: the name, followed by `~` and the log generation if earlier logs had the
     /// same name. Collection names never contain `~`.
     pub fn log_name(&self) -> String {
-        match self.incarnation() {
+        match self.log_generation() {
             1 => self.name.clone(),
             number => format!("{}~{number}", self.name),
         }
@@ -370,20 +378,20 @@ impl Descriptor {
 
     /// Adjusts the indexes after a restore has truncated the ledger at `end_seq`. All later records
     /// are indexed when they are written.
-    pub fn cut_indexes(&mut self, end_seq: u64) {
+    pub fn truncate_indexes(&mut self, end_seq: u64) {
         for index in &mut self.indexes {
             index.since_seq = index.since_seq.min(end_seq);
         }
     }
 
     /// The maps that the collection must have: that of its keys, and those of its provable indexes.
-    pub fn maps(&self) -> Result<Vec<Definition>> {
-        if !self.settings.provable || self.status != Status::Live {
+    pub fn map_definitions(&self) -> Result<Vec<Definition>> {
+        if !self.settings.provable || self.status != CollectionStatus::Live {
             return Ok(Vec::new());
         }
         let mut maps = vec![Definition::default()];
         for index in self.indexes.iter().filter(|index| index.is_ready()) {
-            let new = index.definition()?.filter(|map| !maps.contains(map));
+            let new = index.map_definition()?.filter(|map| !maps.contains(map));
             maps.extend(new);
         }
         Ok(maps)
@@ -439,26 +447,28 @@ impl SchemaVersion {
             _ => return Err(malformed("source")),
         };
         let version = version.ok_or_else(|| malformed("version"))?;
-        Ok(SchemaVersion { version, set_us: time(object, "set_at")?, source })
+        Ok(SchemaVersion { version, set_us: time_field_us(object, "set_at")?, source })
     }
 }
 
-fn settings_and_holds(object: &Object) -> Result<(Settings, Vec<Hold>)> {
-    let Some(holds) = object.get(HOLDS) else {
-        return Ok((Settings::from_object(object)?, Vec::new()));
+fn settings_and_holds(object: &Object) -> Result<(CollectionSettings, Vec<LegalHold>)> {
+    let Some(holds) = object.get(LEGAL_HOLDS_FIELD) else {
+        return Ok((CollectionSettings::from_object(object)?, Vec::new()));
     };
-    let Value::Array(holds) = holds else { return Err(malformed(HOLDS)) };
-    let hold = |hold: &Value| Hold::from_object(hold.as_object().ok_or_else(|| malformed(HOLDS))?);
+    let Value::Array(holds) = holds else { return Err(malformed(LEGAL_HOLDS_FIELD)) };
+    let hold = |hold: &Value| {
+        LegalHold::from_object(hold.as_object().ok_or_else(|| malformed(LEGAL_HOLDS_FIELD))?)
+    };
     let holds = holds.iter().map(hold).collect::<Result<_>>()?;
     let mut settings = Object::new();
-    for (key, value) in object.iter().filter(|(key, _)| *key != HOLDS) {
+    for (key, value) in object.iter().filter(|(key, _)| *key != LEGAL_HOLDS_FIELD) {
         settings.insert(key, value.clone());
     }
-    Ok((Settings::from_object(&settings)?, holds))
+    Ok((CollectionSettings::from_object(&settings)?, holds))
 }
 
 /// A number that is omitted from the object if it is zero.
-fn number(object: &Object, field: &str) -> Result<u64> {
+fn number_field(object: &Object, field: &str) -> Result<u64> {
     match object.get(field) {
         None => Ok(0),
         Some(Value::Int(number)) => u64::try_from(*number).map_err(|_| malformed(field)),
@@ -466,11 +476,11 @@ fn number(object: &Object, field: &str) -> Result<u64> {
     }
 }
 
-fn index(value: &Value) -> Result<IndexDescriptor> {
+fn parse_index(value: &Value) -> Result<IndexDescriptor> {
     IndexDescriptor::from_object(value.as_object().ok_or_else(|| malformed("indexes"))?)
 }
 
-fn tombstone(object: &Object) -> Result<Tombstone> {
+fn parse_tombstone(object: &Object) -> Result<Tombstone> {
     let size = match object.get("final_size") {
         Some(Value::Int(size)) if *size >= 0 => *size as u64,
         _ => return Err(malformed("final_size")),
@@ -480,18 +490,18 @@ fn tombstone(object: &Object) -> Result<Tombstone> {
         _ => None,
     };
     Ok(Tombstone {
-        dropped_us: time(object, "dropped_at")?,
+        dropped_us: time_field_us(object, "dropped_at")?,
         size,
         root: root.ok_or_else(|| malformed("final_root"))?,
         erased: false,
     })
 }
 
-fn text<'a>(object: &'a Object, field: &str) -> Result<&'a str> {
+fn text_field<'a>(object: &'a Object, field: &str) -> Result<&'a str> {
     if let Some(Value::String(text)) = object.get(field) { Ok(text) } else { Err(malformed(field)) }
 }
 
-pub(super) fn time(object: &Object, field: &str) -> Result<i64> {
+pub(super) fn time_field_us(object: &Object, field: &str) -> Result<i64> {
     match object.get(field) {
         Some(Value::Timestamp(time)) => Ok(time.micros()),
         _ => Err(malformed(field)),

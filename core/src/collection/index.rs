@@ -2,7 +2,7 @@
 //! entries. After the first (`building`), new records are indexed when they are written. The second
 //! sets the state to `ready` or `failed`.
 
-use crate::collection::descriptor::{malformed, time};
+use crate::collection::descriptor::{malformed, time_field_us};
 use crate::document::{Object, Timestamp, Value};
 use crate::error::{Result, Violation};
 use crate::proof::answer::Definition;
@@ -66,7 +66,7 @@ pub struct IndexDescriptor {
     /// Whether it has a map, the sorted Merkle tree from which completeness proofs are made.
     pub provable: bool,
     /// The field that this map sums up.
-    pub sum: Option<String>,
+    pub sum_field: Option<String>,
 }
 
 impl IndexDescriptor {
@@ -81,10 +81,10 @@ impl IndexDescriptor {
     }
 
     /// Its map, if it is provable. A map has no directions.
-    pub fn definition(&self) -> Result<Option<Definition>> {
+    pub fn map_definition(&self) -> Result<Option<Definition>> {
         let fields: Vec<&str> =
             self.fields.iter().map(|it| it.strip_prefix('-').unwrap_or(it)).collect();
-        self.provable.then(|| Definition::new(&fields, self.sum.as_deref())).transpose()
+        self.provable.then(|| Definition::new(&fields, self.sum_field.as_deref())).transpose()
     }
 
     /// The object in a collection's descriptor.
@@ -101,7 +101,7 @@ impl IndexDescriptor {
         object.insert("state", Value::String(self.state.as_str().to_owned()));
         if self.provable {
             object.insert("provable", true);
-            object.insert("sum", self.sum.clone());
+            object.insert("sum", self.sum_field.clone());
         }
         if let IndexState::Failed(violations) = &self.state {
             let errors = violations.iter().map(|violation| {
@@ -122,8 +122,8 @@ impl IndexDescriptor {
             Some(Value::Int(number)) if *number >= 0 => Ok(*number as u64),
             _ => Err(malformed(field)),
         };
-        let truth = |field| match object.get(field) {
-            Some(Value::Bool(truth)) => Ok(*truth),
+        let boolean = |field| match object.get(field) {
+            Some(Value::Bool(boolean)) => Ok(*boolean),
             _ => Err(malformed(field)),
         };
         let fields = match object.get("fields") {
@@ -134,43 +134,43 @@ impl IndexDescriptor {
         let state = match object.get("state").and_then(Value::as_str) {
             Some("building") => IndexState::Building,
             Some("ready") => IndexState::Ready,
-            Some("failed") => IndexState::Failed(violations(object)?),
+            Some("failed") => IndexState::Failed(parse_violations(object)?),
             _ => return Err(malformed("state")),
         };
         Ok(IndexDescriptor {
             id: u32::try_from(number("id")?).map_err(|_| malformed("id"))?,
-            name: text(object, "name")?,
+            name: text_field(object, "name")?,
             fields: fields
                 .filter(|fields| !fields.is_empty())
                 .ok_or_else(|| malformed("fields"))?
                 .into_iter()
                 .map(str::to_owned)
                 .collect(),
-            unique: truth("unique")?,
-            sparse: truth("sparse")?,
-            created_us: time(object, "created_at")?,
+            unique: boolean("unique")?,
+            sparse: boolean("sparse")?,
+            created_us: time_field_us(object, "created_at")?,
             since_seq: number("since_seq")?,
             state,
-            provable: object.contains("provable") && truth("provable")?,
-            sum: object.get("sum").and_then(Value::as_str).map(str::to_owned),
+            provable: object.contains("provable") && boolean("provable")?,
+            sum_field: object.get("sum").and_then(Value::as_str).map(str::to_owned),
         })
     }
 }
 
-fn violations(object: &Object) -> Result<Vec<Violation>> {
+fn parse_violations(object: &Object) -> Result<Vec<Violation>> {
     let Some(Value::Array(errors)) = object.get("errors") else { return Err(malformed("errors")) };
-    let one = |error: &Value| {
+    let parse_violation = |error: &Value| {
         let error = error.as_object().ok_or_else(|| malformed("errors"))?;
         Ok(Violation {
-            path: text(error, "path")?,
-            rule: text(error, "rule")?,
-            found: text(error, "found")?,
+            path: text_field(error, "path")?,
+            rule: text_field(error, "rule")?,
+            found: text_field(error, "found")?,
         })
     };
-    errors.iter().map(one).collect()
+    errors.iter().map(parse_violation).collect()
 }
 
-fn text(object: &Object, field: &str) -> Result<String> {
+fn text_field(object: &Object, field: &str) -> Result<String> {
     object.get(field).and_then(Value::as_str).map(str::to_owned).ok_or_else(|| malformed(field))
 }
 
@@ -191,7 +191,7 @@ mod tests {
             since_seq: 42,
             state: IndexState::Ready,
             provable: true,
-            sum: Some("amount".to_owned()),
+            sum_field: Some("amount".to_owned()),
         };
         for state in [
             IndexState::Building,

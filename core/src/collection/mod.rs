@@ -11,20 +11,20 @@
 //! one key. The newest revision is the current state; earlier revisions are its history. Names are
 //! unique among live collections. Ids are never reused.
 
-pub mod columns;
+pub mod column_policy;
 pub mod declaration;
 pub mod descriptor;
+pub mod follower_ownership;
 pub mod id;
 pub mod index;
+pub mod metadata_toml;
 pub mod name;
-pub mod owner;
-pub mod render;
 pub mod settings;
 
-pub use descriptor::{Descriptor, Status};
+pub use descriptor::{CollectionStatus, Descriptor};
 pub use id::CollectionId;
 pub use index::{IndexDescriptor, IndexState};
-pub use settings::{CollectionOptions, Settings};
+pub use settings::{CollectionOptions, CollectionSettings};
 
 /// The name of the system collection. It can be read like any other, but only administrative
 /// operations write to it.

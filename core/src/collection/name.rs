@@ -18,10 +18,10 @@ pub(crate) fn validate_name_of(kind: &str, name: &str) -> Result<()> {
         format!("has {} bytes, the limit is {COLLECTION_NAME_BYTES_MAX}", name.len())
     } else if !name.as_bytes()[0].is_ascii_alphanumeric() {
         "must begin with a letter or digit".to_owned()
-    } else if let Some(wrong) =
+    } else if let Some(invalid_char) =
         name.chars().find(|c| !(c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-')))
     {
-        format!("contains {wrong:?}; allowed are A-Z a-z 0-9 . _ -")
+        format!("contains {invalid_char:?}; allowed are A-Z a-z 0-9 . _ -")
     } else {
         return Ok(());
     };

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::collection::columns::ColumnChoice;
+use crate::collection::column_policy::ColumnPolicy;
 use crate::collection::declaration::IndexDeclaration;
 use crate::disk::compression::Compression;
 use crate::document::{Object, Value};
@@ -18,7 +18,7 @@ pub const BLOCK_BYTES_MAX: u64 = 4 << 20;
 /// The settings of a collection. All of them can be changed at run time, except for `personal_keys`,
 /// and `revisions` cannot be turned off again.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
+pub struct CollectionSettings {
     /// Leaves after which a block is sealed (default 1,024).
     pub block_records: u64,
     /// Milliseconds after which pending records are sealed (default 1,000; 0 disables the timer).
@@ -45,7 +45,7 @@ pub struct Settings {
     pub personal_keys: bool,
     /// The field that marks soft-deleted records. Scans, queries and counts leave them out.
     pub ended_field: Option<String>,
-    /// The fields that always or never have columns ([`ColumnChoice`]).
+    /// The fields that always or never have columns ([`ColumnPolicy`]).
     pub columns: Option<String>,
     /// Whether the collection has maps, which prove that an answer is complete (default no). It is stored outside the other settings,
     /// because earlier monitors refuse a setting that they do not know.
@@ -64,14 +64,14 @@ pub const TIME_SETTINGS: [&str; 3] = ["time_field", "time_format", "time_zone"];
 
 /// The name of a flag among the changes of settings. It is not stored. It confirms a change that erases records at once,
 /// hides held records, or sets a very long minimum age.
-pub const CONFIRM: &str = "confirm";
+pub const CONFIRM_FLAG: &str = "confirm";
 
-/// Whether `changes` contain the flag [`CONFIRM`].
+/// Whether `changes` contain the flag [`CONFIRM_FLAG`].
 pub fn is_confirmed(changes: &[(String, Value)]) -> bool {
-    changes.iter().any(|(key, value)| key == CONFIRM && *value == Value::Bool(true))
+    changes.iter().any(|(key, value)| key == CONFIRM_FLAG && *value == Value::Bool(true))
 }
 
-impl Settings {
+impl CollectionSettings {
     /// The values of [`TIME_SETTINGS`].
     pub fn time_settings(&self) -> [&Option<String>; 3] {
         [&self.time_field, &self.time_format, &self.time_zone]
@@ -85,7 +85,7 @@ impl Settings {
 
     /// How the collection reads the times of its events. `None` if it has no `time_field`.
     pub fn event_time(&self) -> Result<Option<Arc<EventTime>>> {
-        EventTime::of_settings(self.time_settings())
+        EventTime::from_settings(self.time_settings())
     }
 
     /// Whether the collection holds the captured changes of a PostgreSQL table, or is a copy of such a collection.
@@ -108,9 +108,9 @@ impl Settings {
     }
 }
 
-impl Default for Settings {
+impl Default for CollectionSettings {
     fn default() -> Self {
-        Settings {
+        CollectionSettings {
             block_records: 1024,
             seal_interval_ms: 1000,
             revisions: false,
@@ -198,8 +198,8 @@ impl CollectionOptions {
     }
 
     /// The settings that result from these options.
-    pub fn settings(&self) -> Result<Settings> {
-        Settings::default().changed(&self.changes)
+    pub fn settings(&self) -> Result<CollectionSettings> {
+        CollectionSettings::default().changed(&self.changes)
     }
 
     /// The requested changes, in order.
@@ -208,12 +208,12 @@ impl CollectionOptions {
     }
 }
 
-impl Settings {
+impl CollectionSettings {
     /// These settings with `changes` applied in order. `null` restores a default.
-    pub fn changed(&self, changes: &[(String, Value)]) -> Result<Settings> {
+    pub fn changed(&self, changes: &[(String, Value)]) -> Result<CollectionSettings> {
         let mut next = self.clone();
         for (key, value) in changes {
-            next.change(key, value)?;
+            next.apply_change(key, value)?;
         }
         if self.revisions && !next.revisions {
             return Err(Error::new(
@@ -245,48 +245,56 @@ impl Settings {
         Ok(next)
     }
 
-    fn change(&mut self, key: &str, value: &Value) -> Result<()> {
-        let default = Settings::default();
+    fn apply_change(&mut self, key: &str, value: &Value) -> Result<()> {
+        let default = CollectionSettings::default();
         match key {
-            "block_records" => self.block_records = number(key, value, default.block_records, 1)?,
+            "block_records" => {
+                self.block_records = parse_number(key, value, default.block_records, 1)?
+            }
             "seal_interval_ms" => {
-                self.seal_interval_ms = number(key, value, default.seal_interval_ms, 0)?;
+                self.seal_interval_ms = parse_number(key, value, default.seal_interval_ms, 0)?;
             }
-            "flush_bytes" => self.flush_bytes = number(key, value, default.flush_bytes, 1024)?,
+            "flush_bytes" => {
+                self.flush_bytes = parse_number(key, value, default.flush_bytes, 1024)?
+            }
             "flush_interval_ms" => {
-                self.flush_interval_ms = number(key, value, default.flush_interval_ms, 0)?;
+                self.flush_interval_ms = parse_number(key, value, default.flush_interval_ms, 0)?;
             }
-            CONFIRM => _ = flag(key, value)?,
-            "provable" => self.provable = flag(key, value)?,
-            "revisions" => self.revisions = flag(key, value)?,
-            "personal_keys" => self.personal_keys = flag(key, value)?,
-            "retain_min_days" => self.retain_min_days = number(key, value, 0, 0)?,
-            "retain_max_days" => self.retain_max_days = number(key, value, 0, 0)?,
-            "key_field" => self.key_field = stored_field(key, value)?,
-            "time_field" => self.time_field = stored_field(key, value)?,
-            "time_format" => self.time_format = text(key, value)?,
-            "time_zone" => self.time_zone = text(key, value)?,
-            "description" => self.description = text(key, value)?,
+            CONFIRM_FLAG => _ = parse_flag(key, value)?,
+            "provable" => self.provable = parse_flag(key, value)?,
+            "revisions" => self.revisions = parse_flag(key, value)?,
+            "personal_keys" => self.personal_keys = parse_flag(key, value)?,
+            "retain_min_days" => self.retain_min_days = parse_number(key, value, 0, 0)?,
+            "retain_max_days" => self.retain_max_days = parse_number(key, value, 0, 0)?,
+            "key_field" => self.key_field = parse_stored_field(key, value)?,
+            "time_field" => self.time_field = parse_stored_field(key, value)?,
+            "time_format" => self.time_format = parse_text(key, value)?,
+            "time_zone" => self.time_zone = parse_text(key, value)?,
+            "description" => self.description = parse_text(key, value)?,
             "ended_field" => {
-                let field = stored_field(key, value)?;
+                let field = parse_stored_field(key, value)?;
                 field.as_deref().map(FieldPath::parse).transpose()?;
                 self.ended_field = field;
             }
             "columns" => {
                 self.columns = match value {
                     Value::Array(_) => {
-                        return Err(wrong(key, "one text such as \"action,user\"", value));
+                        return Err(invalid_setting(
+                            key,
+                            "one text such as \"action,user\"",
+                            value,
+                        ));
                     }
-                    _ => text(key, value)?.filter(|list| !list.trim().is_empty()),
+                    _ => parse_text(key, value)?.filter(|list| !list.trim().is_empty()),
                 };
-                ColumnChoice::parse(self.columns.as_deref())?;
+                ColumnPolicy::parse(self.columns.as_deref())?;
             }
             "compression" => {
                 self.compression = match value {
                     Value::Null => default.compression,
                     Value::String(word) if word == "none" => Compression::None,
                     Value::String(word) if word == "lz4" => Compression::Lz4,
-                    other => return Err(wrong(key, "\"none\" or \"lz4\"", other)),
+                    other => return Err(invalid_setting(key, "\"none\" or \"lz4\"", other)),
                 }
             }
             _ => {
@@ -333,23 +341,23 @@ impl Settings {
         object
     }
 
-    /// Parses an object created by [`Settings::to_object`].
-    pub fn from_object(object: &Object) -> Result<Settings> {
+    /// Parses an object created by [`CollectionSettings::to_object`].
+    pub fn from_object(object: &Object) -> Result<CollectionSettings> {
         // Earlier versions accepted every text as the key field.
-        let key_field = text("key_field", object.get("key_field").unwrap_or(&Value::Null))?;
+        let key_field = parse_text("key_field", object.get("key_field").unwrap_or(&Value::Null))?;
         let others = object.iter().filter(|(key, _)| *key != "key_field");
         let changes: Vec<(String, Value)> =
             others.map(|(key, value)| (key.to_owned(), value.clone())).collect();
-        Ok(Settings { key_field, ..Settings::default().changed(&changes)? })
+        Ok(CollectionSettings { key_field, ..CollectionSettings::default().changed(&changes)? })
     }
 }
 
 /// The value of a setting that names a field. Refuses values that are computed from a field.
-fn stored_field(key: &str, value: &Value) -> Result<Option<String>> {
+fn parse_stored_field(key: &str, value: &Value) -> Result<Option<String>> {
     let is_computed = |field: &str| {
         ["$number", "$time", "$each"].iter().any(|name| argument(name, field).is_some())
     };
-    match text(key, value)? {
+    match parse_text(key, value)? {
         Some(field) if is_computed(&field) => Err(Error::invalid(format!(
             "{key} must be a stored field, got {field:?}; give only the path between the parentheses"
         ))),
@@ -381,32 +389,32 @@ pub fn parse_change(word: &str) -> Result<(String, Value)> {
     Ok((key.to_owned(), value))
 }
 
-fn number(key: &str, value: &Value, default: u64, min: u64) -> Result<u64> {
+fn parse_number(key: &str, value: &Value, default: u64, min: u64) -> Result<u64> {
     match value {
         Value::Null => Ok(default),
         Value::Int(number) if *number >= min as i64 => Ok(*number as u64),
-        other => Err(wrong(key, &format!("an integer of at least {min}"), other)),
+        other => Err(invalid_setting(key, &format!("an integer of at least {min}"), other)),
     }
 }
 
 /// A setting that is off by default.
-fn flag(key: &str, value: &Value) -> Result<bool> {
+fn parse_flag(key: &str, value: &Value) -> Result<bool> {
     match value {
         Value::Bool(on) => Ok(*on),
         Value::Null => Ok(false),
-        other => Err(wrong(key, "true or false", other)),
+        other => Err(invalid_setting(key, "true or false", other)),
     }
 }
 
-fn text(key: &str, value: &Value) -> Result<Option<String>> {
+fn parse_text(key: &str, value: &Value) -> Result<Option<String>> {
     match value {
         Value::Null => Ok(None),
         Value::String(text) => Ok(Some(text.clone())),
-        other => Err(wrong(key, "a string", other)),
+        other => Err(invalid_setting(key, "a string", other)),
     }
 }
 
-fn wrong(key: &str, expected: &str, found: &Value) -> Error {
+fn invalid_setting(key: &str, expected: &str, found: &Value) -> Error {
     let found = match found {
         Value::Null => "null".to_owned(),
         Value::Bool(on) => on.to_string(),
@@ -434,7 +442,7 @@ mod tests {
             .set("compression", "none")
             .set("description", "things");
         let settings = options.settings().unwrap();
-        assert_eq!(Settings::from_object(&settings.to_object()).unwrap(), settings);
+        assert_eq!(CollectionSettings::from_object(&settings.to_object()).unwrap(), settings);
     }
 
     #[test]
@@ -448,7 +456,7 @@ mod tests {
             ("ended_field=$x", "\"$x\""),
         ] {
             let change = parse_change(word).unwrap();
-            let error = Settings::default().changed(&[change]).unwrap_err();
+            let error = CollectionSettings::default().changed(&[change]).unwrap_err();
             assert!(error.detail().contains(named), "{word}: {error}");
         }
     }

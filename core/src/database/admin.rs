@@ -5,19 +5,19 @@
 use crate::collection::descriptor::{ImportProfile, SchemaVersion, Tombstone};
 use crate::collection::name::{is_reserved, validate_name};
 use crate::collection::settings::is_confirmed;
-use crate::collection::{CollectionId, CollectionOptions, Descriptor, Status};
+use crate::collection::{CollectionId, CollectionOptions, CollectionStatus, Descriptor};
 use crate::database::Database;
-use crate::database::confirmation::{check_harmless, check_minimum};
+use crate::database::confirmation::{check_min_retention, check_not_destructive};
 use crate::document::{Document, Value};
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::IMPORT_PROFILE_BYTES_MAX;
 use crate::proof::{self, LeafKind};
 use crate::schema::Schema;
-use crate::shard::commit::acts::Act;
+use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::entry::Actor;
-use crate::shard::erasure::retention::Retention;
+use crate::shard::erasure::retention::RetentionChecker;
 use crate::shard::signing::fetch_signed_leaves;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 use crate::sorting::ColdSort;
 
 impl Database {
@@ -28,21 +28,21 @@ impl Database {
         name: &str,
         options: &CollectionOptions,
         actor: &Actor,
-    ) -> Result<View> {
+    ) -> Result<CollectionView> {
         validate_name(name)?;
-        self.create_named(name, options, actor)
+        self.create_with_any_name(name, options, actor)
     }
 
     /// [`Database::create_collection`] without the check of the name, for collections whose names
     /// are reserved for the database.
-    pub(crate) fn create_named(
+    pub(crate) fn create_with_any_name(
         &self,
         name: &str,
         options: &CollectionOptions,
         actor: &Actor,
-    ) -> Result<View> {
+    ) -> Result<CollectionView> {
         // Apps create their collections at each start.
-        if self.is_full
+        if self.is_disk_full
             && let Ok(view) = self.shard.snapshot().by_name(name)
         {
             return self.check_open().and_then(|()| self.accept_existing(view, options));
@@ -51,30 +51,35 @@ impl Database {
         let settings = options.settings()?;
         options.schema.as_ref().map(Schema::compile).transpose()?;
         options.check_names(&settings)?;
-        let first =
-            |source| SchemaVersion { version: 1, set_us: self.shard.env.times.now_us(), source };
-        let schema = options.schema.clone().map(first);
-        let act = Act::requested(&self.shard, actor)?;
+        let first_version = |source| SchemaVersion {
+            version: 1,
+            set_us: self.shard.env.commit_clock.now_us(),
+            source,
+        };
+        let schema = options.schema.clone().map(first_version);
+        let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
         if let Ok(view) = self.shard.snapshot().by_name(name) {
             return self.accept_existing(view, options);
         }
         let state = self.shard.snapshot();
-        let missing = state.missing(name);
-        if missing.code() != Code::CollectionNotFound {
-            return Err(missing);
+        let lookup_error = state.missing_error(name);
+        if lookup_error.code() != Code::CollectionNotFound {
+            return Err(lookup_error);
         }
-        check_minimum(0, &settings, is_confirmed(options.changes()))?;
-        let moved = state.directory.as_ref().map_or(0, |directory| directory.logs_of(name));
-        let groups = self.scope().all_groups()?;
-        let _naming = groups.naming.lock();
-        let predecessors = self.scope().predecessors(&groups, name)?.max(moved);
+        check_min_retention(0, &settings, is_confirmed(options.changes()))?;
+        let moved_logs =
+            state.directory.as_ref().map_or(0, |directory| directory.max_generation(name));
+        let groups = self.group_handle().all_groups()?;
+        let _naming_guard = groups.naming_lock.lock();
+        let predecessor_count =
+            self.group_handle().count_earlier_logs(&groups, name)?.max(moved_logs);
         let random = &*self.shard.env.host.random;
         let descriptor = Descriptor {
             id: CollectionId::random(random),
             name: name.to_owned(),
-            predecessors,
-            status: Status::Live,
-            created_us: self.shard.env.times.now_us(),
+            predecessor_count,
+            status: CollectionStatus::Live,
+            created_us: self.shard.env.commit_clock.now_us(),
             created_by: actor.as_deref().map(str::to_owned),
             settings,
             tombstone: None,
@@ -82,17 +87,17 @@ impl Database {
             indexes: Vec::new(),
             next_index_id: 0,
             holds: Vec::new(),
-            postponed_seq: None,
+            postponed_erasure_seq: None,
             recovered_seq: None,
             recovered_from: None,
             import_profile: None,
             journal: None,
         };
         let genesis = descriptor.genesis_body(self.shard.env.root_id)?;
-        act.record(&descriptor, Some((LeafKind::Genesis, &genesis)))?;
+        admin_op.commit_descriptor(&descriptor, Some((LeafKind::Genesis, &genesis)))?;
         // Other processes that start now wait for `admin_op`, so they find the collection with all its indexes.
         for index in &options.indexes {
-            self.begin_index(&act, name, index, true)?;
+            self.begin_index(&admin_op, name, index, true)?;
         }
         self.shard.snapshot().by_name(name).cloned()
     }
@@ -106,7 +111,7 @@ impl Database {
     ) -> Result<Descriptor> {
         self.check_writable()?;
         refuse_system(name, "configured")?;
-        let act = Act::requested(&self.shard, actor)?;
+        let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let mut descriptor = Descriptor::clone(&view.descriptor);
         descriptor.settings = descriptor.settings.changed(changes)?;
@@ -125,27 +130,27 @@ impl Database {
             descriptor
                 .indexes
                 .iter_mut()
-                .for_each(|index| (index.provable, index.sum) = (false, None));
+                .for_each(|index| (index.provable, index.sum_field) = (false, None));
         }
-        let before_days = view.descriptor.settings.retain_min_days;
-        check_minimum(before_days, &descriptor.settings, is_confirmed(changes))?;
+        let old_min_days = view.descriptor.settings.retain_min_days;
+        check_min_retention(old_min_days, &descriptor.settings, is_confirmed(changes))?;
         if !is_confirmed(changes) {
             // Counting can take long, so writers continue meanwhile. `admin_op` excludes other changes of the
             // descriptor.
-            check_harmless(&view, &descriptor, &self.shard)?;
+            check_not_destructive(&view, &descriptor, &self.shard)?;
         }
-        let _gate = view.collection.gate.write();
-        self.shard.readers().refuse_prepared(view.collection.id, name)?;
+        let _gate = view.collection.collection_lock.write();
+        self.shard.prepared_barrier().check_none_prepared(view.collection.id, name)?;
         if descriptor.settings == view.descriptor.settings {
             return Ok(descriptor);
         }
-        let body = Document::from_value(&descriptor.rules())?;
+        let body = Document::from_value(&descriptor.settings_with_holds())?;
         // The event time changes no rule that an auditor checks, so the log of the collection does not record it.
-        let has_leaf = descriptor.rules() != view.descriptor.rules()
+        let has_leaf = descriptor.settings_with_holds() != view.descriptor.settings_with_holds()
             || descriptor.settings.provable != view.descriptor.settings.provable;
-        act.record(&descriptor, has_leaf.then_some((LeafKind::Settings, &body)))?;
+        admin_op.commit_descriptor(&descriptor, has_leaf.then_some((LeafKind::Settings, &body)))?;
         if view.descriptor.settings.is_shortened_by(descriptor.settings.retain_max_days) {
-            self.shard.purges.hurry(&self.shard);
+            self.shard.purger.schedule_now(&self.shard);
         }
         Ok(descriptor)
     }
@@ -163,7 +168,7 @@ impl Database {
         refuse_system(name, "imported into")?;
         let bytes = next.text.len() + next.secret.len();
         check_limit("the size of an import profile in bytes", bytes, IMPORT_PROFILE_BYTES_MAX)?;
-        let act = Act::requested(&self.shard, actor)?;
+        let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
         let mut descriptor = Descriptor::clone(&self.shard.snapshot().by_name(name)?.descriptor);
         let current = descriptor.import_profile.take().unwrap_or_default();
         let keeps_secret = current.secret.is_empty() || current.secret == next.secret;
@@ -172,7 +177,7 @@ impl Database {
         }
         // No write depends on the profile, so writers need not wait.
         descriptor.import_profile = Some(next.clone());
-        act.record(&descriptor, None)?;
+        admin_op.commit_descriptor(&descriptor, None)?;
         Ok(next.clone())
     }
 
@@ -183,10 +188,10 @@ impl Database {
         self.check_writable()?;
         refuse_system(name, "dropped")?;
         if purge
-            && let Err(missing) = self.shard.snapshot().by_name(name)
-            && missing.code() == Code::CollectionNotFound
+            && let Err(lookup_error) = self.shard.snapshot().by_name(name)
+            && lookup_error.code() == Code::CollectionNotFound
         {
-            return self.purge_dropped(name, actor)?.ok_or(missing);
+            return self.purge_dropped(name, actor)?.ok_or(lookup_error);
         }
         self.refuse_needed_journal(name)?;
         // Writers and other operations must not wait for the archive. If it is unavailable, the last blocks are not
@@ -195,34 +200,36 @@ impl Database {
             Err(error) if error.code() == Code::Unavailable => {}
             fetched => fetched?,
         }
-        let act = Act::requested(&self.shard, actor)?;
+        let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let gate = view.collection.gate.write();
-        self.shard.readers().refuse_prepared(view.collection.id, name)?;
+        let gate = view.collection.collection_lock.write();
+        self.shard.prepared_barrier().check_none_prepared(view.collection.id, name)?;
         // Records may have been written before the collection was locked.
-        Retention::now(self.shard.snapshot().by_name(name)?, &self.shard)?.check_all()?;
+        RetentionChecker::at_trusted_time(self.shard.snapshot().by_name(name)?, &self.shard)?
+            .check_drop()?;
         self.shard.seal(view.collection.id)?;
         self.shard.sealer.wait_for_ledger(&self.shard, view.collection.id)?;
         self.shard.signing.sign_if_possible(&self.shard, &[view.collection.id])?;
         let position = view.collection.ledger.position();
         let tombstone = Tombstone {
-            dropped_us: self.shard.env.times.now_us(),
+            dropped_us: self.shard.env.commit_clock.now_us(),
             size: position.end_seq,
             root: proof::root_at(&view.collection.ledger.tiles(), position.end_seq)?,
             erased: false,
         };
         let mut descriptor = Descriptor::clone(&view.descriptor);
-        descriptor.status = if purge { Status::Purged } else { Status::Dropped };
+        descriptor.status =
+            if purge { CollectionStatus::Purged } else { CollectionStatus::Dropped };
         descriptor.tombstone = Some(tombstone.clone());
-        act.record(&descriptor, None)?;
+        admin_op.commit_descriptor(&descriptor, None)?;
         if !purge {
             return Ok(tombstone);
         }
-        let purged = self.shard.purges.purge(&self.shard, view.collection.id);
-        let erased = self.shard.erasure.erase_log(&self.shard)?;
-        drop((gate, act));
-        let archived = self.shard.archiver.finish_purge(&self.shard, view.collection.id);
-        purged.and(archived).map(|()| Tombstone { erased, ..tombstone })
+        let purge_result = self.shard.purger.purge(&self.shard, view.collection.id);
+        let erased = self.shard.log_cleaner.erase_log(&self.shard)?;
+        drop((gate, admin_op));
+        let archive_result = self.shard.archiver.finish_purge(&self.shard, view.collection.id);
+        purge_result.and(archive_result).map(|()| Tombstone { erased, ..tombstone })
     }
 
     /// Purges the dropped collections with this name in all groups. Returns the final state of the last one, or `None`
@@ -230,49 +237,55 @@ impl Database {
     fn purge_dropped(&self, name: &str, actor: &Actor) -> Result<Option<Tombstone>> {
         let has_groups = self.shard.current().groups().is_some();
         match self.other_groups().filter(|_| has_groups) {
-            Some(others) => {
-                Ok(others.purge_dropped(name, actor)?.into_iter().max_by_key(|it| it.dropped_us))
-            }
-            None => self.purge_own_dropped(name, actor),
+            Some(other_groups) => Ok(other_groups
+                .purge_dropped(name, actor)?
+                .into_iter()
+                .max_by_key(|it| it.dropped_us)),
+            None => self.purge_dropped_locally(name, actor),
         }
     }
 
     /// Purges the dropped collections of this group that have this name. Returns the final state of the last one.
-    pub(crate) fn purge_own_dropped(&self, name: &str, actor: &Actor) -> Result<Option<Tombstone>> {
-        let act = Act::begin(&self.shard)?.by(actor);
+    pub(crate) fn purge_dropped_locally(
+        &self,
+        name: &str,
+        actor: &Actor,
+    ) -> Result<Option<Tombstone>> {
+        let admin_op = AdminOp::begin(&self.shard)?.with_actor(actor);
         let mut dropped: Vec<Descriptor> = (self.shard.snapshot().collections.values())
             .filter(|view| {
-                view.descriptor.status == Status::Dropped && view.descriptor.name == name
+                view.descriptor.status == CollectionStatus::Dropped && view.descriptor.name == name
             })
             .map(|view| Descriptor {
-                status: Status::Purged,
+                status: CollectionStatus::Purged,
                 ..Descriptor::clone(&view.descriptor)
             })
             .collect();
-        dropped.cold_sort_by_key(|descriptor| descriptor.predecessors);
+        dropped.cold_sort_by_key(|descriptor| descriptor.predecessor_count);
         let Some(tombstone) = dropped.last().and_then(|last| last.tombstone.clone()) else {
             return Ok(None);
         };
-        let mut purged = Ok(());
+        let mut purge_result = Ok(());
         for descriptor in &dropped {
-            act.record(descriptor, None)?;
-            purged = purged.and(self.shard.purges.purge(&self.shard, descriptor.id));
+            admin_op.commit_descriptor(descriptor, None)?;
+            purge_result = purge_result.and(self.shard.purger.purge(&self.shard, descriptor.id));
         }
-        let erased = self.shard.erasure.erase_log(&self.shard)?;
-        drop(act);
+        let erased = self.shard.log_cleaner.erase_log(&self.shard)?;
+        drop(admin_op);
         for descriptor in &dropped {
-            purged = purged.and(self.shard.archiver.finish_purge(&self.shard, descriptor.id));
+            purge_result =
+                purge_result.and(self.shard.archiver.finish_purge(&self.shard, descriptor.id));
         }
-        purged.map(|()| Some(Tombstone { erased, ..tombstone }))
+        purge_result.map(|()| Some(Tombstone { erased, ..tombstone }))
     }
 }
 
-pub(crate) fn refuse_system(name: &str, what: &str) -> Result<()> {
+pub(crate) fn refuse_system(name: &str, action: &str) -> Result<()> {
     match is_reserved(name) {
         true => Err(Error::new(
             Code::PermissionDenied,
             format!(
-                "collection {name:?} cannot be {what}: it records changes of the other collections"
+                "collection {name:?} cannot be {action}: it records changes of the other collections"
             ),
         )),
         false => Ok(()),

@@ -1,7 +1,7 @@
 //! The archive of a database, as callers see it. `shard/archive` does the work.
 
-mod taking;
-pub mod unused;
+pub mod garbage_collection;
+mod takeover;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,20 +10,22 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::archive::{Archive, ArchiveSettings, Identity, SETTINGS_FILE, Stores};
-use crate::database::scope::Scope;
+use crate::archive::{
+    Archive, ArchiveIdentity, ArchiveSettings, ObjectStoreFactory, SETTINGS_FILE,
+};
+use crate::database::handle::GroupHandle;
 use crate::database::{Database, Options};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
-use crate::host::Background;
+use crate::host::BackgroundMode;
 use crate::shard::Shard;
-use crate::shard::archive::Round;
-use crate::shard::state::View;
+use crate::shard::archive::ArchiveProgress;
+use crate::shard::state::CollectionView;
 
 /// Limit of the rounds in a row in which a due segment only waits for other work.
-const WAITS_MAX: usize = 240;
+const WAITING_ROUNDS_MAX: usize = 240;
 /// The longest wait between two such rounds.
-const WAIT: Duration = Duration::from_millis(250);
+const ROUND_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// The part of a collection that is in an archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -49,10 +51,10 @@ pub struct ArchiveInfo {
 
 impl ArchiveInfo {
     /// The archived part of a collection. `None` if all of it is local.
-    pub fn of(view: &View) -> Result<Option<ArchiveInfo>> {
+    pub fn of(view: &CollectionView) -> Result<Option<ArchiveInfo>> {
         let ledger = &view.collection.ledger;
-        Ok(ledger.archived()?.map(|part| ArchiveInfo {
-            place: part.place,
+        Ok(ledger.archived_part()?.map(|part| ArchiveInfo {
+            place: part.address,
             size: part.end_seq,
             until: Timestamp::from_micros(part.last_time_us).to_string(),
             segments: part.segments.into(),
@@ -63,7 +65,7 @@ impl ArchiveInfo {
     }
 
     /// Like [`ArchiveInfo::of`], but stores an error in `problem`, so that a damaged collection can be described.
-    pub(crate) fn or_problem(view: &View) -> Option<ArchiveInfo> {
+    pub(crate) fn describe(view: &CollectionView) -> Option<ArchiveInfo> {
         ArchiveInfo::of(view).unwrap_or_else(|error| {
             let until = Timestamp::from_micros(0).to_string();
             Some(ArchiveInfo { until, problem: Some(error.to_string()), ..ArchiveInfo::default() })
@@ -81,13 +83,13 @@ impl Options {
 
     /// Opens the object stores of archives with `stores`, unless these options have others.
     #[doc(hidden)]
-    pub fn archive_stores(mut self, stores: Arc<dyn Stores>) -> Self {
-        self.stores.get_or_insert(stores);
+    pub fn archive_stores(mut self, stores: Arc<dyn ObjectStoreFactory>) -> Self {
+        self.store_factory.get_or_insert(stores);
         self
     }
 
     /// The archive of the database in `dir`.
-    pub(crate) fn archive_of(&self, dir: &Path) -> Result<Arc<Archive>> {
+    pub(crate) fn open_archive(&self, dir: &Path) -> Result<Arc<Archive>> {
         if let Some(parent) = &self.parent {
             return Ok(parent.archive().clone());
         }
@@ -100,44 +102,44 @@ impl Options {
             return Err(Error::invalid("a database in memory cannot have an archive"));
         }
         let memory_bytes = self.tuning.memory_bytes;
-        let stores = self.stores.clone();
+        let stores = self.store_factory.clone();
         Ok(Arc::new(Archive::new(&self.host, dir, memory_bytes, settings, stores)))
     }
 }
 
 /// The warning for a program that writes to a database with an archive, and cannot reach it.
-pub(super) fn unreachable(archive: &Archive) -> Option<String> {
-    let place = &archive.settings().place;
-    (!place.is_empty() && !archive.has_stores()).then(|| {
-        format!("this program cannot open the archive {place} of {SETTINGS_FILE}: no segment moves, and archived ones cannot be read")
+pub(super) fn unreachable_warning(archive: &Archive) -> Option<String> {
+    let address = &archive.settings().place;
+    (!address.is_empty() && !archive.can_open_stores()).then(|| {
+        format!("this program cannot open the archive {address} of {SETTINGS_FILE}: no segment moves, and archived ones cannot be read")
     })
 }
 
 /// Moves due segments to the archive of a database, takes its ownership, and deletes its unused objects.
 #[derive(Debug)]
 pub struct ArchiveManager<'a> {
-    scope: Scope<'a>,
+    handle: GroupHandle<'a>,
     shard: &'a Arc<Shard>,
 }
 
 impl Database {
     /// The archive.
     pub fn archive(&self) -> ArchiveManager<'_> {
-        ArchiveManager { scope: self.scope(), shard: &self.shard }
+        ArchiveManager { handle: self.group_handle(), shard: &self.shard }
     }
 }
 
 impl ArchiveManager<'_> {
     /// Tells the archive which copy of the database this is. Only group 0 knows it.
-    pub(super) fn note_identity(&self) {
+    pub(super) fn publish_identity(&self) {
         let state = self.shard.snapshot();
         let env = &self.shard.env;
-        if self.scope.parent.is_some() {
+        if self.handle.parent.is_some() {
             return;
         }
-        let system = &state.collections[&state.system];
-        let lineage = system.descriptor.lineage();
-        let incarnation = system.descriptor.incarnation();
+        let system = &state.collections[&state.system_id];
+        let lineage = system.descriptor.base_generation();
+        let generation = system.descriptor.log_generation();
         let created_us = match lineage {
             // If the leaf is damaged, the age of the folder proves nothing.
             1 => self
@@ -149,51 +151,53 @@ impl ArchiveManager<'_> {
         };
         let database = env.root_id.to_string();
         let is_replica = self.shard.is_replica();
-        let can_be_late = is_replica || env.beside_writer;
-        env.archive.set_identity(Identity {
+        let may_lack_erasures = is_replica || env.has_external_writer;
+        env.archive.set_identity(ArchiveIdentity {
             database,
             lineage,
-            incarnation,
+            generation,
             created_us,
             is_replica,
-            can_be_late,
+            may_lack_erasures,
         });
     }
 
     /// Whether a thread has to work on the archive.
     pub(super) fn is_used(&self) -> bool {
         let archive = &self.shard.env.archive;
-        archive.has_stores()
+        archive.can_open_stores()
             && (*archive.settings() != ArchiveSettings::default()
-                || archive.has_places()
+                || archive.has_used_stores()
                 || self.shard.has_archived())
     }
 
     /// Moves all segments that are due to the archive, or back from it, and completes purges and encryptions there. An
     /// open database does the same in the background. `progress` is called after each segment.
     pub fn move_due(&self, progress: &mut dyn FnMut()) -> Result<()> {
-        self.scope.check_writable()?;
+        self.handle.check_writable()?;
         let shard = self.shard;
         let mut waits = 0;
         shard.write_blocks()?;
         loop {
-            let seen = shard.env.progress.seen();
-            match shard.archiver.run_round(shard, &|| self.scope.check_open())? {
-                Round::Idle => return Ok(()),
-                Round::Moved => {
+            let seen_notifications = shard.env.progress_signal.count();
+            match shard.archiver.run_round(shard, &|| self.handle.check_open())? {
+                ArchiveProgress::Idle => return Ok(()),
+                ArchiveProgress::Moved => {
                     waits = 0;
                     progress();
                 }
-                Round::Waiting if waits == WAITS_MAX => {
+                ArchiveProgress::Waiting if waits == WAITING_ROUNDS_MAX => {
                     let detail = "a due segment still waits for a flush or an erasure; `blockdb verify` names waiting erasures";
                     return Err(Error::new(Code::Timeout, detail));
                 }
-                Round::Waiting => {
+                ArchiveProgress::Waiting => {
                     waits += 1;
-                    shard.hurry_removals();
+                    shard.expedite_removals();
                     match shard.env.host.background {
-                        Background::Manual => shard.run_background()?,
-                        Background::Threads => shard.env.progress.wait(seen, Some(WAIT)),
+                        BackgroundMode::Manual => shard.run_background()?,
+                        BackgroundMode::Threads => {
+                            shard.env.progress_signal.wait(seen_notifications, Some(ROUND_WAIT_MAX))
+                        }
                     }
                 }
             }

@@ -3,7 +3,7 @@
 //! archive, no thread wakes up while no work is pending. Databases can also share their sealer and table workers
 //! (`worker_pool.rs`).
 
-mod crew;
+mod worker_pool;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,57 +11,60 @@ use std::time::Duration;
 use crate::database::encrypt::{continue_encryption, is_interruption};
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::CancelFlag;
-use crate::host::suspension::Resumable;
+use crate::host::suspension::ResumableCall;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::thread::JoinHandle;
-use crate::host::threads::not_started;
+use crate::host::threads::spawn_error;
 use crate::shard::Shard;
-use crate::shard::background::jobs::{Next, RETRY, Thread, note_failure, run_round};
+use crate::shard::background::jobs::{NextRun, RETRY_DELAY, WorkerKind, handle_failure, run_round};
 use crate::shard::environment::Durability;
 
-pub(crate) use crew::Crew;
-use crew::Membership;
+use worker_pool::PoolMembership;
+pub(crate) use worker_pool::WorkerPool;
 
 /// While one syncs a file, the other can work. A database in memory has only one.
 const TABLE_WORKERS: usize = 2;
 /// Delay before an interrupted encryption continues. It lists all files again, and may run the program with the master
 /// key.
-const ENCRYPTION_RETRY: Duration = Duration::from_secs(10);
+const ENCRYPTION_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Interval at which the encryption checks whether the logs have deleted their outdated segments.
-const SEGMENTS_LOOK: Duration = Duration::from_secs(1);
+const SEGMENT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Running threads.
 #[derive(Debug, Default)]
-pub struct Workers {
+pub struct BackgroundWorkers {
     /// The threads that belong to this database alone. `stop` joins them.
     threads: Vec<JoinHandle<()>>,
     /// The threads that this database shares with others, instead of a sealer and table workers of its own.
-    shared: Option<Membership>,
+    pool_membership: Option<PoolMembership>,
     /// Requests the shutdown of the workers. They check it between rounds, and during long work.
     stop: Arc<CancelFlag>,
     /// The shard that the threads work on. `None` before they are started, and after `stop`.
     shard: Option<Arc<Shard>>,
     /// Starts the threads when it is woken.
-    start: Option<Arc<Resumable>>,
+    start: Option<Arc<ResumableCall>>,
     /// Whether the thread that encrypts the files is running.
     is_encrypting: Arc<AtomicBool>,
 }
 
-impl Workers {
+impl BackgroundWorkers {
     /// Starts the threads of a shard, or adds it to `worker_pool`. Returns `unavailable` if the system refuses to
     /// start a thread: without it, later calls would wait for work that no thread does.
     pub(crate) fn start(
         shard: &Arc<Shard>,
         durability: Durability,
-        crew: Option<&Arc<Crew>>,
-    ) -> Result<Workers> {
-        let mut workers = Workers { shard: Some(shard.clone()), ..Workers::default() };
-        let started = match crew {
-            Some(crew) => crew.join(shard, &workers.stop).and_then(|membership| {
-                workers.shared = Some(membership);
-                workers.start_syncer(durability)
-            }),
+        worker_pool: Option<&Arc<WorkerPool>>,
+    ) -> Result<BackgroundWorkers> {
+        let mut workers =
+            BackgroundWorkers { shard: Some(shard.clone()), ..BackgroundWorkers::default() };
+        let started = match worker_pool {
+            Some(worker_pool) => {
+                worker_pool.register(shard, &workers.stop).and_then(|membership| {
+                    workers.pool_membership = Some(membership);
+                    workers.start_syncer(durability)
+                })
+            }
             None => workers.start_all(durability),
         };
         if started.is_err() {
@@ -72,14 +75,21 @@ impl Workers {
 
     /// Starts the threads as soon as there is work for them, unless `workers` are stopped before. If a thread cannot
     /// be started, writes are disabled.
-    pub fn start_later(workers: &Arc<Mutex<Workers>>, shard: &Arc<Shard>, durability: Durability) {
+    pub fn start_on_demand(
+        workers: &Arc<Mutex<BackgroundWorkers>>,
+        shard: &Arc<Shard>,
+        durability: Durability,
+    ) {
         // Weak references prevent a cycle, because the shard holds the callback.
-        let later = Arc::downgrade(workers);
-        let of = Arc::downgrade(shard);
-        let start = Resumable::new(move || {
-            let (Some(workers), Some(shard)) = (later.upgrade(), of.upgrade()) else { return };
+        let weak_workers = Arc::downgrade(workers);
+        let weak_shard = Arc::downgrade(shard);
+        let start = ResumableCall::new(move || {
+            let (Some(workers), Some(shard)) = (weak_workers.upgrade(), weak_shard.upgrade())
+            else {
+                return;
+            };
             let mut workers = workers.lock();
-            if workers.stop.is_requested() {
+            if workers.stop.is_cancelled() {
                 return;
             }
             workers.shard = Some(shard.clone());
@@ -88,16 +98,16 @@ impl Workers {
                 shard.env.poison(&error);
             }
         });
-        shard.env.work.wake_next(&start);
+        shard.env.work_signal.wake_next(&start);
         workers.lock().start = Some(start);
     }
 
     fn start_all(&mut self, durability: Durability) -> Result<()> {
-        self.start_jobs(Thread::Sealer)?;
+        self.start_jobs(WorkerKind::Sealer)?;
         let is_in_memory = self.shard.as_ref().is_some_and(|shard| shard.env.is_in_memory);
         let table_workers = if is_in_memory { 1 } else { TABLE_WORKERS };
         for _ in 0..table_workers {
-            self.start_jobs(Thread::Tables)?;
+            self.start_jobs(WorkerKind::Tables)?;
         }
         self.start_syncer(durability)
     }
@@ -106,21 +116,25 @@ impl Workers {
     /// delayed sync would break the promise of the durability.
     fn start_syncer(&mut self, durability: Durability) -> Result<()> {
         match durability {
-            Durability::Interval(_) => self.start_jobs(Thread::Syncer),
+            Durability::Interval(_) => self.start_jobs(WorkerKind::Syncer),
             Durability::Sync | Durability::None => Ok(()),
         }
     }
 
     /// Starts a thread that encrypts the files of the database, and then ends. Does nothing if it is running.
-    pub(super) fn encrypt(&mut self) -> Result<()> {
+    pub(super) fn start_encryption(&mut self) -> Result<()> {
         if self.is_encrypting.swap(true, Ordering::AcqRel) {
             return Ok(());
         }
         let is_encrypting = self.is_encrypting.clone();
-        let started = self.start_one("blockdb-encrypt", move |worker| {
-            let mut done = None;
-            while !worker.is_stopped() && !worker.encrypt_files(&mut done) {
-                worker.pause(if done.is_some() { SEGMENTS_LOOK } else { ENCRYPTION_RETRY });
+        let started = self.spawn("blockdb-encrypt", move |worker| {
+            let mut completed_key = None;
+            while !worker.is_stopped() && !worker.encrypt_files(&mut completed_key) {
+                worker.pause(if completed_key.is_some() {
+                    SEGMENT_POLL_INTERVAL
+                } else {
+                    ENCRYPTION_RETRY_DELAY
+                });
             }
             is_encrypting.store(false, Ordering::Release);
         });
@@ -128,41 +142,41 @@ impl Workers {
     }
 
     /// Starts the threads that use the archive. They are never shared, because they wait for the network.
-    pub(super) fn archive(&mut self) -> Result<()> {
-        self.start_jobs(Thread::ArchiveWorker)?;
-        self.start_jobs(Thread::Archiver)
+    pub(super) fn start_archiver(&mut self) -> Result<()> {
+        self.start_jobs(WorkerKind::ArchiveWorker)?;
+        self.start_jobs(WorkerKind::Archiver)
     }
 
-    fn start_jobs(&mut self, thread: Thread) -> Result<()> {
-        self.start_one(thread.name(), move |worker| worker.run(thread))
+    fn start_jobs(&mut self, thread: WorkerKind) -> Result<()> {
+        self.spawn(thread.name(), move |worker| worker.run(thread))
     }
 
-    fn start_one(
+    fn spawn(
         &mut self,
         name: &'static str,
         body: impl FnOnce(&Worker) + Send + 'static,
     ) -> Result<()> {
         let Some(shard) = &self.shard else { return Ok(()) };
-        let number = shard.env.workers.add(name);
-        let worker = Worker { name, number, shard: shard.clone(), stop: self.stop.clone() };
+        let health_index = shard.env.workers.register(name);
+        let worker = Worker { name, health_index, shard: shard.clone(), stop: self.stop.clone() };
         // If the thread cannot start, `body` is dropped, and with it the worker, which records its
         // end.
         let body = Box::new(move || {
-            let _noted = NotedPanic(&worker);
+            let _panic_guard = PanicGuard(&worker);
             body(&worker);
         });
         let thread = shard.env.host.threads.start(name, body);
-        self.threads.push(thread.map_err(|cause| not_started(name, &cause))?);
+        self.threads.push(thread.map_err(|cause| spawn_error(name, &cause))?);
         Ok(())
     }
 
     /// Stops and joins the threads. A step that has begun is finished, except for a compaction,
     /// which is aborted.
     pub fn stop(&mut self) {
-        self.stop.request();
+        self.stop.cancel();
         if let Some(shard) = self.shard.take() {
-            shard.env.work.notify();
-            shard.env.progress.notify();
+            shard.env.work_signal.notify();
+            shard.env.progress_signal.notify();
             shard.archiver.wake.notify();
         }
         for thread in self.threads.drain(..) {
@@ -170,89 +184,89 @@ impl Workers {
             let _ = thread.join();
         }
         // This waits until no shared thread works on the shard.
-        self.shared = None;
+        self.pool_membership = None;
     }
 }
 
 /// The state that a worker thread owns.
 struct Worker {
     name: &'static str,
-    /// Its index in [`WorkerHealth`](crate::shard::environment::workers::WorkerHealth).
-    number: usize,
+    /// Its index in [`WorkerHealth`](crate::shard::environment::worker_health::WorkerHealth).
+    health_index: usize,
     shard: Arc<Shard>,
     stop: Arc<CancelFlag>,
 }
 
 impl Worker {
     /// Runs the rounds of `thread` whenever they are due, until the workers are stopped.
-    fn run(&self, thread: Thread) {
+    fn run(&self, thread: WorkerKind) {
         let signal = thread.signal(&self.shard);
         loop {
-            let seen = signal.seen();
+            let seen_notifications = signal.count();
             if self.is_stopped() {
                 return;
             }
-            let wait = self.round(thread).wait(&self.shard);
+            let wait = self.run_round(thread).wait_time(&self.shard);
             if wait != Some(Duration::ZERO) {
-                signal.wait(seen, wait);
+                signal.wait(seen_notifications, wait);
             }
         }
     }
 
-    fn round(&self, thread: Thread) -> Next {
-        let retry_us = || self.shard.env.host.clock.monotonic_us() + RETRY.as_micros() as u64;
-        let next = self.step(|shard| run_round(shard, thread, &*self.stop));
-        next.unwrap_or_else(|| Next::At(retry_us()))
+    fn run_round(&self, thread: WorkerKind) -> NextRun {
+        let retry_us = || self.shard.env.host.clock.monotonic_us() + RETRY_DELAY.as_micros() as u64;
+        let next = self.run_step(|shard| run_round(shard, thread, &*self.stop));
+        next.unwrap_or_else(|| NextRun::At(retry_us()))
     }
 
     fn is_stopped(&self) -> bool {
-        self.stop.is_requested()
+        self.stop.is_cancelled()
     }
 
     /// Waits, also while other work is due, until the workers are stopped.
-    fn pause(&self, length: Duration) {
+    fn pause(&self, duration: Duration) {
         let env = &self.shard.env;
-        let end_us = env.host.clock.monotonic_us() + length.as_micros() as u64;
+        let end_us = env.host.clock.monotonic_us() + duration.as_micros() as u64;
         loop {
-            let seen = env.work.seen();
-            let left_us = end_us.saturating_sub(env.host.clock.monotonic_us());
-            if left_us == 0 || self.is_stopped() {
+            let seen_notifications = env.work_signal.count();
+            let remaining_us = end_us.saturating_sub(env.host.clock.monotonic_us());
+            if remaining_us == 0 || self.is_stopped() {
                 return;
             }
-            env.work.wait(seen, Some(Duration::from_micros(left_us)));
+            env.work_signal.wait(seen_notifications, Some(Duration::from_micros(remaining_us)));
         }
     }
 
     /// Encrypts the files of the database. Returns false if this was interrupted and has to continue.
-    fn encrypt_files(&self, done: &mut Option<u32>) -> bool {
-        let ended = self.step(|shard| match continue_encryption(shard, done) {
+    fn encrypt_files(&self, completed_key: &mut Option<u32>) -> bool {
+        let is_complete = self.run_step(|shard| match continue_encryption(shard, completed_key) {
             // For example, the master key cannot be read. Until then, the files stay as they are. The error is not
             // noted as one of a worker: callers that wait for other work would get it.
             Err(error) if is_interruption(&error) => {
-                *done = None;
+                *completed_key = None;
                 Ok(false)
             }
-            encrypted => encrypted.inspect_err(|error| note_failure(shard, "encrypting", error)),
+            encrypted => encrypted.inspect_err(|error| handle_failure(shard, "encrypting", error)),
         });
-        ended.unwrap_or(false)
+        is_complete.unwrap_or(false)
     }
 
     /// Runs one step, and shows its state to the callers that wait for workers. Returns `None` if it has failed.
-    fn step<T>(&self, act: impl FnOnce(&Shard) -> Result<T>) -> Option<T> {
+    fn run_step<T>(&self, action: impl FnOnce(&Shard) -> Result<T>) -> Option<T> {
         let env = &self.shard.env;
-        env.workers.begin(self.number, env.host.clock.monotonic_us());
-        let result = act(&self.shard);
-        env.workers.end(self.number);
+        env.workers.mark_busy(self.health_index, env.host.clock.monotonic_us());
+        let result = action(&self.shard);
+        env.workers.mark_idle(self.health_index);
         if let Err(error) = &result
             && error.code() == Code::StorageFull
         {
-            env.workers.failed(self.number, env.host.clock.monotonic_us(), error);
+            env.workers.record_failure(self.health_index, env.host.clock.monotonic_us(), error);
         }
         result.ok()
     }
 
     /// Disables writes, because the panic may have left the state in memory incomplete.
-    fn note_panic(&self) {
+    fn poison_after_panic(&self) {
         let detail = format!("the worker {} ended by a panic", self.name);
         self.shard.env.poison(&Error::new(Code::Internal, detail));
     }
@@ -260,18 +274,18 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        self.shard.env.workers.ended(self.number);
+        self.shard.env.workers.mark_stopped(self.health_index);
     }
 }
 
 /// Disables writes if the thread of a worker panics. The `drop` of the worker cannot do this: if threads are shared,
 /// the caller that closes the database drops it, and a panic of the caller concerns no worker.
-struct NotedPanic<'w>(&'w Worker);
+struct PanicGuard<'w>(&'w Worker);
 
-impl Drop for NotedPanic<'_> {
+impl Drop for PanicGuard<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.0.note_panic();
+            self.0.poison_after_panic();
         }
     }
 }

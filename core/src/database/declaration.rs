@@ -19,11 +19,11 @@ use crate::collection::{CollectionOptions, Descriptor};
 use crate::database::Database;
 use crate::document::{Document, Object};
 use crate::error::{Code, Error, Reason, Result};
-use crate::ledger::Slot;
+use crate::ledger::BodySlot;
 use crate::schema::SubjectMarks;
-use crate::shard::commit::acts::Act;
+use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::entry::Actor;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
 /// The parts of a declaration that a collection lacks.
 #[derive(Default)]
@@ -35,16 +35,20 @@ struct Additions<'a> {
 impl Database {
     /// Accepts an existing collection for `create_collection` if the declaration changes nothing. The reason
     /// `declaration_differs` says that [`Database::apply_declaration`] would change it.
-    pub(super) fn accept_existing(&self, view: &View, options: &CollectionOptions) -> Result<View> {
+    pub(super) fn accept_existing(
+        &self,
+        view: &CollectionView,
+        options: &CollectionOptions,
+    ) -> Result<CollectionView> {
         let name = &view.descriptor.name;
-        let additions = self.additions(view, options)?;
+        let additions = self.find_additions(view, options)?;
         let schema = additions.schema.map(|_| "the declared schema".to_owned());
         let indexes = additions.indexes.iter().map(|index| format!("the index {:?}", index.name));
-        let lacking: Vec<String> = schema.into_iter().chain(indexes).collect();
-        if lacking.is_empty() {
+        let missing: Vec<String> = schema.into_iter().chain(indexes).collect();
+        if missing.is_empty() {
             return Ok(view.clone());
         }
-        let detail = format!("collection {name:?} exists without {}", lacking.join(" and "));
+        let detail = format!("collection {name:?} exists without {}", missing.join(" and "));
         Err(Error::because(Reason::DeclarationDiffers, detail))
     }
 
@@ -56,36 +60,41 @@ impl Database {
         options: &CollectionOptions,
         actor: &Actor,
         shows_data: bool,
-    ) -> Result<View> {
+    ) -> Result<CollectionView> {
         self.check_writable()?;
         options.check_names(&options.settings()?)?;
         let current = || self.shard.snapshot().by_name(name).cloned();
 
         // Other workers can change the collection meanwhile, so each step compares again while it excludes other
         // changes.
-        if let Some(schema) = self.additions(&current()?, options)?.schema {
-            let is_new = |view: &View| Ok(self.additions(view, options)?.schema.is_some());
+        if let Some(schema) = self.find_additions(&current()?, options)?.schema {
+            let is_new =
+                |view: &CollectionView| Ok(self.find_additions(view, options)?.schema.is_some());
             self.set_schema_if(name, schema, actor, shows_data, &is_new)?;
         }
-        let act = Act::requested(&self.shard, actor)?;
-        for index in self.additions(&current()?, options)?.indexes {
-            self.begin_index(&act, name, index, true)?;
+        let admin_op = AdminOp::begin_for_request(&self.shard, actor)?;
+        for index in self.find_additions(&current()?, options)?.indexes {
+            self.begin_index(&admin_op, name, index, true)?;
         }
         current()
     }
 
     /// Returns what the collection lacks. Fails with `collection_exists` if the declaration contradicts it.
-    fn additions<'a>(&self, view: &View, options: &'a CollectionOptions) -> Result<Additions<'a>> {
+    fn find_additions<'a>(
+        &self,
+        view: &CollectionView,
+        options: &'a CollectionOptions,
+    ) -> Result<Additions<'a>> {
         let current = &*view.descriptor;
         if !options.if_not_exists {
-            return Err(exists(current, "exists"));
+            return Err(exists_error(current, "exists"));
         }
         check_settings(current, options)?;
         let mut additions = Additions::default();
 
         let mut old_indexes = Vec::new();
         if let Some(schema) = options.schema.as_ref().filter(|it| !has_schema(current, it)) {
-            let history = self.history_of(current)?;
+            let history = self.descriptor_history(current)?;
             if history.iter().any(|earlier| has_schema(earlier, schema)) {
                 old_indexes.extend(history.into_iter().flat_map(|earlier| earlier.indexes));
             } else {
@@ -105,7 +114,7 @@ impl Database {
                         index.name,
                         index.fields.join(",")
                     );
-                    return Err(exists(current, &fault));
+                    return Err(exists_error(current, &fault));
                 }
             }
         }
@@ -113,12 +122,12 @@ impl Database {
     }
 
     /// Returns all descriptors that the collection has had in this group.
-    fn history_of(&self, descriptor: &Descriptor) -> Result<Vec<Descriptor>> {
+    fn descriptor_history(&self, descriptor: &Descriptor) -> Result<Vec<Descriptor>> {
         let state = self.shard.snapshot();
-        let system = &state.collections[&state.system];
+        let system = &state.collections[&state.system_id];
         let mut history = Vec::new();
         for entry in system.revisions(descriptor.key().as_bytes())? {
-            if let Slot::Live { body, .. } = system.collection.read(entry.seq)?.slot {
+            if let BodySlot::Live { body, .. } = system.collection.read(entry.seq)?.slot {
                 history.push(Descriptor::from_document(&Document::from_trusted(body))?);
             }
         }
@@ -130,25 +139,25 @@ fn has_schema(descriptor: &Descriptor, source: &Object) -> bool {
     descriptor.schema.as_ref().is_some_and(|schema| schema.source == *source)
 }
 
-fn exists(descriptor: &Descriptor, fault: &str) -> Error {
+fn exists_error(descriptor: &Descriptor, fault: &str) -> Error {
     Error::new(Code::CollectionExists, format!("collection {:?} {fault}", descriptor.name))
 }
 
 /// Refuses settings that the collection does not have. An operator may have changed those that `options` do not name.
 fn check_settings(current: &Descriptor, options: &CollectionOptions) -> Result<()> {
-    let has = &current.settings;
-    let wanted = options.settings()?;
-    let has_stored = has.to_object();
-    let wanted_stored = wanted.to_object();
+    let actual = &current.settings;
+    let declared = options.settings()?;
+    let actual_fields = actual.to_object();
+    let declared_fields = declared.to_object();
     let is_different = |key: &&str| match *key {
-        "provable" => has.provable != wanted.provable,
-        "time_field" => has.time_field != wanted.time_field,
-        "time_format" => has.time_format != wanted.time_format,
-        "time_zone" => has.time_zone != wanted.time_zone,
-        _ => has_stored.get(key) != wanted_stored.get(key),
+        "provable" => actual.provable != declared.provable,
+        "time_field" => actual.time_field != declared.time_field,
+        "time_format" => actual.time_format != declared.time_format,
+        "time_zone" => actual.time_zone != declared.time_zone,
+        _ => actual_fields.get(key) != declared_fields.get(key),
     };
-    let named = options.changes().iter().map(|(key, _)| key.as_str());
-    let different: Vec<&str> = named.filter(is_different).collect();
+    let declared_keys = options.changes().iter().map(|(key, _)| key.as_str());
+    let different: Vec<&str> = declared_keys.filter(is_different).collect();
     if different.is_empty() {
         return Ok(());
     }
@@ -156,7 +165,7 @@ fn check_settings(current: &Descriptor, options: &CollectionOptions) -> Result<(
         "exists with another value for {}; describe shows it, and configure changes it",
         different.join(", ")
     );
-    Err(exists(current, &fault))
+    Err(exists_error(current, &fault))
 }
 
 /// Refuses a schema that is not in `history` if it may be an old one nevertheless, or if it drops a mark for erasure.
@@ -165,22 +174,24 @@ fn check_new_schema(current: &Descriptor, history: &[Descriptor], source: &Objec
 
     // A collection that moves to another group takes only its current descriptor along.
     let versions = history.iter().filter_map(|it| it.schema.as_ref()).map(|it| it.version);
-    let known: BTreeSet<u32> = versions.collect();
-    if known.len() < schema.version as usize {
+    let known_versions: BTreeSet<u32> = versions.collect();
+    if known_versions.len() < schema.version as usize {
         let fault = "exists with another schema, and its earlier schemas stayed in another group; if the declared \
                      schema is the newer one, set it with set_schema";
-        return Err(exists(current, fault));
+        return Err(exists_error(current, fault));
     }
 
-    let newer = SubjectMarks::of(source);
-    match SubjectMarks::of(&schema.source).and_then(|marks| marks.missing_in(newer.as_ref())) {
+    let new_marks = SubjectMarks::from_schema(source);
+    match SubjectMarks::from_schema(&schema.source)
+        .and_then(|marks| marks.missing_in(new_marks.as_ref()))
+    {
         None => Ok(()),
         Some(field) => {
             let fault = format!(
                 "marks {field:?} with \"x-subject\", and the declared schema does not, so erase_subject would miss \
                  records; add the mark to the declaration, or remove it with set_schema"
             );
-            Err(exists(current, &fault))
+            Err(exists_error(current, &fault))
         }
     }
 }

@@ -4,15 +4,15 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::database::scope::Scope;
-use crate::database::{Database, Workers};
-use crate::disk::encryption::{EncryptedVfs, MasterKey, Progress};
+use crate::database::handle::GroupHandle;
+use crate::database::{BackgroundWorkers, Database};
+use crate::disk::encryption::{EncryptedVfs, EncryptionProgress, MasterKey};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
-use crate::host::Background;
+use crate::host::BackgroundMode;
 use crate::host::sync::Mutex;
 use crate::shard::Shard;
-use crate::shard::archive::Round;
+use crate::shard::archive::ArchiveProgress;
 
 /// Whether the files of a database are encrypted. Each node of a cluster has its own files and its own master key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -29,27 +29,27 @@ pub struct EncryptionStatus {
 }
 
 /// Encrypts all files of an open database that do not have the newest folder key, and drops the earlier keys.
-pub(super) fn encrypt(shard: &Shard, progress: &mut dyn FnMut(Progress)) -> Result<()> {
+pub(super) fn encrypt(shard: &Shard, progress: &mut dyn FnMut(EncryptionProgress)) -> Result<()> {
     let env = &shard.env;
     let Some(encryption) = env.host.vfs.encryption() else { return Ok(()) };
-    encryption.begin(&env.dir, true)?;
+    encryption.enable_encryption(&env.dir, true)?;
     shard.archiver.request_encryption(shard)?;
-    let mut proceed = |left| {
-        progress(left);
-        env.workers.advance();
+    let mut on_progress = |remaining| {
+        progress(remaining);
+        env.workers.record_progress();
         env.check_not_stopping()?;
         env.check_healthy()
     };
-    encryption.encrypt_files(&env.dir, &mut proceed)?;
-    if encryption.progress(&env.dir)?.is_some_and(|left| left.files_left > 0) {
+    encryption.encrypt_files(&env.dir, &mut on_progress)?;
+    if encryption.progress(&env.dir)?.is_some_and(|remaining| remaining.files_left > 0) {
         // Only segments of the log are left.
-        shard.erasure.erase_log(shard)?;
+        shard.log_cleaner.erase_log(shard)?;
     }
-    encryption.finish(&env.dir)
+    encryption.finish_encryption(&env.dir)
 }
 
 /// The number of the newest folder key, if files may not have this key yet.
-pub(super) fn awaited_key(shard: &Shard) -> Result<Option<u32>> {
+pub(super) fn pending_key_number(shard: &Shard) -> Result<Option<u32>> {
     let env = &shard.env;
     let keys =
         env.host.vfs.encryption().map_or(Ok(None), |encryption| encryption.keys(&env.dir))?;
@@ -58,16 +58,16 @@ pub(super) fn awaited_key(shard: &Shard) -> Result<Option<u32>> {
 
 /// One step of the background thread. Returns false while the logs keep outdated segments, because other nodes need
 /// them. `completed_key` is the folder key for which all other work is done.
-pub(super) fn continue_encryption(shard: &Shard, done: &mut Option<u32>) -> Result<bool> {
-    let awaited = awaited_key(shard)?;
+pub(super) fn continue_encryption(shard: &Shard, completed_key: &mut Option<u32>) -> Result<bool> {
+    let pending_key = pending_key_number(shard)?;
     match shard.env.host.vfs.encryption() {
-        Some(encryption) if awaited.is_some() && awaited == *done => {
-            encryption.finish(&shard.env.dir)?
+        Some(encryption) if pending_key.is_some() && pending_key == *completed_key => {
+            encryption.finish_encryption(&shard.env.dir)?
         }
         _ => encrypt(shard, &mut |_| {})?,
     }
-    *done = awaited;
-    Ok(awaited_key(shard)?.is_none())
+    *completed_key = pending_key;
+    Ok(pending_key_number(shard)?.is_none())
 }
 
 /// Whether the encryption can continue after this error, because each file is either as before or encrypted: the disk
@@ -86,7 +86,7 @@ pub(super) fn is_interruption(error: &Error) -> bool {
 }
 
 /// Disables writes after an error that leaves the state of a file unknown.
-fn note_failure(shard: &Shard, error: &Error) {
+fn poison_if_fatal(shard: &Shard, error: &Error) {
     if !is_interruption(error) {
         shard.env.poison(error);
     }
@@ -94,14 +94,14 @@ fn note_failure(shard: &Shard, error: &Error) {
 
 /// A warning for a program that gives a master key to a database without encryption. Commands and servers find the key
 /// in an environment that can serve several databases.
-pub(super) fn unused_key(
+pub(super) fn unused_key_warning(
     options: &super::Options,
     dir: &std::path::Path,
 ) -> Result<Option<String>> {
-    let is_program = options.participant == super::guests::Participant::Program;
+    let is_program = options.participant == super::local_clients::ProcessKind::Program;
     let stores_plain = !(options.read_only || options.encrypts || options.is_in_memory);
-    let is_due = is_program && stores_plain && options.parent.is_none();
-    let Some(encryption) = options.host.vfs.encryption().filter(|_| is_due) else {
+    let should_warn = is_program && stores_plain && options.parent.is_none();
+    let Some(encryption) = options.host.vfs.encryption().filter(|_| should_warn) else {
         return Ok(None);
     };
     let warning = "a master key was given, but the database was created without one and is not encrypted; call \
@@ -110,7 +110,7 @@ pub(super) fn unused_key(
 }
 
 /// Whether a database has files that should be encrypted and are not.
-pub(super) fn is_unfinished(shard: &Shard) -> Result<bool> {
+pub(super) fn has_plain_files(shard: &Shard) -> Result<bool> {
     let env = &shard.env;
     let encryption = env.host.vfs.encryption();
     let keys = encryption.map_or(Ok(None), |encryption| encryption.keys(&env.dir))?;
@@ -121,24 +121,24 @@ pub(super) fn is_unfinished(shard: &Shard) -> Result<bool> {
 #[derive(Debug)]
 pub struct Encryptor<'a> {
     /// Checks that the handle is open and writable, and lists the shards of all groups.
-    scope: Scope<'a>,
+    handle: GroupHandle<'a>,
     /// The shard whose folder has the keys.
     shard: &'a Shard,
     /// The threads of the database. They are locked only to start the encryption in the background.
-    workers: &'a Mutex<Workers>,
+    workers: &'a Mutex<BackgroundWorkers>,
 }
 
 impl Database {
     /// Encryption at rest.
     pub fn encryptor(&self) -> Encryptor<'_> {
-        Encryptor { scope: self.scope(), shard: &self.shard, workers: &self.workers }
+        Encryptor { handle: self.group_handle(), shard: &self.shard, workers: &self.workers }
     }
 }
 
 impl Encryptor<'_> {
     /// Whether the database is encrypted, and how much is left to encrypt.
     pub fn status(&self) -> Result<EncryptionStatus> {
-        self.scope.check_open()?;
+        self.handle.check_open()?;
         let env = &self.shard.env;
         let Some(encryption) = env.host.vfs.encryption() else {
             return Ok(EncryptionStatus::default());
@@ -148,15 +148,15 @@ impl Encryptor<'_> {
         else {
             return Ok(EncryptionStatus::default());
         };
-        let Progress { mut files_left, mut bytes_left } = progress;
-        for shard in self.scope.all_shards() {
+        let EncryptionProgress { mut files_left, mut bytes_left } = progress;
+        for shard in self.handle.local_shards() {
             let (segments, bytes) = shard.archiver.unencrypted_segments(&shard)?;
             files_left += segments;
             bytes_left += bytes;
         }
         Ok(EncryptionStatus {
             is_encrypted: true,
-            master_key: Some(keys.master.clone()),
+            master_key: Some(keys.master_id.clone()),
             files_left,
             bytes_left,
         })
@@ -164,7 +164,7 @@ impl Encryptor<'_> {
 
     /// Whether the database is encrypted, and still reads files that are not.
     pub fn accepts_plain_files(&self) -> Result<bool> {
-        is_unfinished(self.shard)
+        has_plain_files(self.shard)
     }
 
     /// Returns `precondition_failed` if the database is encrypted, but not with the last master key in the source.
@@ -172,11 +172,11 @@ impl Encryptor<'_> {
         let env = &self.shard.env;
         let Some(encryption) = env.host.vfs.encryption() else { return Ok(()) };
         let Some(keys) = encryption.keys(&env.dir)? else { return Ok(()) };
-        keys.check_has_newest(&**encryption.files(), &env.dir, &encryption.master())
+        keys.check_uses_newest_master(&**encryption.inner(), &env.dir, &encryption.master_key())
     }
 
-    pub(super) fn layer(&self) -> Result<&EncryptedVfs> {
-        self.scope.check_writable()?;
+    pub(super) fn encrypted_vfs(&self) -> Result<&EncryptedVfs> {
+        self.handle.check_writable()?;
         self.shard.env.host.vfs.encryption().ok_or_else(|| {
             Error::invalid(
                 "the database was opened without a master key; open it with BLOCKDB_MASTER_KEY, the option `master_key`, \
@@ -191,16 +191,19 @@ impl Encryptor<'_> {
     ///
     /// After a change of the master key, this replaces the files that the earlier one can open, and drops their folder
     /// keys. The objects of an archive come last.
-    pub fn encrypt(&self, progress: &mut dyn FnMut(Progress)) -> Result<EncryptionStatus> {
+    pub fn encrypt(
+        &self,
+        progress: &mut dyn FnMut(EncryptionProgress),
+    ) -> Result<EncryptionStatus> {
         self.prepare()?;
         let encrypted = encrypt(self.shard, progress);
-        encrypted.inspect_err(|error| note_failure(self.shard, error))?;
-        for shard in self.scope.all_shards() {
+        encrypted.inspect_err(|error| poison_if_fatal(self.shard, error))?;
+        for shard in self.handle.local_shards() {
             // A follower returns at once, and takes the objects of its leader later.
             while shard.archiver.unencrypted_segments(&shard)?.0 > 0
-                && shard.archiver.run_round(&shard, &|| self.scope.check_open())? == Round::Moved
-            {
-            }
+                && shard.archiver.run_round(&shard, &|| self.handle.check_open())?
+                    == ArchiveProgress::Moved
+            {}
         }
         self.status()
     }
@@ -210,14 +213,14 @@ impl Encryptor<'_> {
     pub fn begin(&self) -> Result<EncryptionStatus> {
         self.prepare()?;
         let env = &self.shard.env;
-        let begun = self.layer()?.begin(&env.dir, true);
+        let result = self.encrypted_vfs()?.enable_encryption(&env.dir, true);
         // If it is unknown whether the keys are durable, no file may be encrypted with them.
-        begun.inspect_err(|error| note_failure(self.shard, error))?;
+        result.inspect_err(|error| poison_if_fatal(self.shard, error))?;
         self.shard.archiver.request_encryption(self.shard)?;
-        if awaited_key(self.shard)?.is_some() {
+        if pending_key_number(self.shard)?.is_some() {
             match env.host.background {
-                Background::Threads => self.workers.lock().encrypt()?,
-                Background::Manual => drop(self.encrypt(&mut |_| {})?),
+                BackgroundMode::Threads => self.workers.lock().start_encryption()?,
+                BackgroundMode::Manual => drop(self.encrypt(&mut |_| {})?),
             }
         }
         self.status()
@@ -226,25 +229,25 @@ impl Encryptor<'_> {
     /// Checks that the encryption can begin. A database with several groups can get a new key, but it must be
     /// encrypted from its start.
     fn prepare(&self) -> Result<()> {
-        self.layer()?;
+        self.encrypted_vfs()?;
         self.check_master_key()?;
-        let keys = self.layer()?.keys(&self.shard.env.dir)?;
+        let keys = self.encrypted_vfs()?.keys(&self.shard.env.dir)?;
         match keys.is_some_and(|keys| keys.has_earlier_keys() && !keys.has_plain_files) {
-            true => self.scope.check_has_keys().map(|()| self.scope.groups.renew_logs()),
-            false => self.scope.check_one_group("encrypted later"),
+            true => self.handle.check_is_root().map(|()| self.handle.groups.rotate_wals()),
+            false => self.handle.check_one_group("encrypted later"),
         }
     }
 
     /// Replaces the master key by the newest one in its source, which is read again. See [`MasterKey::new`].
     pub fn renew_master_key(&self) -> Result<EncryptionStatus> {
-        self.rotate_master_key(self.layer()?.master())
+        self.rotate_master_key(self.encrypted_vfs()?.master_key())
     }
 
     /// Replaces the master key in one step. Use the new key from the next opening on. Data that is written from now on
     /// does not open with any earlier key. [`Encryptor::encrypt`] does the same for the existing files. Copies of the
     /// folder from before, such as backups, keep the earlier master key.
     pub fn rotate_master_key(&self, master: MasterKey) -> Result<EncryptionStatus> {
-        let encryption = self.layer()?;
+        let encryption = self.encrypted_vfs()?;
         let now = Timestamp::from_micros(self.shard.env.host.clock.wall_us());
         encryption.rotate(&self.shard.env.dir, master, now)?;
         self.status()

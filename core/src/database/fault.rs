@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Reason};
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
 /// A fault and its place.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -40,13 +40,18 @@ impl Fault {
     }
 
     /// A fault of a whole file of a collection, or of its entry for the leaf `seq`.
-    pub(crate) fn of_file(view: &View, file: PathBuf, seq: Option<u64>, what: String) -> Self {
+    pub(crate) fn in_file(
+        view: &CollectionView,
+        file: PathBuf,
+        seq: Option<u64>,
+        what: String,
+    ) -> Self {
         Fault { collection: Some(view.descriptor.name.clone()), seq, ..Fault::new(file, what) }
     }
 
     /// The fault of a stored checkpoint that the keys have refused with `error`.
-    pub(crate) fn of_signature(view: &View, file: PathBuf, error: &Error) -> Self {
+    pub(crate) fn invalid_signature(view: &CollectionView, file: PathBuf, error: &Error) -> Self {
         let what = format!("invalid signature: {}", error.detail());
-        Fault { reason: Some(Reason::InvalidSignature), ..Fault::of_file(view, file, None, what) }
+        Fault { reason: Some(Reason::InvalidSignature), ..Fault::in_file(view, file, None, what) }
     }
 }

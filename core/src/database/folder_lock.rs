@@ -3,24 +3,24 @@
 use std::path::Path;
 
 use crate::database::Options;
-use crate::database::guests::Participant;
+use crate::database::local_clients::ProcessKind;
 use crate::database::memory::IN_MEMORY;
 use crate::disk::{LockHolder, Vfs, VfsLock};
 use crate::error::{Code, Error, Reason, Result, Storage};
-use crate::host::Background;
+use crate::host::BackgroundMode;
 use crate::shard::environment::Durability;
 
 /// Ends the text in the lock file of a process that serves other processes.
-pub(super) const SHARES: &str = " (shared)";
+pub(super) const SHARED_SUFFIX: &str = " (shared)";
 /// Follows the id of a process that shares the folder and is a command or a server.
-pub(super) const OF_COMMAND: &str = " of blockdb";
+pub(super) const COMMAND_MARKER: &str = " of blockdb";
 /// Precedes the durability of a process, unless it is `sync`.
-pub(super) const WITH_DURABILITY: &str = " with durability ";
+pub(super) const DURABILITY_MARKER: &str = " with durability ";
 /// A server locks this file while it waits for the lock of a shared folder.
-pub(crate) const SERVER_LOCK: &str = "LOCK.server";
+pub(crate) const SERVER_LOCK_FILE: &str = "LOCK.server";
 
 /// The error for a folder without a database.
-pub(super) fn missing(dir: &Path) -> Error {
+pub(super) fn no_database_error(dir: &Path) -> Error {
     Error::new(Code::NotFound, format!("there is no database in {}", dir.display()))
 }
 
@@ -32,48 +32,48 @@ pub(crate) fn is_locked(vfs: &dyn Vfs, dir: &Path) -> Result<bool> {
 
 /// Takes the lock of the folder. Creates the folder if it is missing and `create` is set.
 pub(crate) fn take_lock(vfs: &dyn Vfs, dir: &Path, create: bool) -> Result<Box<dyn VfsLock>> {
-    take_lock_and_tell(vfs, dir, create, "", Participant::Command)
+    take_lock_with_suffix(vfs, dir, create, "", ProcessKind::Command)
 }
 
 /// [`take_lock`], with `suffix` in the text for processes that find the folder locked.
-fn take_lock_and_tell(
+fn take_lock_with_suffix(
     vfs: &dyn Vfs,
     dir: &Path,
     create: bool,
-    more: &str,
-    participant: Participant,
+    suffix: &str,
+    process_kind: ProcessKind,
 ) -> Result<Box<dyn VfsLock>> {
     if vfs.list(dir).is_err() {
         if !create {
-            return Err(missing(dir));
+            return Err(no_database_error(dir));
         }
-        refuse_no_folder(dir)?;
+        check_folder_name(dir)?;
         make_dirs(vfs, dir)?;
     }
     let path = dir.join("LOCK");
     let owner = format!("process {}", std::process::id());
-    vfs.lock(&path, &format!("{owner}{more}")).map_err(|error| match error.kind() {
+    vfs.lock(&path, &format!("{owner}{suffix}")).map_err(|error| match error.kind() {
         std::io::ErrorKind::WouldBlock => {
-            let holder = LockHolder::of(&error);
-            let is_own = format!("{holder} ").starts_with(&format!("{owner} "));
-            let advice = match (holder.ends_with(SHARES), participant) {
-                _ if is_own => "which is this process: use the handle that is open, or close it first",
-                (true, Participant::Program) => {
+            let holder = LockHolder::from_error(&error);
+            let is_this_process = format!("{holder} ").starts_with(&format!("{owner} "));
+            let advice = match (holder.ends_with(SHARED_SUFFIX), process_kind) {
+                _ if is_this_process => "which is this process: use the handle that is open, or close it first",
+                (true, ProcessKind::Program) => {
                     "and one process can write at a time: open it with the option `shared` in this process too, or \
                      read-only"
                 }
-                (false, Participant::Program) => {
+                (false, ProcessKind::Program) => {
                     "and one process can write at a time: open it with the option `shared` in all processes, or \
                      read-only"
                 }
-                (false, Participant::Command) if more.ends_with(SHARES) => {
+                (false, ProcessKind::Command) if suffix.ends_with(SHARED_SUFFIX) => {
                     "which does not share it: end that process, or let it open the folder with the option `shared`"
                 }
                 _ => "and this needs the folder alone: end that process first",
             };
             // A process that has just taken the lock, or is about to release it, may not be known. It counts as one
             // that shares, so that the caller looks again.
-            let reason = match holder.is_empty() || holder.ends_with(SHARES) {
+            let reason = match holder.is_empty() || holder.ends_with(SHARED_SUFFIX) {
                 true => Reason::FolderShared,
                 false => Reason::FolderNotShared,
             };
@@ -88,37 +88,37 @@ pub(crate) fn wait_for_lock(dir: &Path, options: &Options) -> Result<Box<dyn Vfs
     let host = &options.host;
     let wait_ms = options.wait_ms;
     let deadline_us = host.clock.monotonic_us().saturating_add(wait_ms.saturating_mul(1000));
-    let more = announcement(options);
+    let suffix = lock_text_suffix(options);
     // A repair and a node of a cluster cannot share a folder, so they get the advice of a command that cannot.
-    let is_alone = options.repair.is_some() || options.member;
-    let participant = if is_alone { Participant::Command } else { options.participant };
+    let is_exclusive = options.repair.is_some() || options.is_cluster_member;
+    let process_kind = if is_exclusive { ProcessKind::Command } else { options.participant };
     loop {
-        match take_lock_and_tell(&*host.vfs, dir, options.create, &more, participant) {
+        match take_lock_with_suffix(&*host.vfs, dir, options.create, &suffix, process_kind) {
             // The file system tries for some milliseconds before it reports the lock. A simulated one does not wait.
             Err(error)
                 if error.code() == Code::Locked
-                    && host.background == Background::Threads
+                    && host.background == BackgroundMode::Threads
                     && host.clock.monotonic_us() < deadline_us => {}
             Err(error) if error.code() == Code::Locked && wait_ms > 0 => {
                 return Err(error.note(format!("waited for {wait_ms} ms")));
             }
-            taken => return taken,
+            result => return result,
         }
     }
 }
 
 /// The text in the lock file after the id of the process. `local_clients/owner_checks.rs` reads it.
-fn announcement(options: &Options) -> String {
-    let shares = options.guest_server.is_some();
+fn lock_text_suffix(options: &Options) -> String {
+    let shares = options.local_client_server.is_some();
     let mut text = String::new();
-    if shares && options.participant != Participant::Program {
-        text += OF_COMMAND;
+    if shares && options.participant != ProcessKind::Program {
+        text += COMMAND_MARKER;
     }
     if options.durability != Durability::Sync {
-        text += &format!("{WITH_DURABILITY}{}", options.durability);
+        text += &format!("{DURABILITY_MARKER}{}", options.durability);
     }
     if shares {
-        text += SHARES;
+        text += SHARED_SUFFIX;
     }
     text
 }
@@ -130,7 +130,7 @@ pub(crate) fn is_url(path: &Path) -> bool {
 }
 
 /// Refuses to create a folder whose name other databases interpret differently.
-pub(crate) fn refuse_no_folder(dir: &Path) -> Result<()> {
+pub(crate) fn check_folder_name(dir: &Path) -> Result<()> {
     let name = dir.to_string_lossy();
     let advice = if name == IN_MEMORY || name.starts_with("file::memory:") {
         "only `open` with the path `:memory:` makes a database in memory"
@@ -147,18 +147,18 @@ pub(super) fn make_private_folder(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     if vfs.list(dir).is_ok() {
         return Ok(());
     }
-    refuse_no_folder(dir)?;
+    check_folder_name(dir)?;
     if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty())
         && vfs.list(parent).is_err()
     {
         make_dirs(vfs, parent)?;
-        sync_name(vfs, parent)?;
+        sync_parent(vfs, parent)?;
     }
     vfs.create_private_dir(dir).during("create folder", dir)
 }
 
 /// Makes the name of a folder durable. The parent of a relative name is the working directory, whose path is empty.
-pub(super) fn sync_name(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+pub(super) fn sync_parent(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     let Some(parent) = dir.parent() else { return Ok(()) };
     vfs.sync_dir(parent).during("sync folder", parent)
 }
@@ -166,14 +166,14 @@ pub(super) fn sync_name(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
 /// Creates a folder and its missing parents. The names of the parents are durable then.
 fn make_dirs(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let made = match vfs.create_dir(dir) {
+    let result = match vfs.create_dir(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound && parent.is_some() => {
             let parent = parent.expect("checked by the guard");
             make_dirs(vfs, parent)?;
-            sync_name(vfs, parent)?;
+            sync_parent(vfs, parent)?;
             vfs.create_dir(dir)
         }
-        made => made,
+        result => result,
     };
-    made.during("create folder", dir)
+    result.during("create folder", dir)
 }

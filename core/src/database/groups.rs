@@ -12,56 +12,56 @@ use std::sync::{Arc, Weak};
 
 use crate::archive::Archive;
 use crate::collection::{Descriptor, SYSTEM_NAME};
-use crate::database::background::Crew;
-use crate::database::others::OtherGroups;
+use crate::database::background::WorkerPool;
+use crate::database::other_groups::OtherGroups;
 use crate::database::proofs::keyring::SharedKeyring;
-use crate::database::recovery::SHARD;
+use crate::database::recovery::SHARD_NUMBER;
 use crate::database::{Database, Options};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::ledger::StoredLeaf;
 use crate::shard::Shard;
-use crate::shard::commit::acts::Act;
-use crate::shard::environment::level::Levels;
-use crate::shard::restart_point::{PartOf, RestartPoint};
-use crate::shard::state::directory::Listing;
+use crate::shard::commit::admin_op::AdminOp;
+use crate::shard::environment::feature_level::FeatureLevels;
+use crate::shard::restart_point::{ParentDatabase, RestartPoint};
+use crate::shard::state::directory::DirectoryRecord;
 
 /// The folder with the folders of the other groups.
-pub(crate) const GROUPS: &str = "groups";
+pub(crate) const GROUPS_FOLDER: &str = "groups";
 
 /// Returns the folder of a group of the database in `dir`.
 pub(crate) fn group_dir(dir: &Path, number: u32) -> PathBuf {
-    dir.join(GROUPS).join(number.to_string())
+    dir.join(GROUPS_FOLDER).join(number.to_string())
 }
 
 /// What the groups of a database have in common.
 #[derive(Debug, Default)]
-pub(crate) struct Groups {
+pub(crate) struct LocalGroups {
     /// The options for further groups; `None` if the database shares no resources.
     options: Option<Options>,
     /// The open groups except group 0.
-    open: Mutex<BTreeMap<u32, Arc<Database>>>,
+    open_groups: Mutex<BTreeMap<u32, Arc<Database>>>,
     /// The shards of the other groups. On a node of a cluster, the server opens them, so `open_groups` does not have them.
     shards: Mutex<Vec<Weak<Shard>>>,
     /// Held while a collection gets its name, because names are unique over all groups.
-    pub(super) naming: Mutex<()>,
+    pub(super) naming_lock: Mutex<()>,
     /// On a node of a cluster: the connection to all groups.
-    pub(super) others: Mutex<Option<Arc<dyn OtherGroups>>>,
+    pub(super) cluster: Mutex<Option<Arc<dyn OtherGroups>>>,
 }
 
 /// Group 0, as another group of the same database uses it.
 #[derive(Clone, Debug)]
-pub(crate) struct Parent {
+pub(crate) struct ParentGroup {
     pub(super) shard: Arc<Shard>,
     /// The signing keys.
     pub(super) keyring: SharedKeyring,
-    pub(super) groups: Weak<Groups>,
+    pub(super) groups: Weak<LocalGroups>,
 }
 
-impl Parent {
+impl ParentGroup {
     /// Records the shard of another group that was opened.
-    pub fn note_shard(&self, shard: &Arc<Shard>) {
+    pub fn register_shard(&self, shard: &Arc<Shard>) {
         if let Some(groups) = self.groups.upgrade() {
             let mut shards = groups.shards.lock();
             shards.retain(|shard| shard.strong_count() > 0);
@@ -70,25 +70,25 @@ impl Parent {
     }
 
     /// The identity of group `number`, as its restart point stores it.
-    pub fn part(&self, number: u32) -> PartOf {
-        PartOf { database_id: self.shard.env.database_id, group: number }
+    pub fn group_identity(&self, number: u32) -> ParentDatabase {
+        ParentDatabase { database_id: self.shard.env.database_id, group: number }
     }
 
     /// The number of earlier logs that the system collection of group 0 had when group `number` was added. The other
     /// groups of a restored database must not use the origins of the original either.
     pub fn predecessors(&self, number: u32) -> Result<u64> {
         let state = self.shard.snapshot();
-        let system = &state.collections[&state.system];
+        let system = &state.collections[&state.system_id];
         // Only a recovery changes it while the other groups exist.
         if system.descriptor.recovered_seq.is_none() {
-            return Ok(system.descriptor.predecessors);
+            return Ok(system.descriptor.predecessor_count);
         }
-        let listings = system.revisions(Listing::group_key(number).as_bytes())?;
+        let listings = system.revisions(DirectoryRecord::group_key(number).as_bytes())?;
         let added_seq = listings.iter().map(|entry| entry.seq).min().unwrap_or(u64::MAX);
         let revisions = system.history(system.descriptor.key().as_bytes())?;
         match revisions.iter().rfind(|leaf| leaf.seq < added_seq).and_then(StoredLeaf::body) {
             Some(body) => {
-                Ok(Descriptor::from_document(&Document::from_canonical(body)?)?.predecessors)
+                Ok(Descriptor::from_document(&Document::from_canonical(body)?)?.predecessor_count)
             }
             None => Ok(0),
         }
@@ -100,19 +100,23 @@ impl Parent {
     }
 
     /// What the nodes of the cluster can read.
-    pub fn levels(&self) -> &Arc<Levels> {
-        &self.shard.env.levels
+    pub fn feature_levels(&self) -> &Arc<FeatureLevels> {
+        &self.shard.env.feature_levels
     }
 }
 
 /// Checks that a folder is opened as the group that it is. `expected` is from the options.
-pub(super) fn check_part(dir: &Path, found: Option<PartOf>, part: Option<PartOf>) -> Result<()> {
-    if found == part {
+pub(super) fn check_group_identity(
+    dir: &Path,
+    stored: Option<ParentDatabase>,
+    expected: Option<ParentDatabase>,
+) -> Result<()> {
+    if stored == expected {
         return Ok(());
     }
     let dir = dir.display();
-    Err(Error::invalid(match found {
-        Some(PartOf { group, .. }) => format!(
+    Err(Error::invalid(match stored {
+        Some(ParentDatabase { group, .. }) => format!(
             "{dir} contains only group {group} of a database; open the folder of the database, two levels above"
         ),
         None => format!("{dir} contains a database of its own, and not a group of the one above"),
@@ -120,32 +124,35 @@ pub(super) fn check_part(dir: &Path, found: Option<PartOf>, part: Option<PartOf>
 }
 
 /// The name of a system collection. Its log needs another origin than those of the other groups.
-pub(super) fn system_name(part: Option<PartOf>) -> String {
-    match part {
+pub(super) fn system_name(identity: Option<ParentDatabase>) -> String {
+    match identity {
         None => SYSTEM_NAME.to_owned(),
-        Some(PartOf { group, .. }) => format!("{SYSTEM_NAME}.{group}"),
+        Some(ParentDatabase { group, .. }) => format!("{SYSTEM_NAME}.{group}"),
     }
 }
 
 /// The resources for a database as of its restart point. Its groups share them.
-pub(super) fn crew_for(options: &Options, restart: &RestartPoint) -> Option<Arc<Crew>> {
-    let is_needed = options.crew.is_none() && !restart.groups.is_empty();
+pub(super) fn worker_pool_for(
+    options: &Options,
+    restart: &RestartPoint,
+) -> Option<Arc<WorkerPool>> {
+    let is_needed = options.worker_pool.is_none() && !restart.groups.is_empty();
     match is_needed {
-        true => Some(Arc::new(Crew::new(&options.tuning))),
-        false => options.crew.clone(),
+        true => Some(Arc::new(WorkerPool::new(&options.tuning))),
+        false => options.worker_pool.clone(),
     }
 }
 
-impl Groups {
+impl LocalGroups {
     /// Returns the groups of a database that is opened with these options. None of them is open.
     pub fn new(options: &Options) -> Arc<Self> {
-        let options = options.crew.is_some().then(|| options.clone());
-        Arc::new(Groups { options, ..Groups::default() })
+        let options = options.worker_pool.is_some().then(|| options.clone());
+        Arc::new(LocalGroups { options, ..LocalGroups::default() })
     }
 
     /// Returns the open groups except group 0, by number.
-    pub fn open(&self) -> Vec<Arc<Database>> {
-        self.open.lock().values().cloned().collect()
+    pub fn open_groups(&self) -> Vec<Arc<Database>> {
+        self.open_groups.lock().values().cloned().collect()
     }
 
     /// The shards of the other groups on this machine.
@@ -154,17 +161,17 @@ impl Groups {
     }
 
     /// Lets the other groups replace all segments of their logs, in the background.
-    pub fn renew_logs(&self) {
+    pub fn rotate_wals(&self) {
         for shard in self.shards() {
-            shard.erasure.note_due();
-            shard.env.work.notify();
+            shard.log_cleaner.request_cleaning();
+            shard.env.work_signal.notify();
         }
     }
 
     /// Closes all groups except group 0. Returns the first error.
     pub fn close(&self, completely: bool) -> Result<()> {
-        let open = std::mem::take(&mut *self.open.lock());
-        let closed = open.values().map(|group| group.close_with(completely));
+        let open = std::mem::take(&mut *self.open_groups.lock());
+        let closed = open.values().map(|group| group.close_handle(completely));
         closed.fold(Ok(()), Result::and)
     }
 }
@@ -174,13 +181,16 @@ impl Database {
     pub(super) fn open_groups(&self, numbers: &[u32]) -> Result<()> {
         for &number in numbers {
             // A node of a cluster has replicas of only some groups.
-            let restart =
-                RestartPoint::load(&*self.shard.env.host.vfs, &self.group_dir(number), SHARD);
+            let restart = RestartPoint::load(
+                &*self.shard.env.host.vfs,
+                &self.group_dir(number),
+                SHARD_NUMBER,
+            );
             if self.shard.is_replica() && restart?.is_none() {
                 continue;
             }
             let group = self.open_group(number, false)?;
-            self.groups.open.lock().insert(number, group);
+            self.groups.open_groups.lock().insert(number, group);
         }
         Ok(())
     }
@@ -204,11 +214,11 @@ impl Database {
             Error::new(Code::Unsupported, detail)
         };
         let mut options = self.groups.options.clone().ok_or_else(no_resources)?;
-        options.member = false;
+        options.is_cluster_member = false;
         options.encrypts = false;
         options.group = number;
-        options.guest_server = None;
-        options.parent = Some(Parent {
+        options.local_client_server = None;
+        options.parent = Some(ParentGroup {
             shard: self.shard.clone(),
             keyring: self.keyring.clone(),
             groups: Arc::downgrade(&self.groups),
@@ -230,23 +240,23 @@ impl Database {
             return Err(Error::new(Code::Unsupported, detail));
         }
         // No other group is created meanwhile, and no collection.
-        let act = Act::begin(&self.shard)?;
-        let exists = self.groups.open.lock().contains_key(&number);
+        let admin_op = AdminOp::begin(&self.shard)?;
+        let exists = self.groups.open_groups.lock().contains_key(&number);
         if !exists {
             // The group exists as soon as the restart point names it. After a crash before that, the next attempt uses
             // the folder, which has no collections yet.
             let group = self.open_group(number, true)?;
             self.shard.sealer.add_group(&self.shard.env, number)?;
-            self.groups.open.lock().insert(number, group);
+            self.groups.open_groups.lock().insert(number, group);
         }
-        drop(act);
+        drop(admin_op);
         self.group(number)
     }
 
     /// Returns a handle to another group. Close it before the database.
     #[doc(hidden)]
     pub fn group(&self, number: u32) -> Result<Arc<Database>> {
-        let group = self.groups.open.lock().get(&number).and_then(|group| group.share());
+        let group = self.groups.open_groups.lock().get(&number).and_then(|group| group.share());
         group.ok_or_else(|| {
             Error::new(Code::NotFound, format!("the database has no group {number}"))
         })
@@ -256,7 +266,7 @@ impl Database {
     pub(crate) fn has_log(&self, log_name: &str) -> bool {
         let state = self.shard.snapshot();
         let mut descriptors = state.collections.values().map(|view| &view.descriptor);
-        descriptors.any(|it| it.status.is_own() && it.log_name() == log_name)
+        descriptors.any(|it| it.status.is_owned_here() && it.log_name() == log_name)
     }
 }
 

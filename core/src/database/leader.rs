@@ -9,40 +9,40 @@ use crate::document::Document;
 use crate::error::Result;
 use crate::host::sync::Mutex;
 use crate::shard::Shard;
-use crate::shard::incarnation::Cut;
+use crate::shard::log_generation::SealedSnapshot;
 
-pub use crate::shard::incarnation::CommonEnd;
+pub use crate::shard::log_generation::SealPoint;
 
 /// A connection to the leader of the cluster. Its calls block until the leader has responded.
-pub trait Leader: Debug + Send + Sync {
+pub trait LeaderClient: Debug + Send + Sync {
     /// Stores an event of `user` in the audit log.
-    fn note(&self, event: Document, user: Option<&str>) -> Result<()>;
+    fn log_audit_event(&self, event: Document, user: Option<&str>) -> Result<()>;
 
     /// Seals the current blocks of all collections.
-    fn end_blocks(&self) -> Result<CommonEnd>;
+    fn seal_all(&self) -> Result<SealPoint>;
 }
 
 /// The connection to the leader, which all handles of a database share.
 #[derive(Clone, Debug, Default)]
-pub struct LeaderLink(Arc<Mutex<Option<Arc<dyn Leader>>>>);
+pub struct SharedLeaderClient(Arc<Mutex<Option<Arc<dyn LeaderClient>>>>);
 
-impl LeaderLink {
+impl SharedLeaderClient {
     /// Sets the connection.
-    pub fn set(&self, leader: Arc<dyn Leader>) {
+    pub fn set(&self, leader: Arc<dyn LeaderClient>) {
         *self.0.lock() = Some(leader);
     }
 
     /// The connection; `None` if `shard` leads.
-    pub(crate) fn other(&self, shard: &Shard) -> Option<Arc<dyn Leader>> {
-        if shard.leads() { None } else { self.0.lock().clone() }
+    pub(crate) fn remote_leader(&self, shard: &Shard) -> Option<Arc<dyn LeaderClient>> {
+        if shard.is_leader() { None } else { self.0.lock().clone() }
     }
 }
 
 impl Database {
     /// Seals the current blocks of all collections at one log entry. Only the leader can do this.
-    pub fn end_blocks(&self) -> Result<CommonEnd> {
-        let cut = Cut::everywhere(&self.shard)?;
+    pub fn seal_all_collections(&self) -> Result<SealPoint> {
+        let snapshot = SealedSnapshot::seal_all(&self.shard)?;
         let applied = self.shard.snapshot().applied;
-        Ok(CommonEnd { applied, time_us: cut.time_us, ends: cut.ends })
+        Ok(SealPoint { applied, time_us: snapshot.time_us, end_seqs: snapshot.end_seqs })
     }
 }

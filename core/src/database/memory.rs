@@ -38,7 +38,7 @@ impl Options {
             Options { read_only: true, .. } => {
                 "cannot be opened read-only, because it is always new"
             }
-            Options { member: true, .. } => "cannot belong to a cluster; name a folder",
+            Options { is_cluster_member: true, .. } => "cannot belong to a cluster; name a folder",
             _ => return Database::open(Path::new(FOLDER), &self.in_memory()),
         };
         Err(Error::invalid(format!("a database in memory {refusal}")))
@@ -47,12 +47,12 @@ impl Options {
     /// These options, with the files of the database in memory.
     fn in_memory(&self) -> Options {
         let disk = &self.host.vfs;
-        let disk = disk.encryption().map_or(disk, EncryptedVfs::files).clone();
+        let disk = disk.encryption().map_or(disk, EncryptedVfs::inner).clone();
         let vfs = Arc::new(MemoryVfs::new(IN_MEMORY, disk));
         // Encryption remains in effect, because backups must be encrypted, too.
         let mut options = self.clone().host(Host { vfs, ..self.host.clone() });
         options.is_in_memory = true;
-        if options.tuning.memory_bytes > MEMORY_BYTES_MAX && options.crew.is_none() {
+        if options.tuning.memory_bytes > MEMORY_BYTES_MAX && options.worker_pool.is_none() {
             options.tuning = Tuning::for_memory(MEMORY_BYTES_MAX);
         }
         options

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::archive::{ArchiveSettings, Stores};
+use crate::archive::{ArchiveSettings, ObjectStoreFactory};
 use crate::database::Database;
-use crate::database::background::Crew;
+use crate::database::background::WorkerPool;
 use crate::database::folder_lock::make_private_folder;
-use crate::database::groups::Parent;
-use crate::database::guests::{GuestServer, Participant};
+use crate::database::groups::ParentGroup;
+use crate::database::local_clients::{LocalClientServer, ProcessKind};
 use crate::database::memory::is_in_memory;
 use crate::database::proofs::keyring::KeySource;
 use crate::database::restored::retention::LaterRetention;
@@ -38,14 +38,14 @@ pub struct Options {
     pub(crate) wait_ms: u64,
     pub(crate) seals_each_write: bool,
     /// Whether the database is opened as a node of a cluster.
-    pub(crate) member: bool,
+    pub(crate) is_cluster_member: bool,
     /// Number of the Raft group that the folder belongs to.
     pub(crate) group: u32,
     pub(crate) encrypts: bool,
     /// Whether a read-only open expects that another process writes, even if the folder is not locked at this moment.
     pub(crate) assumes_writer: bool,
     /// The file of erasures that a restore applies.
-    pub(crate) erasures: Option<Arc<str>>,
+    pub(crate) erasure_file: Option<Arc<str>>,
     /// The rules that the first opening after a restore adds.
     pub(crate) later_retention: LaterRetention,
     /// Whether a restore may use a state that lacks some groups.
@@ -55,21 +55,21 @@ pub struct Options {
     /// The settings of the archive. `None` for those in the folder.
     pub(crate) archive: Option<ArchiveSettings>,
     /// Opens the object stores of archives.
-    pub(crate) stores: Option<Arc<dyn Stores>>,
+    pub(crate) store_factory: Option<Arc<dyn ObjectStoreFactory>>,
     /// Serves other processes that use the folder. `None` if the folder is for this process alone.
-    pub(crate) guest_server: Option<Arc<dyn GuestServer>>,
+    pub(crate) local_client_server: Option<Arc<dyn LocalClientServer>>,
     /// The kind of this process, which decides how it shares a folder.
-    pub(crate) participant: Participant,
+    pub(crate) participant: ProcessKind,
     /// Whether an app opens it (`mobile_app.rs`).
-    pub(crate) is_of_app: bool,
+    pub(crate) is_mobile_app: bool,
     /// Whether an app opens it read-only, because the disk is full.
-    pub(crate) is_full: bool,
+    pub(crate) is_disk_full: bool,
     /// Whether the files of the database are in memory.
     pub(crate) is_in_memory: bool,
     /// Resources and worker threads for several databases; `None` if each has its own.
-    pub(crate) crew: Option<Arc<Crew>>,
+    pub(crate) worker_pool: Option<Arc<WorkerPool>>,
     /// Group 0, if the folder belongs to another group of a database.
-    pub(crate) parent: Option<Parent>,
+    pub(crate) parent: Option<ParentGroup>,
 }
 
 impl Default for Options {
@@ -87,22 +87,22 @@ impl Default for Options {
             state: None,
             wait_ms: 0,
             seals_each_write: false,
-            member: false,
+            is_cluster_member: false,
             group: 0,
             encrypts: false,
             assumes_writer: false,
-            erasures: None,
+            erasure_file: None,
             later_retention: LaterRetention::default(),
             accepts_partial: false,
             restored_nodes: None,
             archive: None,
-            stores: None,
-            guest_server: None,
-            participant: Participant::Program,
-            is_of_app: false,
-            is_full: false,
+            store_factory: None,
+            local_client_server: None,
+            participant: ProcessKind::Program,
+            is_mobile_app: false,
+            is_disk_full: false,
             is_in_memory: false,
-            crew: None,
+            worker_pool: None,
             parent: None,
         };
         match MasterKey::of_environment() {
@@ -145,7 +145,7 @@ impl Options {
     /// All sizes individually, for tests and unusual deployments.
     pub fn tuning(mut self, tuning: Tuning) -> Self {
         self.tuning = tuning;
-        match self.crew {
+        match self.worker_pool {
             Some(_) => self.share_resources(),
             None => self,
         }
@@ -165,13 +165,13 @@ impl Options {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn share_resources(mut self) -> Self {
-        self.crew = Some(Arc::new(Crew::new(&self.tuning)));
+        self.worker_pool = Some(Arc::new(WorkerPool::new(&self.tuning)));
         self
     }
 
     /// The environment: files, clock, randomness (default: those of the system).
     pub fn host(mut self, host: Host) -> Self {
-        let master = self.host.vfs.encryption().map(EncryptedVfs::master);
+        let master = self.host.vfs.encryption().map(EncryptedVfs::master_key);
         let is_encrypted = host.vfs.encryption().is_some();
         self.host = host;
         match master.filter(|_| !is_encrypted) {
@@ -185,7 +185,7 @@ impl Options {
     /// [`Db::encrypt`](crate::Db::encrypt), encrypts it.
     pub fn master_key(mut self, key: MasterKey) -> Self {
         let files = match self.host.vfs.encryption() {
-            Some(encryption) => encryption.files().clone(),
+            Some(encryption) => encryption.inner().clone(),
             None => self.host.vfs.clone(),
         };
         self.host.vfs = Arc::new(EncryptedVfs::new(files, self.host.random.clone(), key));
@@ -238,14 +238,14 @@ impl Options {
     /// Lets other processes use the folder at the same time. `blockdb_server::shared` provides the server.
     #[doc(hidden)]
     #[cfg(feature = "client")]
-    pub fn shared_by(mut self, server: Arc<dyn GuestServer>) -> Self {
-        self.guest_server = Some(server);
+    pub fn shared_by(mut self, server: Arc<dyn LocalClientServer>) -> Self {
+        self.local_client_server = Some(server);
         self
     }
 
     /// The kind of this process (default: a program).
     #[doc(hidden)]
-    pub fn participant(mut self, participant: Participant) -> Self {
+    pub fn participant(mut self, participant: ProcessKind) -> Self {
         self.participant = participant;
         self
     }
@@ -265,7 +265,7 @@ impl Options {
     /// Opens the folder as a node of a cluster.
     #[cfg(feature = "cluster")]
     pub fn as_member(mut self) -> Self {
-        self.member = true;
+        self.is_cluster_member = true;
         self
     }
 
@@ -281,7 +281,7 @@ impl Options {
     pub fn open_database(&self, dir: &Path) -> Result<Arc<Database>> {
         match is_in_memory(dir) {
             true => self.open_in_memory(),
-            false if self.is_of_app => self.open_even_if_full(dir),
+            false if self.is_mobile_app => self.open_even_if_full(dir),
             false => Database::open(dir, self),
         }
     }

@@ -7,190 +7,201 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::collection::{CollectionId, Descriptor, Settings, Status};
-use crate::database::background::Crew;
-use crate::database::folder_lock::{is_locked, missing, sync_name};
-use crate::database::groups::{check_part, crew_for, system_name};
-pub use crate::database::opening::RecoveryReport;
-use crate::database::opening::clock_doubt;
+use crate::collection::{CollectionId, CollectionSettings, CollectionStatus, Descriptor};
+use crate::database::background::WorkerPool;
+use crate::database::folder_lock::{is_locked, no_database_error, sync_parent};
+use crate::database::groups::{check_group_identity, system_name, worker_pool_for};
+pub use crate::database::recovery_report::RecoveryReport;
+use crate::database::recovery_report::clock_jump_warning;
 use crate::database::{Options, archive, encrypt, restored};
 use crate::disk::{Vfs, VfsLock};
 use crate::document::Document;
 use crate::error::{Code, Error, Result, Storage};
-use crate::host::Background;
-use crate::ledger::Slot;
+use crate::host::BackgroundMode;
+use crate::ledger::BodySlot;
 use crate::proof::{LeafKind, Positions};
 use crate::shard::Shard;
-use crate::shard::commit::committer::Work;
-use crate::shard::commit::state::Journal;
-use crate::shard::entry::requests::Mark;
+use crate::shard::commit::committer::CommitWork;
+use crate::shard::commit::state::LogBackend;
+use crate::shard::entry::idempotency::IdempotencyKey;
 use crate::shard::entry::{self, BatchBuilder, NewRecord, orders_erasure};
-use crate::shard::environment::level::Levels;
+use crate::shard::environment::feature_level::FeatureLevels;
 use crate::shard::environment::repair_scope::RepairScope;
-use crate::shard::environment::{Durability, Environment};
+use crate::shard::environment::{Durability, ShardEnv};
 use crate::shard::placement::registration;
 use crate::shard::read::KeyRange;
-use crate::shard::replica::group_log;
-use crate::shard::restart_point::{Copied, PartOf, RestartPoint};
-use crate::shard::state::View;
-use crate::wal::{self, FrameKind, LogOptions, LogWriter, Recovered};
+use crate::shard::replica::offline_replay;
+use crate::shard::restart_point::{CopyState, ParentDatabase, RestartPoint};
+use crate::shard::state::CollectionView;
+use crate::wal::{self, ReplayOutcome, WalFrameKind, WalOptions, WalWriter};
 
 pub(crate) use crate::database::folder_lock::{take_lock, wait_for_lock};
 
 /// The embedded database has one shard.
-pub(crate) const SHARD: u32 = 0;
+pub(crate) const SHARD_NUMBER: u32 = 0;
 
 /// File that marks a folder with an incomplete copy of a cluster's data. It contains the last restart
 /// point of the node whose data is replaced. If there is no such node, it contains the restart point
 /// of an empty database.
-pub(crate) const COPYING: &str = "copying";
+pub(crate) const COPY_MARKER_FILE: &str = "copying";
 
 /// The folders of a database.
 pub(crate) const FOLDERS: [&str; 5] = ["log", "shard", "shard/0", "collections", "global_metadata"];
 
 /// A running shard, its lock and the recovery report.
-pub(super) struct Opened {
+pub(super) struct RecoveredShard {
     pub shard: Arc<Shard>,
     pub lock: Option<Box<dyn VfsLock>>,
     pub report: RecoveryReport,
     /// The threads and resources that this database shares with others.
-    pub crew: Option<Arc<Crew>>,
+    pub worker_pool: Option<Arc<WorkerPool>>,
 }
 
 /// Opens the database in `dir`.
-pub(super) fn open(dir: &Path, options: &Options) -> Result<Opened> {
+pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
     // Lock the folder, and read its restart point, or create the database.
     let vfs = &*options.host.vfs;
     let mut report = RecoveryReport::default();
-    let (lock, beside_writer) = match options.read_only {
+    let (lock, has_concurrent_writer) = match options.read_only {
         true => (None, options.assumes_writer || is_locked(vfs, dir)?),
         false => (Some(wait_for_lock(dir, options)?), false),
     };
-    let part = options.parent.as_ref().map(|parent| parent.part(options.group));
-    let (database_id, restart) = match RestartPoint::load(vfs, dir, SHARD)? {
-        Some(found) => found,
+    let group_identity = options.parent.as_ref().map(|parent| parent.group_identity(options.group));
+    let (database_id, restart) = match RestartPoint::load(vfs, dir, SHARD_NUMBER)? {
+        Some(stored) => stored,
         None if options.read_only || !options.create => {
-            return Err(match RestartPoint::read(vfs, &dir.join(COPYING), SHARD)? {
-                Some(_) => incomplete_copy(dir),
-                None => missing(dir),
-            });
+            return Err(
+                match RestartPoint::read(vfs, &dir.join(COPY_MARKER_FILE), SHARD_NUMBER)? {
+                    Some(_) => incomplete_copy_error(dir),
+                    None => no_database_error(dir),
+                },
+            );
         }
         None => {
             report.created = true;
-            create(dir, options, part)?
+            create(dir, options, group_identity)?
         }
     };
     // Refuse options that do not fit the folder, and decide what has to be rebuilt.
-    check_part(dir, restart.part_of, part)?;
-    report.clean = restart.clean;
+    check_group_identity(dir, restart.parent, group_identity)?;
+    report.clean = restart.clean_shutdown;
     let is_member = restart.member.is_some();
-    if is_member != options.member && !options.read_only {
-        return Err(other_kind(dir, is_member));
+    if is_member != options.is_cluster_member && !options.read_only {
+        return Err(cluster_mismatch_error(dir, is_member));
     }
-    if options.member && options.durability != Durability::Sync {
+    if options.is_cluster_member && options.durability != Durability::Sync {
         return Err(Error::invalid(
             "invalid durability for a node of a cluster; use `sync`, which is the default",
         ));
     }
-    let repair = match restart.copied {
+    let repair = match restart.copy_state {
         None => options.repair.clone(),
         Some(copied) => {
             // The restore of a damaged backup asks for a repair, which keeps what is readable.
-            let restored = made_of_copy(dir, copied, options.read_only)?;
-            Some(options.repair.clone().filter(|it| *it == RepairScope::All).unwrap_or(restored))
+            let copy_scope = repair_scope_for_copy(dir, copied, options.read_only)?;
+            Some(options.repair.clone().filter(|it| *it == RepairScope::All).unwrap_or(copy_scope))
         }
     };
     // After a crash, make the names of files durable before recovery relies on them.
-    let is_closed = !beside_writer && wal::ends_at(vfs, &dir.join("log"), restart.log_synced)?;
+    let is_closed =
+        !has_concurrent_writer && wal::ends_at(vfs, &dir.join("log"), restart.log_synced)?;
     // The first node of a cluster keeps the restart point of its last close as a single database while it writes.
-    let is_untouched = is_closed && restart.clean && !is_member;
-    if !options.read_only && !is_untouched {
-        sync_names(vfs, dir)?;
+    let is_unchanged = is_closed && restart.clean_shutdown && !is_member;
+    if !options.read_only && !is_unchanged {
+        sync_directories(vfs, dir)?;
     }
     // Build the environment and an empty shard.
-    let crew = crew_for(options, &restart);
-    let mut env = Environment::new(
+    let worker_pool = worker_pool_for(options, &restart);
+    let mut env = ShardEnv::new(
         options.host.clone(),
         dir,
         database_id,
         options.tuning.clone(),
         options.durability,
         options.read_only,
-        crew.as_ref().map(|crew| crew.resources().clone()),
+        worker_pool.as_ref().map(|worker_pool| worker_pool.resources().clone()),
     );
-    env.set_archive(options.archive_of(dir)?);
-    report.warnings.extend(archive::unreachable(&env.archive).filter(|_| !options.read_only));
-    env.levels = match &options.parent {
-        Some(parent) => parent.levels().clone(),
-        None => Arc::new(Levels::of(restart.member.as_ref().map(|member| member.identity.group))),
+    env.set_archive(options.open_archive(dir)?);
+    report
+        .warnings
+        .extend(archive::unreachable_warning(&env.archive).filter(|_| !options.read_only));
+    env.feature_levels = match &options.parent {
+        Some(parent) => parent.feature_levels().clone(),
+        None => Arc::new(FeatureLevels::new(
+            restart.member.as_ref().map(|member| member.identity.group),
+        )),
     };
-    report.warnings.extend(encrypt::unused_key(options, dir)?);
-    report.warnings.extend(options.begin_app(&env)?);
+    report.warnings.extend(encrypt::unused_key_warning(options, dir)?);
+    report.warnings.extend(options.resume_app_clock(&env)?);
     env.repair = repair.clone();
     env.seals_each_write = options.seals_each_write;
     env.is_in_memory = options.is_in_memory;
-    env.shard_number = SHARD;
+    env.shard_number = SHARD_NUMBER;
     env.group = options.group;
-    env.root_id = part.map_or(database_id, |part| part.database_id);
-    env.beside_writer = beside_writer;
-    env.is_untouched = is_untouched;
-    env.has_unsynced_ledgers = is_closed && !restart.clean && !is_member && repair.is_none();
+    env.root_id = group_identity.map_or(database_id, |group_identity| group_identity.database_id);
+    env.has_external_writer = has_concurrent_writer;
+    env.was_closed_cleanly = is_unchanged;
+    env.has_unsynced_ledgers =
+        is_closed && !restart.clean_shutdown && !is_member && repair.is_none();
     let shard = Arc::new(Shard::new(Arc::new(env), restart.clone()));
     match repair {
         Some(_) => shard.sealer.statistics.remove(&shard.env)?,
         None => shard.sealer.statistics.load(&shard.env)?,
     }
     // Load the system collection, and then each collection that it describes.
-    let predecessors =
+    let predecessor_count =
         options.parent.as_ref().map_or(Ok(0), |it| it.predecessors(options.group))?;
-    shard.register(vec![Descriptor { predecessors, ..system_descriptor(database_id, part) }])?;
-    let mut descriptors = registry(&shard).map_err(missing_is_corrupt)?;
-    restart.describe(&mut descriptors);
-    if restart.copied.is_some() {
+    shard.register(vec![Descriptor {
+        predecessor_count,
+        ..system_descriptor(database_id, group_identity)
+    }])?;
+    let mut descriptors = load_descriptors(&shard).map_err(missing_is_corrupt)?;
+    restart.merge_foreign_descriptors(&mut descriptors);
+    if restart.copy_state.is_some() {
         for descriptor in descriptors.values_mut() {
             let position = restart.collections.get(&descriptor.id);
-            descriptor.cut_indexes(position.map_or(0, |position| position.end_seq));
+            descriptor.truncate_indexes(position.map_or(0, |position| position.end_seq));
             if restart.lost_erasures.get(&descriptor.id).is_some_and(Positions::is_all) {
                 // It was purged after the restored state. `begin_incarnation` logs this.
-                descriptor.status = Status::Purged;
+                descriptor.status = CollectionStatus::Purged;
             }
         }
     }
     shard.register(descriptors.into_values().collect())?;
-    registration::register(&shard)?;
-    shard.env.levels.load(&shard)?;
-    if options.member {
+    registration::load_directory(&shard)?;
+    shard.env.feature_levels.load(&shard)?;
+    if options.is_cluster_member {
         // The node can commit before it has applied its log.
-        shard.clock().check()?;
+        shard.clock().check_at_open()?;
         // `finish` does the rest once the log of the group has been applied.
-        return Ok(Opened { shard, lock, report, crew });
+        return Ok(RecoveredShard { shard, lock, report, worker_pool });
     }
     // Replay the log after the restart point, unless another process is writing to it.
-    if !beside_writer && is_member {
-        replay_group(&shard, &mut report)?;
-    } else if !beside_writer {
-        let recovered = replay(&shard, &restart, &mut report)?;
+    if !has_concurrent_writer && is_member {
+        replay_raft_log(&shard, &mut report)?;
+    } else if !has_concurrent_writer {
+        let recovered = replay_wal(&shard, &restart, &mut report)?;
         if !options.read_only {
-            open_log(&shard, recovered)?;
+            open_wal(&shard, recovered)?;
         }
     }
-    shard.clock().check()?;
+    shard.clock().check_at_open()?;
     finish(&shard, &mut report)?;
     if !options.read_only {
         write_system_genesis(&shard)?;
     }
-    Ok(Opened { shard, lock, report, crew })
+    Ok(RecoveredShard { shard, lock, report, worker_pool })
 }
 
 /// Completes the opening after the log has been applied.
 pub(super) fn finish(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
     let env = &shard.env;
     let last_commit_us = shard.snapshot().last_time_us;
-    env.keys.continue_after(last_commit_us);
-    assert!(shard.opening.is_running(), "an opening is completed once");
-    shard.opening.end();
+    env.key_source.continue_after(last_commit_us);
+    assert!(shard.recovery.is_running(), "an opening is completed once");
+    shard.recovery.finish();
     let applied = shard.current().applied;
-    shard.departed.postpone(applied);
+    shard.moved_collections.postpone(applied);
     // Add the warnings to the report.
     if !env.read_only && !shard.is_replica() && shard.current().groups().is_some() {
         report.warnings.push(
@@ -200,49 +211,54 @@ pub(super) fn finish(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
         );
     }
     if env.read_only && shard.current().groups().is_some() {
-        let shown = match shard.current().light {
+        let visible = match shard.current().light_catalog {
             Some(_) => "the system collection",
             None => "the collections of group 0",
         };
         report.warnings.push(format!(
-            "the cluster of this node has several groups, and its folder shows only {shown}: connect to a running node for \
+            "the cluster of this node has several groups, and its folder shows only {visible}: connect to a running node for \
              the others"
         ));
     }
-    report.note_clock(env.host.clock.wall_us(), last_commit_us);
-    report.warn(env.read_only, last_commit_us);
+    report.record_clock_skew(env.host.clock.wall_us(), last_commit_us);
+    report.add_warnings(env.read_only, last_commit_us);
     report.warn_of_damage(&env.pool.damages().list());
     if !env.read_only {
-        report.warnings.extend(clock_doubt(shard.purges.clock_doubt_ms(shard)));
+        report.warnings.extend(clock_jump_warning(shard.purger.clock_lag_ms(shard)));
     }
     // The descriptor of a new collection can still be in the writer's log, which is not read here.
-    if !env.beside_writer {
-        check_all_claimed(shard, &env.dir)?;
+    if !env.has_external_writer {
+        check_all_described(shard, &env.dir)?;
     }
-    if env.read_only || can_write_later(shard) { Ok(()) } else { shard.write_blocks().map(drop) }
+    if env.read_only || can_defer_block_writes(shard) {
+        Ok(())
+    } else {
+        shard.write_blocks().map(drop)
+    }
 }
 
 /// Whether the sealer's thread can write the blocks of the replayed records while callers already
 /// read them from memory.
-fn can_write_later(shard: &Shard) -> bool {
+fn can_defer_block_writes(shard: &Shard) -> bool {
     let env = &shard.env;
-    if env.host.background != Background::Threads || env.repair.is_some() || shard.is_replica() {
+    if env.host.background != BackgroundMode::Threads || env.repair.is_some() || shard.is_replica()
+    {
         return false;
     }
     // Proofs need all blocks that a signed checkpoint contains. A purge that is completed after the
     // opening must find all records in the ledger.
-    let is_complete = |view: &View| {
-        let signed_size = view.signed.map_or(0, |signed| signed.size);
+    let is_complete = |view: &CollectionView| {
+        let signed_size = view.signed_head.map_or(0, |signed| signed.size);
         signed_size <= view.collection.ledger.position().end_seq
-            && (view.descriptor.status != Status::Purged
-                || view.collection.sealing.lock().is_empty())
+            && (view.descriptor.status != CollectionStatus::Purged
+                || view.collection.seal_queue.lock().is_empty())
     };
     shard.snapshot().collections.values().all(is_complete)
 }
 
 /// The error for opening a cluster node as a single database, or the reverse. Writes outside the
 /// group would be unknown to the other nodes.
-fn other_kind(dir: &Path, is_member: bool) -> Error {
+fn cluster_mismatch_error(dir: &Path, is_member: bool) -> Error {
     let dir = dir.display();
     Error::invalid(match is_member {
         true => format!(
@@ -257,17 +273,17 @@ fn other_kind(dir: &Path, is_member: bool) -> Error {
 }
 
 /// What must be rebuilt in a folder that was copied. Returns an error if the copy cannot be opened.
-fn made_of_copy(dir: &Path, copied: Copied, read_only: bool) -> Result<RepairScope> {
-    let shown = dir.display();
+fn repair_scope_for_copy(dir: &Path, copied: CopyState, read_only: bool) -> Result<RepairScope> {
+    let path = dir.display();
     match copied {
-        Copied::Whole { .. } | Copied::Replica if !read_only => Ok(RepairScope::Restored),
-        Copied::Whole { .. } | Copied::Unfinished => Err(restored::unfinished(dir)),
-        Copied::Replica => Err(Error::invalid(format!(
-            "{shown} has an unfinished copy of a cluster's data; start its node to complete it: \
-             `blockdb --db {shown} serve`"
+        CopyState::Restored { .. } | CopyState::Replica if !read_only => Ok(RepairScope::Restored),
+        CopyState::Restored { .. } | CopyState::Restoring => Err(restored::unfinished(dir)),
+        CopyState::Replica => Err(Error::invalid(format!(
+            "{path} has an unfinished copy of a cluster's data; start its node to complete it: \
+             `blockdb --db {path} serve`"
         ))),
-        Copied::Backup => Err(Error::invalid(format!(
-            "{shown} is a backup; restore it to create a database from it"
+        CopyState::Backup => Err(Error::invalid(format!(
+            "{path} is a backup; restore it to create a database from it"
         ))),
     }
 }
@@ -277,8 +293,8 @@ fn made_of_copy(dir: &Path, copied: Copied, read_only: bool) -> Result<RepairSco
 /// because a listed collection is assumed to be durable; and the folder of the rendered registry. After
 /// a complete close, only the name of the restart point may not be durable. The first step that depends
 /// on it stores a new one.
-fn sync_names(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-    let restart = RestartPoint::path(dir, SHARD);
+fn sync_directories(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+    let restart = RestartPoint::path(dir, SHARD_NUMBER);
     let collections = dir.join("collections");
     let registry = dir.join("global_metadata");
     for folder in [restart.parent().unwrap_or(dir), &collections, &registry] {
@@ -288,7 +304,7 @@ fn sync_names(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
 }
 
 /// The error for a folder with the file [`COPY_MARKER_FILE`] and without a restart point.
-fn incomplete_copy(dir: &Path) -> Error {
+fn incomplete_copy_error(dir: &Path) -> Error {
     Error::invalid(format!(
         "{} has only an incomplete copy of the data of a cluster; start its node again with the same \
          `blockdb serve` command, which copies the data again",
@@ -301,29 +317,30 @@ fn incomplete_copy(dir: &Path) -> Error {
 fn create(
     dir: &Path,
     options: &Options,
-    part_of: Option<PartOf>,
+    parent: Option<ParentDatabase>,
 ) -> Result<(CollectionId, RestartPoint)> {
     let vfs = &*options.host.vfs;
-    let replaced = RestartPoint::read(vfs, &dir.join(COPYING), SHARD)?;
+    let replaced = RestartPoint::read(vfs, &dir.join(COPY_MARKER_FILE), SHARD_NUMBER)?;
     if replaced.as_ref().is_some_and(|(_, restart)| restart.member.is_some()) {
-        return Err(other_kind(dir, true));
+        return Err(cluster_mismatch_error(dir, true));
     }
-    let is_empty = refuse_remains(vfs, dir);
-    is_empty.map_err(|error| if replaced.is_some() { incomplete_copy(dir) } else { error })?;
+    let is_empty = refuse_orphaned_data(vfs, dir);
+    is_empty
+        .map_err(|error| if replaced.is_some() { incomplete_copy_error(dir) } else { error })?;
     if replaced.is_some() {
         // An attempt to join a cluster has copied nothing. Its mark must not remain: it would allow a
         // later attempt to delete this database, if the database lost its restart point.
-        let mark = dir.join(COPYING);
-        vfs.unlink(&mark).during("remove", &mark)?;
+        let marker_path = dir.join(COPY_MARKER_FILE);
+        vfs.unlink(&marker_path).during("remove", &marker_path)?;
     }
     // All groups use the keys of the database.
-    if let Some(encryption) = vfs.encryption().filter(|_| part_of.is_none()) {
-        encryption.begin(dir, false)?;
+    if let Some(encryption) = vfs.encryption().filter(|_| parent.is_none()) {
+        encryption.enable_encryption(dir, false)?;
     }
     make_folders(vfs, dir, &FOLDERS)?;
     let id = CollectionId::random(&*options.host.random);
-    let restart = RestartPoint { part_of, ..RestartPoint::default() };
-    restart.store(vfs, dir, id, SHARD)?;
+    let restart = RestartPoint { parent, ..RestartPoint::default() };
+    restart.store(vfs, dir, id, SHARD_NUMBER)?;
     Ok((id, restart))
 }
 
@@ -337,18 +354,18 @@ pub(crate) fn make_folders(vfs: &dyn Vfs, dir: &Path, folders: &[&str]) -> Resul
     for path in [dir.join("shard"), dir.to_owned()] {
         vfs.sync_dir(&path).during("sync folder", &path)?;
     }
-    sync_name(vfs, dir)
+    sync_parent(vfs, dir)
 }
 
 /// A folder with data but without a restart point is a damaged database. It must not be treated as
 /// empty.
-pub(crate) fn refuse_remains(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+pub(crate) fn refuse_orphaned_data(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     for folder in ["log", "collections"] {
         let path = dir.join(folder);
         let Ok(entries) = vfs.list(&path) else { continue };
-        let data = |name: &str| name.starts_with("wal_") || name.starts_with("col_");
-        if entries.iter().any(|entry| data(&entry.name)) {
-            let path = RestartPoint::path(dir, SHARD);
+        let is_data = |name: &str| name.starts_with("wal_") || name.starts_with("col_");
+        if entries.iter().any(|entry| is_data(&entry.name)) {
+            let path = RestartPoint::path(dir, SHARD_NUMBER);
             return Err(Error::corrupt(
                 &path,
                 0,
@@ -360,21 +377,24 @@ pub(crate) fn refuse_remains(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
 }
 
 /// The initial descriptor of the system collection. It depends only on the id and the group.
-fn system_descriptor(database_id: CollectionId, part: Option<PartOf>) -> Descriptor {
+fn system_descriptor(
+    database_id: CollectionId,
+    group_identity: Option<ParentDatabase>,
+) -> Descriptor {
     Descriptor {
         id: database_id,
-        name: system_name(part),
-        predecessors: 0,
-        status: Status::Live,
+        name: system_name(group_identity),
+        predecessor_count: 0,
+        status: CollectionStatus::Live,
         created_us: 0,
         created_by: None,
-        settings: Settings { revisions: true, ..Settings::default() },
+        settings: CollectionSettings { revisions: true, ..CollectionSettings::default() },
         tombstone: None,
         schema: None,
         indexes: Vec::new(),
         next_index_id: 0,
         holds: Vec::new(),
-        postponed_seq: None,
+        postponed_erasure_seq: None,
         recovered_seq: None,
         recovered_from: None,
         import_profile: None,
@@ -395,12 +415,12 @@ fn missing_is_corrupt(error: Error) -> Error {
 }
 
 /// The descriptors in the sealed part of the system collection.
-fn registry(shard: &Shard) -> Result<BTreeMap<CollectionId, Descriptor>> {
+fn load_descriptors(shard: &Shard) -> Result<BTreeMap<CollectionId, Descriptor>> {
     let state = shard.snapshot();
-    let view = &state.collections[&state.system];
+    let view = &state.collections[&state.system_id];
     let mut descriptors = BTreeMap::new();
     for leaf in view.scan(&KeyRange::prefix(b"collection/")) {
-        if let Slot::Live { body, .. } = leaf?.slot {
+        if let BodySlot::Live { body, .. } = leaf?.slot {
             let descriptor = Descriptor::from_document(&Document::from_canonical(body)?)?;
             descriptors.insert(descriptor.id, descriptor);
         }
@@ -409,21 +429,21 @@ fn registry(shard: &Shard) -> Result<BTreeMap<CollectionId, Descriptor>> {
 }
 
 /// Applies the log entries after the restart point.
-fn replay(
+fn replay_wal(
     shard: &Shard,
     restart: &RestartPoint,
     report: &mut RecoveryReport,
-) -> Result<Option<Recovered>> {
+) -> Result<Option<ReplayOutcome>> {
     let env = &shard.env;
-    let records_before = records(shard);
+    let records_before = count_records(shard);
     assert_eq!(shard.snapshot().applied, restart.applied, "the replay begins at the restart point");
     let mut next_index = restart.applied + 1;
-    let mut each = |frame: wal::Frame| {
-        if frame.kind == FrameKind::Entry && orders_erasure(&frame.payload, env.database_id)? {
+    let mut apply_frame = |frame: wal::WalFrame| {
+        if frame.kind == WalFrameKind::Entry && orders_erasure(&frame.payload, env.database_id)? {
             // A crash may have interrupted the erasure, so the log may still contain the documents.
-            shard.erasure.note_due();
+            shard.log_cleaner.request_cleaning();
         }
-        if frame.kind != FrameKind::Entry || frame.index <= restart.applied {
+        if frame.kind != WalFrameKind::Entry || frame.index <= restart.applied {
             return Ok(());
         }
         if frame.index != next_index {
@@ -434,8 +454,8 @@ fn replay(
         }
         let txn = (frame.txn != [0; 16]).then_some(frame.txn);
         let entry = entry::decode(frame.payload.clone(), txn)?;
-        let request = Mark::decode(&frame.request_id);
-        shard.replay(frame.index, entry, request, frame.position)?;
+        let idempotency_key = IdempotencyKey::decode(&frame.request_id);
+        shard.replay(frame.index, entry, idempotency_key, frame.position)?;
         next_index += 1;
         report.entries_replayed += 1;
         Ok(())
@@ -446,63 +466,67 @@ fn replay(
         env.database_id.0,
         (restart.log_synced.generation > 0).then_some(restart.log_synced),
         0,
-        &mut each,
+        &mut apply_frame,
     )?;
     assert_eq!(shard.snapshot().applied, next_index - 1, "only the replay applies entries");
-    report.records_replayed = records(shard).saturating_sub(records_before);
-    let cut_at =
-        recovered.cut_at.map(|at| (env.dir.join("log").join(wal::segment_name(at.generation)), at));
-    report.note_cut(recovered.bytes_cut, cut_at, recovered.cut_whole_frame);
-    report.clean = recovered.clean;
+    report.records_replayed = count_records(shard).saturating_sub(records_before);
+    let truncated_at = recovered
+        .torn_at
+        .map(|at| (env.dir.join("log").join(wal::segment_name(at.generation)), at));
+    report.record_torn_tail(recovered.torn_bytes, truncated_at, recovered.has_full_torn_frame);
+    report.clean = recovered.was_closed;
     Ok((recovered.end.generation > 0).then_some(recovered))
 }
 
 /// Applies the log of the group of a stopped cluster node, which contains its unsealed records.
-fn replay_group(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
-    let records_before = records(shard);
+fn replay_raft_log(shard: &Shard, report: &mut RecoveryReport) -> Result<()> {
+    let records_before = count_records(shard);
     let dir = shard.env.dir.join("raft");
-    let replayed = group_log::replay(shard, &dir)?;
+    let replayed = offline_replay::replay(shard, &dir)?;
     report.entries_replayed = replayed.applied;
-    report.records_replayed = records(shard).saturating_sub(records_before);
-    if replayed.unknown == 0 {
-        shard.opening.note_current();
+    report.records_replayed = count_records(shard).saturating_sub(records_before);
+    if replayed.in_doubt == 0 {
+        shard.recovery.mark_caught_up();
     } else {
         report.warnings.push(format!(
             "the last {} log entries with writes are not shown, because this node does not know whether the other nodes have \
              stored them: start it to find out",
-            replayed.unknown
+            replayed.in_doubt
         ));
     }
     Ok(())
 }
 
 /// Records of all collections except the system collection.
-fn records(shard: &Shard) -> u64 {
+fn count_records(shard: &Shard) -> u64 {
     let state = shard.snapshot();
-    let own = state.collections.iter().filter(|(id, _)| **id != state.system);
-    own.map(|(_, view)| view.records).sum()
+    let user_collections = state.collections.iter().filter(|(id, _)| **id != state.system_id);
+    user_collections.map(|(_, view)| view.records).sum()
 }
 
-fn open_log(shard: &Shard, recovered: Option<Recovered>) -> Result<()> {
+fn open_wal(shard: &Shard, recovered: Option<ReplayOutcome>) -> Result<()> {
     let env = &shard.env;
-    assert!(!env.read_only && !env.beside_writer, "only the holder of the lock writes the log");
-    let options = LogOptions {
+    assert!(
+        !env.read_only && !env.has_external_writer,
+        "only the holder of the lock writes the log"
+    );
+    let options = WalOptions {
         segment_bytes: env.tuning.log_segment_bytes,
         database_id: env.database_id.0,
         syncs_each_group: env.durability == Durability::Sync,
     };
     let dir = env.dir.join("log");
-    let log = LogWriter::open(env.host.vfs.clone(), &dir, options, recovered.as_ref())?;
-    shard.committer.lock_state().journal = Journal::Own(Box::new(log));
+    let log = WalWriter::open(env.host.vfs.clone(), &dir, options, recovered.as_ref())?;
+    shard.committer.lock_state().backend = LogBackend::Wal(Box::new(log));
     Ok(())
 }
 
 /// Returns `corrupt` if a collection in the restart point is missing in the system collection.
-fn check_all_claimed(shard: &Shard, dir: &Path) -> Result<()> {
-    match shard.opening.unclaimed() {
+fn check_all_described(shard: &Shard, dir: &Path) -> Result<()> {
+    match shard.recovery.unregistered_collection() {
         None => Ok(()),
         Some(id) => Err(Error::corrupt(
-            &RestartPoint::path(dir, SHARD),
+            &RestartPoint::path(dir, SHARD_NUMBER),
             72,
             format!("collection {id} is not in the system collection"),
         )),
@@ -512,14 +536,14 @@ fn check_all_claimed(shard: &Shard, dir: &Path) -> Result<()> {
 /// Writes the first leaf of a new database.
 fn write_system_genesis(shard: &Shard) -> Result<()> {
     let state = shard.snapshot();
-    let view = &state.collections[&state.system];
+    let view = &state.collections[&state.system_id];
     if view.end_seq > 0 {
         return Ok(());
     }
     let body = view.descriptor.genesis_body(shard.env.root_id)?;
     let salt: [u8; 16] = shard.env.host.random.array();
-    let mut batch = BatchBuilder::new(shard.permit()?, None);
-    batch.part(state.system);
-    batch.record(&NewRecord::unkeyed(LeafKind::Genesis, &body, salt));
-    shard.commit(Work::Write(batch.finish())).map(drop)
+    let mut batch = BatchBuilder::new(shard.write_permit()?, None);
+    batch.begin_part(state.system_id);
+    batch.add_record(&NewRecord::unkeyed(LeafKind::Genesis, &body, salt));
+    shard.commit(CommitWork::Write(batch.finish())).map(drop)
 }

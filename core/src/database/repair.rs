@@ -37,14 +37,14 @@ impl Options {
         options.read_only = false;
         options.repair = Some(scope);
         let database = Database::open(dir.as_ref(), &options)?;
-        let mut collections = database.shard.opening.take_repaired();
-        for group in database.groups.open() {
-            collections.extend(group.shard.opening.take_repaired());
+        let mut collections = database.shard.recovery.take_repaired();
+        for group in database.groups.open_groups() {
+            collections.extend(group.shard.recovery.take_repaired());
         }
         collections.cold_sort_by(|a, b| a.name.cmp(&b.name));
         if let Some(name) = collection {
-            let found = collections.iter().any(|repaired| repaired.name == name);
-            if !found && name != SYSTEM_NAME {
+            let is_repaired = collections.iter().any(|repaired| repaired.name == name);
+            if !is_repaired && name != SYSTEM_NAME {
                 return Err(collection_not_found(name));
             }
         }

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::schedule::ScheduledBackups;
 use crate::collection::name::is_reserved;
-use crate::database::model::progress_of;
+use crate::database::schema_and_indexes::build_progress;
 use crate::database::{Database, RecoveryReport};
 use crate::error::Result;
-use crate::shard::operations::{Counted, EffortStats, OperationStats};
-use crate::shard::sessions::TransactionStats;
-use crate::shard::state::View;
+use crate::shard::metrics::{CountedOp, EffortStats, OperationStats};
+use crate::shard::open_transactions::TransactionStats;
+use crate::shard::state::CollectionView;
 
 /// Statistics of one collection.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq, JsonSchema)]
@@ -65,15 +65,15 @@ pub struct GrowthStats {
 }
 
 impl GrowthStats {
-    fn at(view: &View, now_us: i64) -> Result<GrowthStats> {
-        let since = |hours: i64| {
+    fn compute(view: &CollectionView, now_us: i64) -> Result<GrowthStats> {
+        let leaves_in_last_hours = |hours: i64| {
             let from_us = now_us.saturating_sub(hours * 3_600_000_000);
-            view.seq_about(from_us).map(|seq| view.end_seq - seq)
+            view.approximate_seq_at(from_us).map(|seq| view.end_seq - seq)
         };
         Ok(GrowthStats {
-            leaves_last_hour: since(1)?,
-            leaves_last_day: since(24)?,
-            leaves_last_month: since(30 * 24)?,
+            leaves_last_hour: leaves_in_last_hours(1)?,
+            leaves_last_day: leaves_in_last_hours(24)?,
+            leaves_last_month: leaves_in_last_hours(30 * 24)?,
         })
     }
 }
@@ -181,44 +181,44 @@ impl Database {
             log_bytes: self.shard.log_bytes(),
             memory_bytes_max: env.tuning.memory_bytes,
             cache_bytes: env.cache.bytes(),
-            memtable_bytes: env.memtables.own_bytes(),
-            pending_bytes: env.pending.own_bytes(),
+            memtable_bytes: env.memtable_memory.shard_bytes(),
+            pending_bytes: env.pending_memory.shard_bytes(),
             cache_hits,
             cache_misses,
             open_files: env.pool.open_count() as u64,
             level0_tables_max: level0_tables.max().unwrap_or(0) as u64,
-            log_syncs: env.efforts.log_syncs.stats(),
-            flushes: env.efforts.flushes.stats(),
-            compactions: env.efforts.compactions.stats(),
-            stalls: env.efforts.stalls.stats(),
-            slowdowns: env.efforts.slowdowns.stats(),
+            log_syncs: env.metrics.log_syncs.stats(),
+            flushes: env.metrics.flushes.stats(),
+            compactions: env.metrics.compactions.stats(),
+            stalls: env.metrics.stalls.stats(),
+            slowdowns: env.metrics.slowdowns.stats(),
             transactions: self.shard.sessions.stats(),
-            waiting_for_locks: self.locks.figures().waiting as u64,
+            waiting_for_locks: self.locks.stats().waiting as u64,
             times_ahead_ms: self.shard.clock().times_ahead_ms(),
-            clock_doubt_ms: self.shard.purges.clock_doubt_ms(&self.shard),
-            expired_records: self.shard.trace.total().records,
-            purged_collections: self.shard.trace.total().collections,
+            clock_doubt_ms: self.shard.purger.clock_lag_ms(&self.shard),
+            expired_records: self.shard.retention_stats.total().records,
+            purged_collections: self.shard.retention_stats.total().collections,
             recovery: self.recovery.clone(),
-            backup: self.backups().scheduled(),
+            backup: self.backups().schedule_status(),
         })
     }
 }
 
 /// Statistics of one collection at `now_us`, in microseconds since the epoch.
-pub fn collection_stats(view: &View, now_us: i64) -> Result<CollectionStats> {
+pub fn collection_stats(view: &CollectionView, now_us: i64) -> Result<CollectionStats> {
     let collection = &view.collection;
     let progress = *collection.progress.lock();
     let tables = collection.tables.load();
-    let (validation_accepted, validation_rejected) = collection.operations.validation();
+    let (validation_accepted, validation_rejected) = collection.operations.validation_counts();
     let table_bytes: Vec<u64> = tables.tables().map(|table| table.meta().file_bytes).collect();
     Ok(CollectionStats {
         collection: view.descriptor.name.clone(),
         keys: view.readable_keys(),
         records: view.records,
         leaves: view.end_seq,
-        growth: GrowthStats::at(view, now_us)?,
+        growth: GrowthStats::compute(view, now_us)?,
         blocks: collection.ledger.position().blocks,
-        pending: progress.next_seq - progress.unsealed_first,
+        pending: progress.next_seq - progress.first_unsealed_seq,
         document_bytes: view.body_bytes,
         ledger_bytes: collection.ledger.bytes_on_disk(),
         table_bytes: table_bytes.iter().sum(),
@@ -227,22 +227,24 @@ pub fn collection_stats(view: &View, now_us: i64) -> Result<CollectionStats> {
             + collection.indexes.load().iter().map(|index| index.memtable_bytes()).sum::<u64>(),
         validation_accepted,
         validation_rejected,
-        operations: Counted::ALL
+        operations: CountedOp::ALL
             .iter()
-            .map(|operation| (operation.as_str().to_owned(), collection.operations.of(*operation)))
+            .map(|operation| {
+                (operation.as_str().to_owned(), collection.operations.stats(*operation))
+            })
             .collect(),
         indexes: view
             .descriptor
             .indexes
             .iter()
             .map(|index| {
-                let progress = progress_of(view, index);
+                let progress = build_progress(view, index);
                 IndexStats {
                     name: index.name.clone(),
                     state: index.state.as_str().to_owned(),
                     entries: progress.entries,
                     bytes: progress.bytes,
-                    uses: progress.uses,
+                    uses: progress.query_count,
                 }
             })
             .collect(),

@@ -25,7 +25,7 @@ pub(crate) fn unless_corrupt<T>(result: Result<T>) -> Result<Option<T>> {
 
 /// A damaged file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Damage {
+pub struct DamagedFile {
     /// The file.
     pub file: PathBuf,
     /// The offset of the first fault found, if it is known.
@@ -40,48 +40,48 @@ type Listener = Arc<dyn Fn() + Send + Sync>;
 
 /// The damaged files of a database.
 #[derive(Default)]
-pub struct Damages {
+pub struct DamageRegistry {
     /// The damaged files, oldest first. Lock order: this mutex, then `handed_out`.
-    found: Mutex<Vec<Damage>>,
+    files: Mutex<Vec<DamagedFile>>,
     /// Whether `files` has entries that [`DamageRegistry::take_new`] has not returned yet.
-    is_new: AtomicBool,
+    has_new: AtomicBool,
     /// The files returned by [`DamageRegistry::take_new`].
-    taken: Mutex<Vec<PathBuf>>,
+    handed_out: Mutex<Vec<PathBuf>>,
     /// Called after each new damage, without any lock held.
     listener: Mutex<Option<Listener>>,
     /// The number of corrected errors in each file of a ledger.
-    corrected: Mutex<BTreeMap<PathBuf, u64>>,
+    corrections: Mutex<BTreeMap<PathBuf, u64>>,
 }
 
-impl fmt::Debug for Damages {
+impl fmt::Debug for DamageRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.list()).finish()
     }
 }
 
-impl Damages {
+impl DamageRegistry {
     /// Sets a function that is called after each new damage.
-    pub fn listen(&self, listener: Listener) {
+    pub fn set_listener(&self, listener: Listener) {
         *self.listener.lock() = Some(listener);
     }
 
     /// Notes the file of an error with the code `corrupt`. Ignores other errors.
-    pub fn note(&self, error: &Error) {
+    pub fn report(&self, error: &Error) {
         let Some((file, offset)) = error.place().filter(|_| error.code() == Code::Corrupt) else {
             return;
         };
         {
-            let mut found = self.found.lock();
-            if found.len() >= FILES_MAX || found.iter().any(|d| d.file == file && !d.is_repaired) {
+            let mut files = self.files.lock();
+            if files.len() >= FILES_MAX || files.iter().any(|d| d.file == file && !d.is_repaired) {
                 return;
             }
             // A file that is damaged again is listed once.
-            found.retain(|damage| damage.file != file);
+            files.retain(|damage| damage.file != file);
             let file = file.to_owned();
             let what = error.detail().to_owned();
-            found.push(Damage { file, offset, what, is_repaired: false });
+            files.push(DamagedFile { file, offset, what, is_repaired: false });
         }
-        self.is_new.store(true, Ordering::Release);
+        self.has_new.store(true, Ordering::Release);
         let listener = self.listener.lock().clone();
         if let Some(listener) = listener {
             listener();
@@ -89,30 +89,30 @@ impl Damages {
     }
 
     /// Returns a file that was not returned before, unless it is repaired.
-    pub fn take_new(&self) -> Option<Damage> {
+    pub fn take_new(&self) -> Option<DamagedFile> {
         if !self.has_new() {
             return None;
         }
-        let found = self.found.lock();
-        let mut taken = self.taken.lock();
-        let next = found.iter().find(|damage| !damage.is_repaired && !taken.contains(&damage.file));
+        let files = self.files.lock();
+        let mut taken = self.handed_out.lock();
+        let next = files.iter().find(|damage| !damage.is_repaired && !taken.contains(&damage.file));
         match next {
             Some(next) => taken.push(next.file.clone()),
-            None => self.is_new.store(false, Ordering::Release),
+            None => self.has_new.store(false, Ordering::Release),
         }
         next.cloned()
     }
 
     /// Whether [`DamageRegistry::take_new`] may return a file.
     pub fn has_new(&self) -> bool {
-        self.is_new.load(Ordering::Acquire)
+        self.has_new.load(Ordering::Acquire)
     }
 
     /// Marks the files for which `is_repaired` returns true as repaired.
-    pub fn repaired(&self, is_repaired: impl Fn(&Path) -> bool) {
-        let mut found = self.found.lock();
-        let mut taken = self.taken.lock();
-        for damage in found.iter_mut().filter(|damage| is_repaired(&damage.file)) {
+    pub fn mark_repaired(&self, is_repaired: impl Fn(&Path) -> bool) {
+        let mut files = self.files.lock();
+        let mut taken = self.handed_out.lock();
+        for damage in files.iter_mut().filter(|damage| is_repaired(&damage.file)) {
             damage.is_repaired = true;
         }
         taken.retain(|file| !is_repaired(file));
@@ -120,27 +120,27 @@ impl Damages {
 
     /// Removes files that were deleted.
     pub fn forget(&self, is_deleted: impl Fn(&Path) -> bool) {
-        self.found.lock().retain(|damage| !is_deleted(&damage.file));
-        self.taken.lock().retain(|file| !is_deleted(file));
+        self.files.lock().retain(|damage| !is_deleted(&damage.file));
+        self.handed_out.lock().retain(|file| !is_deleted(file));
     }
 
     /// All damaged files, in the order in which they were found. Repaired ones are included.
-    pub fn list(&self) -> Vec<Damage> {
-        self.found.lock().clone()
+    pub fn list(&self) -> Vec<DamagedFile> {
+        self.files.lock().clone()
     }
 
     /// Counts errors in `file` that were corrected.
-    pub fn note_corrected(&self, file: &Path, places: u64) {
-        *self.corrected.lock().entry(file.to_owned()).or_default() += places;
+    pub fn add_corrections(&self, file: &Path, count: u64) {
+        *self.corrections.lock().entry(file.to_owned()).or_default() += count;
     }
 
     /// The number of corrected errors in the files below `dir`.
-    pub fn corrected_in(&self, dir: &Path) -> u64 {
-        self.corrected
+    pub fn corrections_in(&self, dir: &Path) -> u64 {
+        self.corrections
             .lock()
             .iter()
             .filter(|(file, _)| file.starts_with(dir))
-            .map(|(_, places)| places)
+            .map(|(_, count)| count)
             .sum()
     }
 }
@@ -152,20 +152,20 @@ mod tests {
 
     #[test]
     fn each_damaged_file_is_taken_once_until_it_is_repaired_and_damaged_again() {
-        let damages = Damages::default();
+        let damages = DamageRegistry::default();
         let first = Path::new("a/1");
         let second = Path::new("a/2");
-        damages.note(&Error::new(Code::Corrupt, "no file is known"));
-        damages.note(&Error::storage("read", first, std::io::Error::other("not damage")));
+        damages.report(&Error::new(Code::Corrupt, "no file is known"));
+        damages.report(&Error::storage("read", first, std::io::Error::other("not damage")));
         assert_eq!(damages.take_new(), None);
         for (file, offset) in [(first, 7), (second, 8), (first, 9)] {
-            damages.note(&Error::corrupt(file, offset, "wrong"));
+            damages.report(&Error::corrupt(file, offset, "wrong"));
         }
         let taken = || damages.take_new().map(|damage| damage.offset);
         assert_eq!([taken(), taken(), taken()], [Some(Some(7)), Some(Some(8)), None]);
-        damages.repaired(|file| file == first);
+        damages.mark_repaired(|file| file == first);
         assert_eq!(taken(), None);
-        damages.note(&Error::corrupt(first, 10, "wrong again"));
+        damages.report(&Error::corrupt(first, 10, "wrong again"));
         assert_eq!([taken(), taken()], [Some(Some(10)), None]);
         let repaired: Vec<bool> = damages.list().iter().map(|damage| damage.is_repaired).collect();
         assert_eq!(repaired, [false, false]);

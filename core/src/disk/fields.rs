@@ -109,16 +109,16 @@ impl<T: Field> Field for Vec<T> {
 
 /// A list with the number of its items as `u16`.
 #[derive(Debug, PartialEq)]
-pub struct Short<T>(pub Vec<T>);
+pub struct ShortVec<T>(pub Vec<T>);
 
-impl<T: Field> Field for Short<T> {
+impl<T: Field> Field for ShortVec<T> {
     fn put(&self, out: &mut Vec<u8>) {
         (self.0.len() as u16).put(out);
         self.0.iter().for_each(|item| item.put(out));
     }
 
     fn take(from: &mut &[u8]) -> Option<Self> {
-        (0..u16::take(from)?).map(|_| T::take(from)).collect::<Option<_>>().map(Short)
+        (0..u16::take(from)?).map(|_| T::take(from)).collect::<Option<_>>().map(ShortVec)
     }
 }
 
@@ -180,7 +180,7 @@ mod tests {
     fn fields_are_read_as_they_were_written() {
         let map = BTreeMap::from([(7u8, Bytes::from_static(b"ab")), (9, Bytes::new())]);
         let named = Named { number: 0x0102, is_new: true };
-        let value = (named, Short(vec![Some(5i64), None]), vec![[1u8, 2], [3, 4]], map);
+        let value = (named, ShortVec(vec![Some(5i64), None]), vec![[1u8, 2], [3, 4]], map);
         let mut bytes = Vec::new();
         value.put(&mut bytes);
         assert_eq!(bytes[..5], [1, 2, 1, 2, 0]);
@@ -189,9 +189,9 @@ mod tests {
         let mut rest = &bytes[..];
         assert_eq!(Field::take(&mut rest), Some(value));
         assert_eq!(rest, [0xff]);
-        for cut in 0..length {
-            type Value = (Named, Short<Option<i64>>, Vec<[u8; 2]>, BTreeMap<u8, Bytes>);
-            assert_eq!(Value::take(&mut &bytes[..cut]), None, "{cut}");
+        for truncated_len in 0..length {
+            type Value = (Named, ShortVec<Option<i64>>, Vec<[u8; 2]>, BTreeMap<u8, Bytes>);
+            assert_eq!(Value::take(&mut &bytes[..truncated_len]), None, "{truncated_len}");
         }
     }
 }

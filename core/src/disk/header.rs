@@ -59,13 +59,13 @@ pub struct FileHeader {
 
 /// Sets the checksum of a header.
 fn with_checksum(mut bytes: [u8; HEADER_BYTES]) -> [u8; HEADER_BYTES] {
-    let sum = crc32c::crc32c(&bytes[..60]);
-    bytes[60..].copy_from_slice(&sum.to_le_bytes());
+    let checksum = crc32c::crc32c(&bytes[..60]);
+    bytes[60..].copy_from_slice(&checksum.to_le_bytes());
     bytes
 }
 
 /// Returns a file with this header, and with a body that has its length and CRC-32C before it.
-pub fn with_body(header: [u8; HEADER_BYTES], body: &[u8]) -> Vec<u8> {
+pub fn encode_file(header: [u8; HEADER_BYTES], body: &[u8]) -> Vec<u8> {
     let mut bytes = header.to_vec();
     (body.len() as u32, crc32c::crc32c(body)).put(&mut bytes);
     bytes.extend_from_slice(body);
@@ -73,7 +73,7 @@ pub fn with_body(header: [u8; HEADER_BYTES], body: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the header of such a file. The caller must check it before it reads the body.
-pub fn header_of<'a>(bytes: &'a [u8], path: &Path) -> Result<&'a [u8; HEADER_BYTES]> {
+pub fn decode_header<'a>(bytes: &'a [u8], path: &Path) -> Result<&'a [u8; HEADER_BYTES]> {
     let ends_early = || Error::corrupt(path, bytes.len() as u64, "the file ends in its header");
     bytes.first_chunk().ok_or_else(ends_early)
 }
@@ -81,8 +81,8 @@ pub fn header_of<'a>(bytes: &'a [u8], path: &Path) -> Result<&'a [u8; HEADER_BYT
 /// Returns the body of such a file.
 pub fn body_of<'a>(bytes: &'a [u8], path: &Path) -> Result<&'a [u8]> {
     let mut body = bytes.get(HEADER_BYTES..).unwrap_or_default();
-    let stated: Option<(u32, u32)> = Field::take(&mut body);
-    match stated == Some((body.len() as u32, crc32c::crc32c(body))) {
+    let declared: Option<(u32, u32)> = Field::take(&mut body);
+    match declared == Some((body.len() as u32, crc32c::crc32c(body))) {
         true => Ok(body),
         false => Err(Error::corrupt(path, 64, "the file does not match its length and checksum")),
     }
@@ -91,12 +91,12 @@ pub fn body_of<'a>(bytes: &'a [u8], path: &Path) -> Result<&'a [u8]> {
 impl FileHeader {
     /// Encodes the header.
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
-        self.encode_with(0)
+        self.encode_with_features(0)
     }
 
     /// Encodes the header of a file that can be read only by versions that support these
     /// incompatible `features`.
-    pub fn encode_with(&self, features: u32) -> [u8; HEADER_BYTES] {
+    pub fn encode_with_features(&self, features: u32) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         bytes[..8].copy_from_slice(MAGIC);
         bytes[8..10].copy_from_slice(&(self.kind as u16).to_le_bytes());
@@ -108,53 +108,58 @@ impl FileHeader {
     }
 
     /// Encodes the header of an encrypted file.
-    pub fn encode_encrypted(&self, cipher: u32, key: u32) -> [u8; HEADER_BYTES] {
+    pub fn encode_encrypted(&self, cipher: u32, key_id: u32) -> [u8; HEADER_BYTES] {
         let mut bytes = self.encode();
         bytes[24..28].copy_from_slice(&cipher.to_le_bytes());
-        bytes[28..32].copy_from_slice(&key.to_le_bytes());
+        bytes[28..32].copy_from_slice(&key_id.to_le_bytes());
         with_checksum(bytes)
     }
 
     /// Cipher and key of an encrypted file. Returns `None` if `bytes` are not the header of one.
-    pub fn encryption_of(bytes: &[u8; HEADER_BYTES]) -> Option<(u32, u32)> {
-        let number = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("4 bytes"));
-        let is_whole = &bytes[..8] == MAGIC && crc32c::crc32c(&bytes[..60]) == number(60);
-        (is_whole && number(24) != 0).then(|| (number(24), number(28)))
+    pub fn cipher_and_key_id(bytes: &[u8; HEADER_BYTES]) -> Option<(u32, u32)> {
+        let u32_at = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("4 bytes"));
+        let is_intact = &bytes[..8] == MAGIC && crc32c::crc32c(&bytes[..60]) == u32_at(60);
+        (is_intact && u32_at(24) != 0).then(|| (u32_at(24), u32_at(28)))
     }
 
     /// Checks that `bytes` are exactly this header. Errors: `corrupt` for invalid bytes or a file
     /// that belongs elsewhere, `unsupported` for a newer format.
     pub fn check(&self, bytes: &[u8; HEADER_BYTES], path: &Path) -> Result<()> {
-        self.check_with(0, bytes, path).map(drop)
+        self.check_with_features(0, bytes, path).map(drop)
     }
 
     /// Like [`FileHeader::check`], for a reader that knows the incompatible features `supported`.
     /// Returns the features that the file uses.
-    pub fn check_with(&self, known: u32, bytes: &[u8; HEADER_BYTES], path: &Path) -> Result<u32> {
-        let sum = u32::from_le_bytes(bytes[60..].try_into().expect("four bytes"));
+    pub fn check_with_features(
+        &self,
+        supported: u32,
+        bytes: &[u8; HEADER_BYTES],
+        path: &Path,
+    ) -> Result<u32> {
+        let checksum = u32::from_le_bytes(bytes[60..].try_into().expect("four bytes"));
         if &bytes[..8] != MAGIC {
             return Err(Error::corrupt(path, 0, "not a BlockDB file: wrong magic"));
         }
-        if crc32c::crc32c(&bytes[..60]) != sum {
+        if crc32c::crc32c(&bytes[..60]) != checksum {
             return Err(Error::corrupt(path, 60, "file header does not match its checksum"));
         }
         let version = u16::from_le_bytes([bytes[10], bytes[11]]);
         let incompatible = u32::from_le_bytes(bytes[20..24].try_into().expect("four bytes"));
-        if version > VERSION || incompatible & !known != 0 || bytes[32..40] != [0; 8] {
+        if version > VERSION || incompatible & !supported != 0 || bytes[32..40] != [0; 8] {
             let detail = format!(
                 "{} needs a newer BlockDB (format {version}, features {incompatible:#x})",
                 path.display()
             );
             return Err(Error::new(Code::Unsupported, detail));
         }
-        if Self::encryption_of(bytes).is_some() {
+        if Self::cipher_and_key_id(bytes).is_some() {
             return Err(Error::invalid(format!(
                 "{} is encrypted; open the database with its master key: BLOCKDB_MASTER_KEY, or the option \
                  `master_key` of `open`",
                 path.display()
             )));
         }
-        if *bytes != self.encode_with(incompatible) {
+        if *bytes != self.encode_with_features(incompatible) {
             let detail = format!(
                 "the file belongs elsewhere: expected {:?} number {}",
                 self.kind, self.number
@@ -166,14 +171,19 @@ impl FileHeader {
 
     /// Reads and checks the header of an open file.
     pub fn read(&self, file: &dyn VfsFile, path: &Path) -> Result<()> {
-        self.read_with(0, file, path).map(drop)
+        self.read_with_features(0, file, path).map(drop)
     }
 
     /// Like [`FileHeader::read`], for a reader that knows the incompatible features `supported`.
-    pub fn read_with(&self, known: u32, file: &dyn VfsFile, path: &Path) -> Result<u32> {
+    pub fn read_with_features(
+        &self,
+        supported: u32,
+        file: &dyn VfsFile,
+        path: &Path,
+    ) -> Result<u32> {
         let mut bytes = [0; HEADER_BYTES];
         let read = file.read_exact_at(&mut bytes, 0);
         read.reading(path, 0, "the file is shorter than its header")?;
-        self.check_with(known, &bytes, path)
+        self.check_with_features(supported, &bytes, path)
     }
 }

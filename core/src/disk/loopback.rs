@@ -1,4 +1,4 @@
-//! On Windows, a loopback port replaces the Unix socket of a shared folder (`database/guests.rs`). Only processes of
+//! On Windows, a loopback port replaces the Unix socket of a shared folder (`database/local_clients.rs`). Only processes of
 //! this
 //! machine reach it, but every user can connect. So the owner writes the port and a new secret into a private file,
 //! and both sides prove that they have the secret. This also detects a foreign process that has got the port of a
@@ -9,10 +9,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use super::encryption::key::{KEY_BYTES, Secret};
-use super::found::found;
+use super::encryption::cipher::{KEY_BYTES, SecretKeyBytes};
+use super::if_exists::if_exists;
 use super::real::RealVfs;
-use super::{Access, Vfs};
+use super::{FileAccess, Vfs};
 use crate::host::Random;
 
 /// The name of the file.
@@ -20,13 +20,13 @@ pub const NAME: &str = "SOCKET";
 /// The port, little-endian, and the secret.
 const FILE_BYTES: usize = 2 + KEY_BYTES;
 /// Windows tries for two seconds to connect to a port on which no process listens.
-const CONNECTED_WITHIN: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Opens a port for the folder `dir`, whose lock this process must hold. Replaces the file of a killed process.
-pub fn listen(dir: &Path, random: &dyn Random) -> io::Result<(TcpListener, Secret)> {
+pub fn listen(dir: &Path, random: &dyn Random) -> io::Result<(TcpListener, SecretKeyBytes)> {
     remove(dir)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let secret = Secret::random(random);
+    let secret = SecretKeyBytes::random(random);
     let mut content = [0; FILE_BYTES];
     let (port, rest) = content.split_at_mut(2);
     port.copy_from_slice(&listener.local_addr()?.port().to_le_bytes());
@@ -36,15 +36,15 @@ pub fn listen(dir: &Path, random: &dyn Random) -> io::Result<(TcpListener, Secre
 }
 
 /// Connects to the process that listens for the folder `dir`.
-pub fn connect(dir: &Path) -> io::Result<(TcpStream, Secret)> {
+pub fn connect(dir: &Path) -> io::Result<(TcpStream, SecretKeyBytes)> {
     // A process that has just created the file may not have written it yet. This looks like a missing owner.
     let mut port = [0; 2];
-    let mut secret = Secret::default();
-    let file = RealVfs.open(&dir.join(NAME), Access::Read)?;
+    let mut secret = SecretKeyBytes::default();
+    let file = RealVfs.open(&dir.join(NAME), FileAccess::Read)?;
     file.read_exact_at(&mut port, 0)?;
     file.read_exact_at(secret.bytes_mut(), 2)?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, u16::from_le_bytes(port)));
-    let stream = TcpStream::connect_timeout(&address, CONNECTED_WITHIN)?;
+    let stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?;
     // Requests are written whole. Waiting for more data would only delay them.
     stream.set_nodelay(true)?;
     Ok((stream, secret))
@@ -52,7 +52,7 @@ pub fn connect(dir: &Path) -> io::Result<(TcpStream, Secret)> {
 
 /// Removes the file, if there is one.
 pub fn remove(dir: &Path) -> io::Result<()> {
-    found(RealVfs.unlink(&dir.join(NAME))).map(drop)
+    if_exists(RealVfs.unlink(&dir.join(NAME))).map(drop)
 }
 
 #[cfg(all(test, not(explored)))]
@@ -63,20 +63,20 @@ mod tests {
     use crate::host::real::RealRandom;
 
     #[test]
-    fn a_guest_finds_the_port_and_the_secret_in_a_private_file() {
+    fn a_local_client_finds_the_port_and_the_secret_in_a_private_file() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(connect(dir.path()).unwrap_err().kind(), io::ErrorKind::NotFound);
         drop(listen(dir.path(), &RealRandom::new()).unwrap());
 
         let (listener, secret) = listen(dir.path(), &RealRandom::new()).unwrap();
         assert_eq!(RealVfs.is_private(&dir.path().join(NAME)).unwrap(), Some(true));
-        let (mut guest, found) = connect(dir.path()).unwrap();
-        assert!(found == secret, "the secret of the first owner was replaced");
-        guest.write_all(b"x").unwrap();
-        drop(guest);
-        let mut got = String::new();
-        listener.accept().unwrap().0.read_to_string(&mut got).unwrap();
-        assert_eq!(got, "x");
+        let (mut client, client_secret) = connect(dir.path()).unwrap();
+        assert!(client_secret == secret, "the secret of the first owner was replaced");
+        client.write_all(b"x").unwrap();
+        drop(client);
+        let mut received = String::new();
+        listener.accept().unwrap().0.read_to_string(&mut received).unwrap();
+        assert_eq!(received, "x");
         remove(dir.path()).unwrap();
         remove(dir.path()).unwrap();
     }

@@ -9,9 +9,9 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::content::{Content, check_len};
-use super::{Access, DirEntry, LockHolder, Vfs, VfsFile, VfsLock};
-use crate::disk::found::found;
+use super::paged_content::{PagedContent, check_len};
+use super::{DirEntry, FileAccess, LockHolder, Vfs, VfsFile, VfsLock};
+use crate::disk::if_exists::if_exists;
 use crate::error::{Code, Error};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::{Mutex, RwLock};
@@ -22,7 +22,7 @@ pub struct MemoryVfs {
     /// Only the paths below this folder are in memory.
     root: PathBuf,
     /// The file system for all paths outside of `root`.
-    others: Arc<dyn Vfs>,
+    fallback: Arc<dyn Vfs>,
     /// The directory tree. `None` after [`Vfs::free_memory`]. The mutex does not guard the content of files.
     folders: Mutex<Option<Folders>>,
 }
@@ -33,46 +33,46 @@ type Folders = HashMap<PathBuf, BTreeMap<String, Entry>>;
 #[derive(Clone, Debug)]
 enum Entry {
     Folder,
-    File(Arc<Node>),
+    File(Arc<Inode>),
 }
 
 #[derive(Debug)]
-struct Node {
+struct Inode {
     /// `None` after [`Vfs::free_memory`].
-    content: RwLock<Option<Content>>,
+    content: RwLock<Option<PagedContent>>,
     /// Whether a `MemoryLock` exists for the file. It does not guard `content`.
     is_locked: AtomicBool,
 }
 
 impl MemoryVfs {
     /// Creates an empty folder `root` in memory. All other paths belong to `fallback`.
-    pub fn new(root: impl Into<PathBuf>, others: Arc<dyn Vfs>) -> Self {
+    pub fn new(root: impl Into<PathBuf>, fallback: Arc<dyn Vfs>) -> Self {
         let root = root.into();
         let folders = HashMap::from([(root.clone(), BTreeMap::new())]);
-        MemoryVfs { root, others, folders: Mutex::new(Some(folders)) }
+        MemoryVfs { root, fallback, folders: Mutex::new(Some(folders)) }
     }
 
     /// The other file system, if `path` belongs to it.
-    fn other(&self, path: &Path) -> Option<&dyn Vfs> {
-        (!path.starts_with(&self.root)).then_some(&*self.others)
+    fn fallback_for(&self, path: &Path) -> Option<&dyn Vfs> {
+        (!path.starts_with(&self.root)).then_some(&*self.fallback)
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut Folders) -> io::Result<T>) -> io::Result<T> {
-        act(self.folders.lock().as_mut().ok_or_else(closed)?)
+    fn with_folders<T>(&self, action: impl FnOnce(&mut Folders) -> io::Result<T>) -> io::Result<T> {
+        action(self.folders.lock().as_mut().ok_or_else(closed_error)?)
     }
 }
 
 /// The error for files whose memory is free.
-fn closed() -> io::Error {
+fn closed_error() -> io::Error {
     io::Error::other(Error::new(Code::Closed, "the database was closed"))
 }
 
-fn missing() -> io::Error {
+fn not_found() -> io::Error {
     ErrorKind::NotFound.into()
 }
 
 /// Splits a path into its folder and its name.
-fn place(path: &Path) -> io::Result<(&Path, &str)> {
+fn split_path(path: &Path) -> io::Result<(&Path, &str)> {
     let name = path.file_name().and_then(OsStr::to_str);
     path.parent().zip(name).ok_or_else(|| ErrorKind::InvalidInput.into())
 }
@@ -81,11 +81,11 @@ fn find(folders: &Folders, path: &Path) -> io::Result<Entry> {
     if folders.contains_key(path) {
         return Ok(Entry::Folder);
     }
-    let (folder, name) = place(path)?;
-    folders.get(folder).and_then(|entries| entries.get(name)).cloned().ok_or_else(missing)
+    let (folder, name) = split_path(path)?;
+    folders.get(folder).and_then(|entries| entries.get(name)).cloned().ok_or_else(not_found)
 }
 
-fn find_file(folders: &Folders, path: &Path) -> io::Result<Arc<Node>> {
+fn find_file(folders: &Folders, path: &Path) -> io::Result<Arc<Inode>> {
     match find(folders, path)? {
         Entry::File(node) => Ok(node),
         Entry::Folder => Err(ErrorKind::IsADirectory.into()),
@@ -94,8 +94,8 @@ fn find_file(folders: &Folders, path: &Path) -> io::Result<Arc<Node>> {
 
 /// Adds an entry under a name that is free.
 fn add(folders: &mut Folders, path: &Path, entry: Entry) -> io::Result<()> {
-    let (folder, name) = place(path)?;
-    let entries = folders.get_mut(folder).ok_or_else(missing)?;
+    let (folder, name) = split_path(path)?;
+    let entries = folders.get_mut(folder).ok_or_else(not_found)?;
     if entries.contains_key(name) {
         return Err(ErrorKind::AlreadyExists.into());
     }
@@ -104,24 +104,24 @@ fn add(folders: &mut Folders, path: &Path, entry: Entry) -> io::Result<()> {
 }
 
 fn remove(folders: &mut Folders, path: &Path) -> io::Result<()> {
-    let (folder, name) = place(path)?;
-    let entries = folders.get_mut(folder).ok_or_else(missing)?;
-    entries.remove(name).map(drop).ok_or_else(missing)
+    let (folder, name) = split_path(path)?;
+    let entries = folders.get_mut(folder).ok_or_else(not_found)?;
+    entries.remove(name).map(drop).ok_or_else(not_found)
 }
 
-fn create_file(folders: &mut Folders, path: &Path) -> io::Result<Arc<Node>> {
-    let content = RwLock::new(Some(Content::default()));
-    let node = Arc::new(Node { content, is_locked: AtomicBool::new(false) });
+fn create_file(folders: &mut Folders, path: &Path) -> io::Result<Arc<Inode>> {
+    let content = RwLock::new(Some(PagedContent::default()));
+    let node = Arc::new(Inode { content, is_locked: AtomicBool::new(false) });
     add(folders, path, Entry::File(node.clone()))?;
     Ok(node)
 }
 
 impl Vfs for MemoryVfs {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        if let Some(other) = self.other(path) {
-            return other.create_dir(path);
+        if let Some(fallback) = self.fallback_for(path) {
+            return fallback.create_dir(path);
         }
-        self.with(|folders| {
+        self.with_folders(|folders| {
             if !folders.contains_key(path) {
                 add(folders, path, Entry::Folder)?;
                 folders.insert(path.to_owned(), BTreeMap::new());
@@ -131,46 +131,46 @@ impl Vfs for MemoryVfs {
     }
 
     fn create_private_dir(&self, path: &Path) -> io::Result<()> {
-        match self.other(path) {
-            Some(other) => other.create_private_dir(path),
+        match self.fallback_for(path) {
+            Some(fallback) => fallback.create_private_dir(path),
             None => self.create_dir(path),
         }
     }
 
     fn is_open_to_others(&self, path: &Path) -> io::Result<bool> {
-        self.other(path).map_or(Ok(false), |other| other.is_open_to_others(path))
+        self.fallback_for(path).map_or(Ok(false), |fallback| fallback.is_open_to_others(path))
     }
 
-    fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn VfsFile>> {
-        if let Some(other) = self.other(path) {
-            return other.open(path, access);
+    fn open(&self, path: &Path, access: FileAccess) -> io::Result<Arc<dyn VfsFile>> {
+        if let Some(fallback) = self.fallback_for(path) {
+            return fallback.open(path, access);
         }
-        let node = self.with(|folders| find_file(folders, path))?;
+        let node = self.with_folders(|folders| find_file(folders, path))?;
         Ok(Arc::new(MemoryFile { node, access }))
     }
 
     fn create(&self, path: &Path, private: bool) -> io::Result<Arc<dyn VfsFile>> {
-        if let Some(other) = self.other(path) {
-            return other.create(path, private);
+        if let Some(fallback) = self.fallback_for(path) {
+            return fallback.create(path, private);
         }
-        let node = self.with(|folders| create_file(folders, path))?;
-        Ok(Arc::new(MemoryFile { node, access: Access::ReadWrite }))
+        let node = self.with_folders(|folders| create_file(folders, path))?;
+        Ok(Arc::new(MemoryFile { node, access: FileAccess::ReadWrite }))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        match self.other(path) {
-            Some(other) => other.sync_dir(path),
-            None => self.with(|folders| folders.get(path).map(drop).ok_or_else(missing)),
+        match self.fallback_for(path) {
+            Some(fallback) => fallback.sync_dir(path),
+            None => self.with_folders(|folders| folders.get(path).map(drop).ok_or_else(not_found)),
         }
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        match (self.other(from), self.other(to)) {
-            (Some(other), Some(_)) => return other.rename(from, to),
+        match (self.fallback_for(from), self.fallback_for(to)) {
+            (Some(fallback), Some(_)) => return fallback.rename(from, to),
             (None, None) => {}
             _ => return Err(ErrorKind::CrossesDevices.into()),
         }
-        self.with(|folders| {
+        self.with_folders(|folders| {
             let node = find_file(folders, from)?;
             match find(folders, to) {
                 Ok(Entry::Folder) => return Err(ErrorKind::IsADirectory.into()),
@@ -185,9 +185,9 @@ impl Vfs for MemoryVfs {
     }
 
     fn unlink(&self, path: &Path) -> io::Result<()> {
-        match self.other(path) {
-            Some(other) => other.unlink(path),
-            None => self.with(|folders| {
+        match self.fallback_for(path) {
+            Some(fallback) => fallback.unlink(path),
+            None => self.with_folders(|folders| {
                 find_file(folders, path)?;
                 remove(folders, path)
             }),
@@ -195,10 +195,10 @@ impl Vfs for MemoryVfs {
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        if let Some(other) = self.other(path) {
-            return other.remove_dir(path);
+        if let Some(fallback) = self.fallback_for(path) {
+            return fallback.remove_dir(path);
         }
-        self.with(|folders| match find(folders, path)? {
+        self.with_folders(|folders| match find(folders, path)? {
             Entry::File(_) => Err(ErrorKind::NotADirectory.into()),
             Entry::Folder if folders.get(path).is_some_and(|entries| !entries.is_empty()) => {
                 Err(ErrorKind::DirectoryNotEmpty.into())
@@ -212,11 +212,11 @@ impl Vfs for MemoryVfs {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        if let Some(other) = self.other(path) {
-            return other.list(path);
+        if let Some(fallback) = self.fallback_for(path) {
+            return fallback.list(path);
         }
-        self.with(|folders| {
-            let entries = folders.get(path).ok_or_else(missing)?.iter();
+        self.with_folders(|folders| {
+            let entries = folders.get(path).ok_or_else(not_found)?.iter();
             let entry = |(name, entry): (&String, &Entry)| DirEntry {
                 name: name.clone(),
                 is_dir: matches!(entry, Entry::Folder),
@@ -226,50 +226,50 @@ impl Vfs for MemoryVfs {
     }
 
     fn lock(&self, path: &Path, owner: &str) -> io::Result<Box<dyn VfsLock>> {
-        if let Some(other) = self.other(path) {
-            return other.lock(path, owner);
+        if let Some(fallback) = self.fallback_for(path) {
+            return fallback.lock(path, owner);
         }
-        let node = self.with(|folders| match find_file(folders, path) {
+        let node = self.with_folders(|folders| match find_file(folders, path) {
             Err(error) if error.kind() == ErrorKind::NotFound => create_file(folders, path),
             found => found,
         })?;
         if node.is_locked.swap(true, Ordering::AcqRel) {
-            return Err(LockHolder::error(&node.read(Content::to_bytes)?));
+            return Err(LockHolder::error(&node.read(PagedContent::to_bytes)?));
         }
         let lock = MemoryLock(node);
-        lock.0.change(|content| *content = Content::from_bytes(owner.as_bytes()))?;
+        lock.0.change(|content| *content = PagedContent::from_bytes(owner.as_bytes()))?;
         Ok(Box::new(lock))
     }
 
     fn is_locked(&self, path: &Path) -> io::Result<bool> {
-        if let Some(other) = self.other(path) {
-            return other.is_locked(path);
+        if let Some(fallback) = self.fallback_for(path) {
+            return fallback.is_locked(path);
         }
-        let node = found(self.with(|folders| find_file(folders, path)))?;
+        let node = if_exists(self.with_folders(|folders| find_file(folders, path)))?;
         Ok(node.is_some_and(|node| node.is_locked.load(Ordering::Acquire)))
     }
 
-    fn identity(&self, folder: &Path) -> Option<PathBuf> {
-        self.other(folder)?.identity(folder)
+    fn canonical_path(&self, folder: &Path) -> Option<PathBuf> {
+        self.fallback_for(folder)?.canonical_path(folder)
     }
 
     fn is_private(&self, path: &Path) -> io::Result<Option<bool>> {
-        self.other(path).map_or(Ok(None), |other| other.is_private(path))
+        self.fallback_for(path).map_or(Ok(None), |fallback| fallback.is_private(path))
     }
 
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
-        match self.other(path) {
-            Some(other) => other.resolve(path),
-            None => self.with(|folders| find(folders, path).map(|_| path.to_owned())),
+        match self.fallback_for(path) {
+            Some(fallback) => fallback.resolve(path),
+            None => self.with_folders(|folders| find(folders, path).map(|_| path.to_owned())),
         }
     }
 
     fn hide_from_others(&self, path: &Path) -> io::Result<()> {
-        self.other(path).map_or(Ok(()), |other| other.hide_from_others(path))
+        self.fallback_for(path).map_or(Ok(()), |fallback| fallback.hide_from_others(path))
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<Option<u64>> {
-        self.other(path).map_or(Ok(None), |other| other.free_bytes(path))
+        self.fallback_for(path).map_or(Ok(None), |fallback| fallback.free_bytes(path))
     }
 
     fn free_memory(&self) {
@@ -282,27 +282,27 @@ impl Vfs for MemoryVfs {
     }
 }
 
-impl Node {
-    fn read<T>(&self, act: impl FnOnce(&Content) -> T) -> io::Result<T> {
-        self.content.read().as_ref().map(act).ok_or_else(closed)
+impl Inode {
+    fn read<T>(&self, action: impl FnOnce(&PagedContent) -> T) -> io::Result<T> {
+        self.content.read().as_ref().map(action).ok_or_else(closed_error)
     }
 
-    fn change(&self, act: impl FnOnce(&mut Content)) -> io::Result<()> {
-        self.content.write().as_mut().map(act).ok_or_else(closed)
+    fn change(&self, action: impl FnOnce(&mut PagedContent)) -> io::Result<()> {
+        self.content.write().as_mut().map(action).ok_or_else(closed_error)
     }
 }
 
 #[derive(Debug)]
 struct MemoryFile {
-    node: Arc<Node>,
-    access: Access,
+    node: Arc<Inode>,
+    access: FileAccess,
 }
 
 impl MemoryFile {
     fn check_writable(&self) -> io::Result<()> {
         match self.access {
-            Access::ReadWrite => Ok(()),
-            Access::Read => Err(ErrorKind::PermissionDenied.into()),
+            FileAccess::ReadWrite => Ok(()),
+            FileAccess::Read => Err(ErrorKind::PermissionDenied.into()),
         }
     }
 }
@@ -319,13 +319,13 @@ impl VfsFile for MemoryFile {
     }
 
     fn size(&self) -> io::Result<u64> {
-        self.node.read(Content::len)
+        self.node.read(PagedContent::len)
     }
 
     fn set_len(&self, size: u64) -> io::Result<()> {
         self.check_writable()?;
         check_len(Some(size))?;
-        self.node.change(|content| content.cut(size))
+        self.node.change(|content| content.set_len(size))
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -334,14 +334,14 @@ impl VfsFile for MemoryFile {
 }
 
 #[derive(Debug)]
-struct MemoryLock(Arc<Node>);
+struct MemoryLock(Arc<Inode>);
 
 impl VfsLock for MemoryLock {}
 
 impl Drop for MemoryLock {
     fn drop(&mut self) {
         // This fails only if the memory is already free.
-        let _ = self.0.change(|content| content.cut(0));
+        let _ = self.0.change(|content| content.set_len(0));
         self.0.is_locked.store(false, Ordering::Release);
     }
 }
@@ -362,16 +362,17 @@ mod tests {
         }
         assert_eq!(disk.files(), [Path::new("/disk/f")]);
         assert_eq!(disk.read_file("disk/f"), b"disk");
-        let refused = vfs.rename("memory/a/f".as_ref(), "disk/g".as_ref()).unwrap_err();
-        assert_eq!(refused.kind(), ErrorKind::CrossesDevices);
+        let error = vfs.rename("memory/a/f".as_ref(), "disk/g".as_ref()).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::CrossesDevices);
     }
 
     #[test]
     fn a_removed_file_and_a_closed_database_need_no_memory() {
         let vfs = MemoryVfs::new("memory", Arc::new(SimDisk::new()));
         let path = Path::new("memory/f");
-        let node =
-            |path: &Path| Arc::downgrade(&vfs.with(|folders| find_file(folders, path)).unwrap());
+        let node = |path: &Path| {
+            Arc::downgrade(&vfs.with_folders(|folders| find_file(folders, path)).unwrap())
+        };
         drop(vfs.create(path, false).unwrap());
         let removed = node(path);
         vfs.unlink(path).unwrap();

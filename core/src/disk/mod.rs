@@ -6,17 +6,17 @@
 //! - A new or renamed directory entry survives only after `sync_dir` of its folder.
 //! - After a failed sync, the state of all bytes written before it is unknown.
 
+pub mod closed_fds;
 pub mod compression;
-mod content;
 pub mod damage;
-pub mod descriptors;
 pub mod encryption;
 pub mod fields;
-pub mod found;
 pub mod header;
+pub mod if_exists;
 #[cfg(any(not(unix), test))]
 pub mod loopback;
 pub mod memory;
+mod paged_content;
 pub mod pool;
 pub mod real;
 pub mod replace;
@@ -35,7 +35,7 @@ use self::encryption::EncryptedVfs;
 
 /// Access mode of an open file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
+pub enum FileAccess {
     /// Reading only; works on read-only media.
     Read,
     /// Reading and writing.
@@ -53,11 +53,11 @@ pub struct DirEntry {
 
 /// Distinguishes a folder from a copy of it under the same path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Birth {
+pub struct FolderIdentity {
     /// A text that stays the same as long as the folder exists on this machine.
     pub id: String,
     /// When the folder was created, in microseconds since the epoch. `None` if the system does not report it.
-    pub time_us: Option<i64>,
+    pub created_us: Option<i64>,
 }
 
 /// A file system. Paths are used as the caller passes them: absolute, or relative to the working
@@ -76,7 +76,7 @@ pub trait Vfs: Send + Sync + Debug {
         Ok(false)
     }
     /// Opens an existing file.
-    fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn VfsFile>>;
+    fn open(&self, path: &Path, access: FileAccess) -> io::Result<Arc<dyn VfsFile>>;
     /// Creates an empty file and opens it for reading and writing. Fails with `AlreadyExists` if
     /// the file exists. `private` restricts access to the owner.
     fn create(&self, path: &Path, private: bool) -> io::Result<Arc<dyn VfsFile>>;
@@ -99,12 +99,12 @@ pub trait Vfs: Send + Sync + Debug {
     fn is_locked(&self, path: &Path) -> io::Result<bool>;
     /// The path by which all callers in this process recognise a folder, which may not exist yet. `None` if another
     /// caller can have another folder with the same path.
-    fn identity(&self, _folder: &Path) -> Option<PathBuf> {
+    fn canonical_path(&self, _folder: &Path) -> Option<PathBuf> {
         None
     }
     /// Returns the values that distinguish an existing folder from its copies.
-    fn birth(&self, _folder: &Path) -> io::Result<Birth> {
-        Ok(Birth::default())
+    fn folder_identity(&self, _folder: &Path) -> io::Result<FolderIdentity> {
+        Ok(FolderIdentity::default())
     }
     /// Whether only its owner can read or write a file, or `None` if the system does not report
     /// this.
@@ -152,7 +152,7 @@ pub trait VfsFile: Send + Sync + Debug {
     fn expect_syncs(&self) {}
     /// For a file whose content is in an archive: the end of the piece with the byte at `offset`. Reading further
     /// costs another request. `None` for all offsets of other files.
-    fn request_end(&self, _offset: u64) -> Option<u64> {
+    fn archive_chunk_end(&self, _offset: u64) -> Option<u64> {
         None
     }
 
@@ -188,7 +188,7 @@ impl LockHolder {
     }
 
     /// The text in such an error.
-    pub fn of(error: &io::Error) -> &str {
+    pub fn from_error(error: &io::Error) -> &str {
         let holder = error.get_ref().and_then(|inner| inner.downcast_ref::<LockHolder>());
         holder.map_or("", |holder| &holder.0)
     }

@@ -10,7 +10,7 @@
 //! - Always use the same spelling of a path. Keys are compared as bytes, because comparing them as
 //!   paths takes three times as long, and every read needs such a comparison.
 
-mod shared;
+mod shared_limit;
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::{OsStr, OsString};
@@ -18,14 +18,14 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, OnceLock, Weak};
 
-use super::damage::Damages;
-use super::{Access, Vfs, VfsFile};
+use super::damage::DamageRegistry;
+use super::{FileAccess, Vfs, VfsFile};
 use crate::archive::Archive;
 use crate::error::{Error, Result, Storage};
-use crate::host::quick;
+use crate::host::non_blocking;
 use crate::host::sync::{Condvar, Mutex};
 
-pub use shared::SharedHandles;
+pub use shared_limit::SharedFileLimit;
 
 /// A bounded set of open files.
 #[derive(Debug)]
@@ -35,36 +35,36 @@ pub struct FilePool {
     /// The number of handles above which idle ones are closed.
     capacity: usize,
     /// The limit for this and other pools, if there is a common one.
-    shared: Option<Arc<SharedHandles>>,
+    shared_limit: Option<Arc<SharedFileLimit>>,
     /// Never held while a file is opened or closed, because both can be slow.
-    state: Mutex<State>,
+    state: Mutex<FilePoolState>,
     /// Notified whenever an open or create call has ended.
     opened: Condvar,
     /// Damage that was found in the files.
-    damages: Damages,
+    damages: DamageRegistry,
     /// The archive with the content of those files that are only stubs on the local disk.
     archive: OnceLock<Arc<Archive>>,
 }
 
 /// The handles of a pool, guarded by `FilePool::state`.
 #[derive(Debug, Default)]
-struct State {
+struct FilePoolState {
     /// The open handles by path. A handle is idle if this map has its only strong reference.
-    files: HashMap<OsString, Pooled>,
+    files: HashMap<OsString, PooledFile>,
     /// Paths that are being opened. The mutex is not held during that time.
     opening: HashSet<OsString>,
     /// Handles that left the pool while a caller used them. They count as open until they are
     /// dropped.
-    leaving: Vec<Weak<dyn VfsFile>>,
+    detached: Vec<Weak<dyn VfsFile>>,
     /// Incremented with each use, to find the least recently used handles.
     clock: u64,
 }
 
 #[derive(Debug)]
-struct Pooled {
+struct PooledFile {
     file: Arc<dyn VfsFile>,
-    access: Access,
-    used: u64,
+    access: FileAccess,
+    last_used: u64,
 }
 
 impl FilePool {
@@ -73,13 +73,21 @@ impl FilePool {
         let capacity = capacity.max(1);
         let state = Mutex::default();
         let opened = Condvar::new();
-        let damages = Damages::default();
-        FilePool { vfs, capacity, shared: None, state, opened, damages, archive: OnceLock::new() }
+        let damages = DamageRegistry::default();
+        FilePool {
+            vfs,
+            capacity,
+            shared_limit: None,
+            state,
+            opened,
+            damages,
+            archive: OnceLock::new(),
+        }
     }
 
     /// Returns the file at `path`, open at least for `access`. Fails with `storage_failed` if it is
     /// missing.
-    pub fn get(&self, path: &Path, access: Access) -> Result<Arc<dyn VfsFile>> {
+    pub fn get(&self, path: &Path, access: FileAccess) -> Result<Arc<dyn VfsFile>> {
         self.get_with(path, access, Ok)
     }
 
@@ -87,7 +95,7 @@ impl FilePool {
     pub fn get_with(
         &self,
         path: &Path,
-        access: Access,
+        access: FileAccess,
         wrap: impl Fn(Arc<dyn VfsFile>) -> Result<Arc<dyn VfsFile>>,
     ) -> Result<Arc<dyn VfsFile>> {
         let mut state = self.state.lock();
@@ -95,8 +103,8 @@ impl FilePool {
             if let Some(file) = state.find(path, access) {
                 return Ok(file);
             }
-            if quick::is_attempted() {
-                return Err(Error::storage("open", path, quick::give_up()));
+            if non_blocking::is_active() {
+                return Err(Error::storage("open", path, non_blocking::fail_attempt()));
             }
             if !state.opening.contains(path.as_os_str()) {
                 break;
@@ -106,7 +114,7 @@ impl FilePool {
         state.opening.insert(path.into());
         drop(state);
         let open = || wrap(self.vfs.open(path, access)?).map_err(io::Error::other);
-        self.finish(path, access, open).during("open", path)
+        self.open_and_insert(path, access, open).during("open", path)
     }
 
     /// Creates the file `path`, opens it for reading and writing, and keeps its handle.
@@ -117,7 +125,7 @@ impl FilePool {
         }
         state.opening.insert(path.into());
         drop(state);
-        self.finish(path, Access::ReadWrite, || self.vfs.create(path, private))
+        self.open_and_insert(path, FileAccess::ReadWrite, || self.vfs.create(path, private))
             .during("create", path)
     }
 
@@ -128,9 +136,9 @@ impl FilePool {
         while state.opening.contains(path.as_os_str()) {
             self.opened.wait(&mut state);
         }
-        let gone = state.files.remove(path.as_os_str());
-        if let Some(gone) = &gone {
-            state.watch(&gone.file);
+        let removed = state.files.remove(path.as_os_str());
+        if let Some(removed) = &removed {
+            state.track_detached(&removed.file);
         }
         drop(state);
     }
@@ -161,33 +169,33 @@ impl FilePool {
     }
 
     /// Damaged files that were found by readers.
-    pub fn damages(&self) -> &Damages {
+    pub fn damages(&self) -> &DamageRegistry {
         &self.damages
     }
 
     /// Frees a handle if needed, calls `open` for `path`, and adds the handle to the pool. The
     /// caller has added `path` to `opening`.
-    fn finish(
+    fn open_and_insert(
         &self,
         path: &Path,
-        access: Access,
+        access: FileAccess,
         open: impl Fn() -> io::Result<Arc<dyn VfsFile>>,
     ) -> io::Result<Arc<dyn VfsFile>> {
-        let _mark = Opening { pool: self, path };
+        let _guard = OpeningGuard { pool: self, path };
         self.close_idle(self.capacity);
         let file = match open() {
-            Err(error) if out_of_handles(&error) => {
+            Err(error) if is_out_of_handles(&error) => {
                 self.close_idle(0);
                 open()?
             }
             result => result?,
         };
         let mut state = self.state.lock();
-        let used = state.tick();
-        let pooled = Pooled { file: file.clone(), access, used };
+        let last_used = state.tick();
+        let pooled = PooledFile { file: file.clone(), access, last_used };
         let replaced = state.files.insert(path.into(), pooled);
         if let Some(replaced) = &replaced {
-            state.watch(&replaced.file);
+            state.track_detached(&replaced.file);
         }
         // Closing a file may be slow on a network file system, so it happens after the mutex is
         // released.
@@ -198,67 +206,67 @@ impl FilePool {
 
     /// Closes idle handles, least recently used first, until at most `open_max` are open in all pools that share the
     /// limit.
-    fn close_idle(&self, count: usize) {
-        match &self.shared {
-            Some(shared) => shared.close_idle(count),
-            None => self.close_own_idle(count),
+    fn close_idle(&self, open_max: usize) {
+        match &self.shared_limit {
+            Some(shared) => shared.close_idle(open_max),
+            None => self.close_own_idle(open_max),
         }
     }
 
     /// Closes idle handles of this pool, least recently used first, until at most `open_max` are open.
-    fn close_own_idle(&self, count: usize) {
-        let closed = self.state.lock().take_idle(count);
+    fn close_own_idle(&self, open_max: usize) {
+        let closed = self.state.lock().take_idle(open_max);
         drop(closed);
     }
 }
 
 /// Removes a path from `opening` when dropped, so that waiting callers continue even after an error
 /// or panic.
-struct Opening<'a> {
+struct OpeningGuard<'a> {
     pool: &'a FilePool,
     path: &'a Path,
 }
 
-impl Drop for Opening<'_> {
+impl Drop for OpeningGuard<'_> {
     fn drop(&mut self) {
         self.pool.state.lock().opening.remove(self.path.as_os_str());
         self.pool.opened.notify_all();
     }
 }
 
-impl State {
+impl FilePoolState {
     fn tick(&mut self) -> u64 {
         self.clock += 1;
         self.clock
     }
 
-    fn find(&mut self, path: &Path, access: Access) -> Option<Arc<dyn VfsFile>> {
-        let used = self.tick();
+    fn find(&mut self, path: &Path, access: FileAccess) -> Option<Arc<dyn VfsFile>> {
+        let last_used = self.tick();
         let pooled = self.files.get_mut(path.as_os_str())?;
-        if access == Access::ReadWrite && pooled.access == Access::Read {
+        if access == FileAccess::ReadWrite && pooled.access == FileAccess::Read {
             return None;
         }
-        pooled.used = used;
+        pooled.last_used = last_used;
         Some(pooled.file.clone())
     }
 
     /// Continues to count a handle that leaves the pool while a caller uses it.
-    fn watch(&mut self, file: &Arc<dyn VfsFile>) {
-        self.leaving.retain(|file| file.strong_count() > 0);
+    fn track_detached(&mut self, file: &Arc<dyn VfsFile>) {
+        self.detached.retain(|file| file.strong_count() > 0);
         if Arc::strong_count(file) > 1 {
-            self.leaving.push(Arc::downgrade(file));
+            self.detached.push(Arc::downgrade(file));
         }
     }
 
     fn open_count(&self) -> usize {
-        let leaving = self.leaving.iter().filter(|file| file.strong_count() > 0).count();
-        self.files.len() + self.opening.len() + leaving
+        let detached = self.detached.iter().filter(|file| file.strong_count() > 0).count();
+        self.files.len() + self.opening.len() + detached
     }
 
     /// Removes idle handles until at most `open_max` are open. If any has to be closed, an eighth of the pool is
     /// closed too, so that the search is not repeated at every miss.
-    fn take_idle(&mut self, count: usize) -> Vec<Arc<dyn VfsFile>> {
-        let excess = self.open_count().saturating_sub(count);
+    fn take_idle(&mut self, open_max: usize) -> Vec<Arc<dyn VfsFile>> {
+        let excess = self.open_count().saturating_sub(open_max);
         if excess == 0 {
             return Vec::new();
         }
@@ -268,11 +276,11 @@ impl State {
             .files
             .iter()
             .filter(|(_, pooled)| Arc::strong_count(&pooled.file) == 1)
-            .map(|(path, pooled)| (pooled.used, path.as_os_str()))
+            .map(|(path, pooled)| (pooled.last_used, path.as_os_str()))
             .collect();
         idle.sort_unstable();
         let paths: Vec<OsString> =
-            idle.into_iter().take(excess + count / 8).map(|(_, path)| path.to_owned()).collect();
+            idle.into_iter().take(excess + open_max / 8).map(|(_, path)| path.to_owned()).collect();
         paths.iter().filter_map(|path| self.files.remove(path)).map(|pooled| pooled.file).collect()
     }
 }
@@ -281,7 +289,7 @@ impl State {
 /// `ERROR_TOO_MANY_OPEN_FILES`.
 const OUT_OF_HANDLES: &[i32] = if cfg!(windows) { &[4] } else { &[24, 23] };
 
-fn out_of_handles(error: &io::Error) -> bool {
+fn is_out_of_handles(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|code| OUT_OF_HANDLES.contains(&code))
 }
 

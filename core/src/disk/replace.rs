@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::Vfs;
-use super::found::found;
+use super::if_exists::if_exists;
 use crate::error::{Result, Storage};
 
 /// The path where the new content of `path` is written first: the same name with `.tmp` appended.
@@ -21,12 +21,12 @@ pub fn temporary_path(path: &Path) -> PathBuf {
 /// Replaces or creates a file durably. After an error, the file has either its old or its new content, and this may
 /// not be durable. [`FileReplacement`] has options.
 pub fn replace_file(vfs: &dyn Vfs, path: &Path, bytes: &[u8]) -> Result<()> {
-    Replacement::of(path).write(vfs, bytes)
+    FileReplacement::new(path).write(vfs, bytes)
 }
 
 /// The users who may read the new file. The permissions are set before the content is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Readers {
+pub enum FileReaders {
     /// All users that the system allows for new files.
     All,
     /// The owner and the group of the file.
@@ -37,7 +37,7 @@ pub enum Readers {
 
 /// The data that is durable after the replacement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Synced {
+pub enum ReplaceSync {
     /// The content and the name. A power loss keeps the new content.
     All,
     /// The content. Until the caller syncs the folder, a power loss can bring the old content back.
@@ -49,56 +49,56 @@ pub enum Synced {
 /// The replacement of one file. The defaults are [`FileReaders::All`], [`ReplaceSync::All`] and [`temporary_path`].
 #[derive(Clone, Debug)]
 #[must_use = "only `write` changes the file"]
-pub struct Replacement<'a> {
+pub struct FileReplacement<'a> {
     path: &'a Path,
     temporary: PathBuf,
-    readers: Readers,
-    synced: Synced,
+    readers: FileReaders,
+    sync: ReplaceSync,
 }
 
-impl<'a> Replacement<'a> {
+impl<'a> FileReplacement<'a> {
     /// Prepares to replace or create the file `path`.
-    pub fn of(path: &'a Path) -> Self {
+    pub fn new(path: &'a Path) -> Self {
         let temporary = temporary_path(path);
-        Replacement { path, temporary, readers: Readers::All, synced: Synced::All }
+        FileReplacement { path, temporary, readers: FileReaders::All, sync: ReplaceSync::All }
     }
 
     /// Sets who may read the new file.
-    pub fn readers(self, readers: Readers) -> Self {
-        Replacement { readers, ..self }
+    pub fn readers(self, readers: FileReaders) -> Self {
+        FileReplacement { readers, ..self }
     }
 
     /// Sets what is synced.
-    pub fn synced(self, synced: Synced) -> Self {
-        Replacement { synced, ..self }
+    pub fn sync(self, sync: ReplaceSync) -> Self {
+        FileReplacement { sync, ..self }
     }
 
     /// Sets the path of the temporary file, which must be on the same file system.
-    pub fn through(self, temporary: PathBuf) -> Self {
-        Replacement { temporary, ..self }
+    pub fn temp_path(self, temporary: PathBuf) -> Self {
+        FileReplacement { temporary, ..self }
     }
 
     /// Replaces the file. After an error, it has either its old or its new content.
     pub fn write(&self, vfs: &dyn Vfs, bytes: &[u8]) -> Result<()> {
-        self.take_steps(vfs, bytes).during("replace", self.path)
+        self.write_and_rename(vfs, bytes).during("replace", self.path)
     }
 
-    fn take_steps(&self, vfs: &dyn Vfs, bytes: &[u8]) -> io::Result<()> {
+    fn write_and_rename(&self, vfs: &dyn Vfs, bytes: &[u8]) -> io::Result<()> {
         // A file that a crash has left could have other permissions.
-        found(vfs.unlink(&self.temporary))?;
-        let file = vfs.create(&self.temporary, self.readers == Readers::Owner)?;
-        if self.readers == Readers::Group {
+        if_exists(vfs.unlink(&self.temporary))?;
+        let file = vfs.create(&self.temporary, self.readers == FileReaders::Owner)?;
+        if self.readers == FileReaders::Group {
             vfs.hide_from_others(&self.temporary)?;
         }
         file.write_all_at(bytes, 0)?;
-        if self.synced != Synced::Nothing {
+        if self.sync != ReplaceSync::Nothing {
             file.sync_data()?;
         }
         drop(file);
         vfs.rename(&self.temporary, self.path)?;
-        match self.synced {
-            Synced::All => vfs.sync_dir(self.path.parent().unwrap_or(Path::new("."))),
-            Synced::Content | Synced::Nothing => Ok(()),
+        match self.sync {
+            ReplaceSync::All => vfs.sync_dir(self.path.parent().unwrap_or(Path::new("."))),
+            ReplaceSync::Content | ReplaceSync::Nothing => Ok(()),
         }
     }
 }
@@ -144,15 +144,15 @@ mod tests {
     /// The state file of an import is replaced, and then appended to.
     #[test]
     fn lines_that_are_appended_after_a_replacement_are_durable_only_if_its_folder_is_synced() {
-        let contents = |synced| {
+        let contents = |sync| {
             let disk = disk();
             let path = Path::new("d/f");
-            Replacement::of(path).synced(synced).write(&disk, b"new").unwrap();
-            let file = disk.open(path, crate::disk::Access::ReadWrite).unwrap();
+            FileReplacement::new(path).sync(sync).write(&disk, b"new").unwrap();
+            let file = disk.open(path, crate::disk::FileAccess::ReadWrite).unwrap();
             file.write_all_at(b" line", 3).and_then(|()| file.sync_data()).unwrap();
             after_power_loss(&disk)
         };
-        assert_eq!(contents(Synced::All), [b"new line".to_vec()]);
-        assert_eq!(contents(Synced::Content), [b"new line".to_vec(), b"old".to_vec()]);
+        assert_eq!(contents(ReplaceSync::All), [b"new line".to_vec()]);
+        assert_eq!(contents(ReplaceSync::Content), [b"new line".to_vec(), b"old".to_vec()]);
     }
 }

@@ -1,4 +1,4 @@
-//! The Unix socket in the folder of a database that several processes use (`database/guests.rs`).
+//! The Unix socket in the folder of a database that several processes use (`database/local_clients.rs`).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,10 +17,10 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketType};
 /// Its name in the folder.
 pub const NAME: &str = "SOCKET";
 /// Connections that wait until they are accepted. Further ones are refused.
-const WAITING_MAX: i32 = 128;
+const BACKLOG: i32 = 128;
 
 /// How long a thread waits for [`SOCKETS`]. Others hold it for less than a microsecond.
-const LOCKED_WITHIN: Duration = Duration::from_millis(20);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The descriptors of the sockets between owners and local clients, with their inodes. Entries of closed sockets stay
 /// until their descriptor is used for another one.
@@ -34,29 +34,34 @@ pub fn listen(dir: &Path, is_private: bool) -> io::Result<UnixListener> {
     let socket = new_socket()?;
     with_address(dir, |address| rustix::net::bind(&socket, address))?;
     // Before `listen`, the system refuses all connections.
-    copy_rights(&dir.join("LOCK"), &dir.join(NAME), is_private)?;
-    rustix::net::listen(&socket, WAITING_MAX)?;
+    copy_permissions(&dir.join("LOCK"), &dir.join(NAME), is_private)?;
+    rustix::net::listen(&socket, BACKLOG)?;
     Ok(UnixListener::from(socket))
 }
 
 /// Gives `socket` the user, the group and the mode of `lock`, as far as this process may. It calls `lchown` only where
 /// that is necessary, because the sandbox of a service can end the process for it.
-fn copy_rights(lock: &Path, socket: &Path, is_private: bool) -> io::Result<()> {
-    let wanted = rustix::fs::stat(lock)?;
-    let found = rustix::fs::lstat(socket)?;
-    let allowed = if is_private {
+fn copy_permissions(lock: &Path, socket: &Path, is_private: bool) -> io::Result<()> {
+    let lock_stat = rustix::fs::stat(lock)?;
+    let socket_stat = rustix::fs::lstat(socket)?;
+    let mode_mask = if is_private {
         0o600
-    } else if found.st_gid == wanted.st_gid || lchown(socket, None, Some(wanted.st_gid)).is_ok() {
+    } else if socket_stat.st_gid == lock_stat.st_gid
+        || lchown(socket, None, Some(lock_stat.st_gid)).is_ok()
+    {
         0o666
     } else {
         // This process is not in the group of the lock, and its own group must not get those rights.
         0o606
     };
-    rustix::fs::chmod(socket, Mode::from_raw_mode(wanted.st_mode) & Mode::from_raw_mode(allowed))?;
+    rustix::fs::chmod(
+        socket,
+        Mode::from_raw_mode(lock_stat.st_mode) & Mode::from_raw_mode(mode_mask),
+    )?;
     // Only root can give a file away. Otherwise, or if this is refused, the user of the lock connects as a member of
     // its group.
-    if found.st_uid == 0 && wanted.st_uid != 0 {
-        let _ = lchown(socket, Some(wanted.st_uid), None);
+    if socket_stat.st_uid == 0 && lock_stat.st_uid != 0 {
+        let _ = lchown(socket, Some(lock_stat.st_uid), None);
     }
     Ok(())
 }
@@ -84,7 +89,7 @@ pub fn remove(dir: &Path) -> io::Result<()> {
 pub fn register(socket: impl AsFd) -> io::Result<()> {
     let inode = rustix::fs::fstat(&socket)?.st_ino as u64;
     // A fork can leave the mutex locked for ever. A socket that is missing here only delays a takeover.
-    if let Some(mut sockets) = SOCKETS.try_lock_for(LOCKED_WITHIN) {
+    if let Some(mut sockets) = SOCKETS.try_lock_for(LOCK_TIMEOUT) {
         sockets.insert(socket.as_fd().as_raw_fd(), inode);
     }
     Ok(())
@@ -93,7 +98,7 @@ pub fn register(socket: impl AsFd) -> io::Result<()> {
 /// For a process that was just forked: the descriptors and inodes of the sockets of its parent. The caller must close
 /// each descriptor that still is a socket with this inode. Otherwise the other processes would not notice the end of
 /// the parent.
-pub fn inherited() -> BTreeMap<RawFd, u64> {
+pub fn take_inherited() -> BTreeMap<RawFd, u64> {
     // A thread of the parent may have held the mutex during the fork.
     SOCKETS.try_lock().map(|mut sockets| std::mem::take(&mut *sockets)).unwrap_or_default()
 }
@@ -113,16 +118,16 @@ fn new_socket() -> io::Result<OwnedFd> {
 /// `action` gets an address through a link to the folder, which exists only during this call.
 fn with_address(
     dir: &Path,
-    act: impl Fn(&SocketAddrUnix) -> rustix::io::Result<()>,
+    action: impl Fn(&SocketAddrUnix) -> rustix::io::Result<()>,
 ) -> io::Result<()> {
     match SocketAddrUnix::new(dir.join(NAME)) {
         Err(Errno::NAMETOOLONG) => {}
-        address => return Ok(act(&address?)?),
+        address => return Ok(action(&address?)?),
     }
     let link = link_to(dir)?;
-    let done = SocketAddrUnix::new(link.join(NAME)).and_then(|address| act(&address));
+    let result = SocketAddrUnix::new(link.join(NAME)).and_then(|address| action(&address));
     rustix::fs::unlink(&link)?;
-    Ok(done?)
+    Ok(result?)
 }
 
 /// Creates a link to `dir` in the system's folder for temporary files.
@@ -172,9 +177,9 @@ mod tests {
             let rights = dir.join(NAME).symlink_metadata().unwrap().permissions().mode();
             assert_eq!(rights & 0o777, 0o640);
             connect(&dir).unwrap().write_all(b"x").unwrap();
-            let mut got = String::new();
-            listener.accept().unwrap().0.read_to_string(&mut got).unwrap();
-            assert_eq!(got, "x");
+            let mut received = String::new();
+            listener.accept().unwrap().0.read_to_string(&mut received).unwrap();
+            assert_eq!(received, "x");
             remove(&dir).unwrap();
             remove(&dir).unwrap();
         }

@@ -13,15 +13,15 @@ pub(crate) fn put(out: &mut Vec<u8>, mut value: u64) {
 /// Reads the number at `*offset` and advances `*offset` past it. Returns `None` if it is incomplete or exceeds 64
 /// bits.
 #[inline(always)]
-pub(crate) fn get(bytes: &[u8], at: &mut usize) -> Option<u64> {
-    match bytes.get(*at) {
+pub(crate) fn get(bytes: &[u8], offset: &mut usize) -> Option<u64> {
+    match bytes.get(*offset) {
         Some(&byte) if byte < 0x80 => {
-            *at += 1;
+            *offset += 1;
             Some(u64::from(byte))
         }
-        _ => match bytes.get(*at..).and_then(|rest| rest.first_chunk::<8>()) {
-            Some(word) => get_word(u64::from_le_bytes(*word), bytes, at),
-            None => get_long(bytes, at),
+        _ => match bytes.get(*offset..).and_then(|rest| rest.first_chunk::<8>()) {
+            Some(word) => get_word(u64::from_le_bytes(*word), bytes, offset),
+            None => get_bytewise(bytes, offset),
         },
     }
 }
@@ -48,22 +48,22 @@ pub(crate) fn take(input: &mut &[u8]) -> Option<u64> {
 
 #[inline(never)]
 fn take_long(input: &mut &[u8]) -> Option<u64> {
-    let mut at = 0;
-    let value = get(input, &mut at)?;
-    *input = input.get(at..)?;
+    let mut offset = 0;
+    let value = get(input, &mut offset)?;
+    *input = input.get(offset..)?;
     Some(value)
 }
 
 /// Decodes from eight bytes at once. The first byte with a clear high bit ends the number. The
 /// groups of seven bits are then joined in pairs, in fours and in eights.
 #[inline(always)]
-fn get_word(word: u64, bytes: &[u8], at: &mut usize) -> Option<u64> {
-    let ends = !word & 0x8080_8080_8080_8080;
-    if ends == 0 {
-        return get_long(bytes, at);
+fn get_word(word: u64, bytes: &[u8], offset: &mut usize) -> Option<u64> {
+    let stop_bits = !word & 0x8080_8080_8080_8080;
+    if stop_bits == 0 {
+        return get_bytewise(bytes, offset);
     }
-    let bits = ends.trailing_zeros() + 1;
-    *at += (bits / 8) as usize;
+    let bits = stop_bits.trailing_zeros() + 1;
+    *offset += (bits / 8) as usize;
     let groups = word & (u64::MAX >> (64 - bits)) & 0x7f7f_7f7f_7f7f_7f7f;
     let twos = (groups & 0x7f00_7f00_7f00_7f00) >> 1 | groups & 0x007f_007f_007f_007f;
     let fours = (twos & 0x3fff_0000_3fff_0000) >> 2 | twos & 0x0000_3fff_0000_3fff;
@@ -71,11 +71,11 @@ fn get_word(word: u64, bytes: &[u8], at: &mut usize) -> Option<u64> {
 }
 
 #[cold]
-fn get_long(bytes: &[u8], at: &mut usize) -> Option<u64> {
+fn get_bytewise(bytes: &[u8], offset: &mut usize) -> Option<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
-        let byte = *bytes.get(*at)?;
-        *at += 1;
+        let byte = *bytes.get(*offset)?;
+        *offset += 1;
         let bits = u64::from(byte & 0x7f);
         if shift == 63 && bits > 1 {
             return None;
@@ -107,11 +107,11 @@ mod tests {
 
     /// Returns the first number and its length, after checking that both ways to read it agree.
     fn read(bytes: &[u8]) -> Option<(u64, usize)> {
-        let mut at = 0;
+        let mut offset = 0;
         let mut rest = bytes;
-        let got = get(bytes, &mut at).map(|value| (value, at));
-        assert_eq!(take(&mut rest).map(|value| (value, bytes.len() - rest.len())), got);
-        got
+        let decoded = get(bytes, &mut offset).map(|value| (value, offset));
+        assert_eq!(take(&mut rest).map(|value| (value, bytes.len() - rest.len())), decoded);
+        decoded
     }
 
     #[test]

@@ -15,7 +15,7 @@
 //! If the items arrive slowly, their source pauses ([`BulkInput::Pause`]). The batch then ends, and the caller's
 //! thread waits for all results.
 
-mod stages;
+mod pipeline;
 
 use std::collections::VecDeque;
 use std::sync::mpsc::RecvTimeoutError;
@@ -23,21 +23,23 @@ use std::sync::{Arc, mpsc};
 use std::thread::Builder;
 use std::time::Duration;
 
-use self::stages::Stages;
-use crate::api::engine::Committed;
-use crate::api::incoming::{BulkRules, Incoming};
+use self::pipeline::BulkPipeline;
+use crate::api::bulk_input::{BulkInput, BulkRules};
+use crate::api::engine::OnBatchCommitted;
 use crate::api::results::{BulkCause, BulkError, BulkResult};
-use crate::embedded::target::Target;
+use crate::embedded::collection::CollectionRef;
 use crate::error::{BulkStop, Code, Error, Reason, Result};
-use crate::host::Background;
-use crate::host::supervision::{self, LargeMemory};
-use crate::host::threads::not_started;
+use crate::host::BackgroundMode;
+use crate::host::supervision::{self, MemoryReservation};
+use crate::host::threads::spawn_error;
 use crate::limits::BATCH_BYTES_MAX;
-use crate::shard::operations::Counted;
-use crate::shard::state::View;
+use crate::shard::metrics::CountedOp;
+use crate::shard::state::CollectionView;
 use crate::sorting::ColdSort;
-use crate::transaction::locks::Running;
-use crate::transaction::{self, BatchResult, Draft, OnError, PreparedBatch, Rejected, Skipping};
+use crate::transaction::locks::EnclosingTransactions;
+use crate::transaction::{
+    self, BatchResult, BulkEncoder, OnError, PreparedBatch, RejectedItem, Skipping,
+};
 
 /// Number of errors that a bulk insert reports in detail. Further errors are only counted.
 const BULK_ERRORS_MAX: usize = 100;
@@ -48,296 +50,315 @@ const BATCHES_AHEAD_MAX: usize = 16;
 const AHEAD_BYTES_MAX: usize = 4 << 20;
 /// How long the caller keeps its permit (`host/supervision.rs`) while it waits for a commit, which needs a processor
 /// too. Most commits take less.
-const COMMIT_MAX: Duration = Duration::from_millis(20);
+const COMMIT_WAIT_MAX: Duration = Duration::from_millis(20);
 /// Approximate memory of a record that is not committed yet, without its key and document.
-const RECORD_BYTES: usize = 128;
+const RECORD_OVERHEAD_BYTES: usize = 128;
 
 /// Inserts items in batches. Each batch is committed atomically.
 pub fn insert_many(
-    target: Target<'_>,
-    items: &mut dyn Iterator<Item = Incoming>,
+    target: CollectionRef<'_>,
+    items: &mut dyn Iterator<Item = BulkInput>,
     options: BulkRules,
-    committed: Committed<'_>,
+    on_commit: OnBatchCommitted<'_>,
 ) -> Result<BulkResult> {
-    let view = target.writable()?;
+    let view = target.writable_view()?;
     // Some iterators return further items after their end. These do not belong to the call.
     let items = &mut items.fuse();
-    let mut bulk = Bulk::new(target, view, options);
-    let has_threads = target.database.shard.env.host.background == Background::Threads;
-    while let Some(first) = bulk.read(items) {
+    let mut bulk = BulkInsert::new(target, view, options);
+    let has_threads = target.database.shard.env.host.background == BackgroundMode::Threads;
+    while let Some(first) = bulk.read_batch(items) {
         // Threads are only worth their start if the second batch follows at once.
         if has_threads
-            && !first.1.end_in_pause
-            && let Some(second) = bulk.read(items)
+            && !first.1.ends_in_pause
+            && let Some(second) = bulk.read_batch(items)
         {
-            let mut begun = [first, second].into_iter();
-            bulk.insert_side_by_side(&mut begun, items, committed)?;
+            let mut first_batches = [first, second].into_iter();
+            bulk.insert_pipelined(&mut first_batches, items, on_commit)?;
             return Ok(bulk.result);
         }
-        let (batch, places) = first;
-        if places.count > 0 {
-            supervision::check_rights().map_err(|error| error.note(bulk.before()))?;
+        let (batch, meta) = first;
+        if meta.count > 0 {
+            supervision::check_rights().map_err(|error| error.note(bulk.stop_point()))?;
             let outcome = bulk.commit(batch);
-            bulk.settle(places, outcome)?;
-            committed(bulk.done, &bulk.result);
+            bulk.record_outcome(meta, outcome)?;
+            on_commit(bulk.items_done, &bulk.result);
         }
     }
     Ok(bulk.result)
 }
 
 /// The result of a batch.
-type Outcome = Result<BatchResult>;
+type BatchOutcome = Result<BatchResult>;
 
 /// The indexes of a batch's items within the call, and the items that were rejected during preparation.
-struct Places {
+struct BatchMeta {
     indexes: Vec<u64>,
-    refused: Vec<(u64, Error)>,
+    rejected: Vec<(u64, Error)>,
     count: u64,
     /// Size of the documents.
     bytes: usize,
     /// Approximate memory of the batch.
     memory_bytes: usize,
-    memory: LargeMemory,
+    memory: MemoryReservation,
     /// Whether the source paused after these items.
-    end_in_pause: bool,
+    ends_in_pause: bool,
 }
 
-impl Places {
+impl BatchMeta {
     /// True if an item that was rejected during preparation ends the call.
-    fn end_the_call(&self, skipping: Skipping) -> bool {
-        self.refused.iter().any(|(_, error)| skipping.stops_at(error))
+    fn has_fatal_rejection(&self, skipping: Skipping) -> bool {
+        self.rejected.iter().any(|(_, error)| skipping.stops_at(error))
     }
 }
 
 /// A bulk insert in progress.
-struct Bulk<'a> {
-    target: Target<'a>,
-    view: View,
+struct BulkInsert<'a> {
+    target: CollectionRef<'a>,
+    view: CollectionView,
     options: BulkRules,
-    taken: u64,
+    items_read: u64,
     /// The result so far.
     result: BulkResult,
     /// Number of items processed.
-    done: u64,
+    items_done: u64,
 }
 
-impl<'a> Bulk<'a> {
+impl<'a> BulkInsert<'a> {
     /// Starts with an empty result.
-    fn new(target: Target<'a>, view: View, options: BulkRules) -> Self {
-        Bulk { target, view, options, taken: 0, result: BulkResult::default(), done: 0 }
+    fn new(target: CollectionRef<'a>, view: CollectionView, options: BulkRules) -> Self {
+        BulkInsert {
+            target,
+            view,
+            options,
+            items_read: 0,
+            result: BulkResult::default(),
+            items_done: 0,
+        }
     }
 
     /// Reads the next batch, determines its keys, and does all work that needs no lock. A batch ends after
     /// the chosen number of items, at half of the maximum size in bytes, or when the source pauses. It is
     /// empty if the source pauses after a full batch. Returns `None` after the last item.
-    fn read(
+    fn read_batch(
         &mut self,
-        items: &mut dyn Iterator<Item = Incoming>,
-    ) -> Option<(PreparedBatch, Places)> {
+        items: &mut dyn Iterator<Item = BulkInput>,
+    ) -> Option<(PreparedBatch, BatchMeta)> {
         let target = self.target;
         let collection = self.view.collection.clone();
         let size = self.options.batch.max(1);
         let expected = items.size_hint().1.unwrap_or(usize::MAX).min(size).min(4096);
         let indexes = Vec::with_capacity(expected);
-        let refused = Vec::new();
-        let mut places = Places {
+        let rejections = Vec::new();
+        let mut meta = BatchMeta {
             indexes,
-            refused,
+            rejected: rejections,
             count: 0,
             bytes: 0,
             memory_bytes: 0,
-            memory: LargeMemory::default(),
-            end_in_pause: false,
+            memory: MemoryReservation::default(),
+            ends_in_pause: false,
         };
         let mut draft =
-            Draft::new(&target.database.shard, &collection, target.actor.clone(), expected);
-        while places.count < size as u64
-            && places.bytes < BATCH_BYTES_MAX / 2
+            BulkEncoder::new(&target.database.shard, &collection, target.actor.clone(), expected);
+        while meta.count < size as u64
+            && meta.bytes < BATCH_BYTES_MAX / 2
             && let Some(next) = items.next()
         {
-            let Incoming::Item(item) = next else {
-                places.end_in_pause = true;
+            let BulkInput::Item(item) = next else {
+                meta.ends_in_pause = true;
                 break;
             };
-            let index = self.taken + places.count;
-            places.count += 1;
-            places.bytes += item.document.len_bytes();
-            match target.item(&self.view, item) {
+            let index = self.items_read + meta.count;
+            meta.count += 1;
+            meta.bytes += item.document.len_bytes();
+            match target.keyed_item(&self.view, item) {
                 Ok(item) => {
-                    places.memory_bytes += item.bytes() + RECORD_BYTES;
+                    meta.memory_bytes += item.bytes() + RECORD_OVERHEAD_BYTES;
                     draft.add(item);
-                    places.indexes.push(index);
-                    if let Err(error) = places.memory.grow_to(places.memory_bytes as u64) {
-                        places.refused.push((index, error));
+                    meta.indexes.push(index);
+                    if let Err(error) = meta.memory.grow_to(meta.memory_bytes as u64) {
+                        meta.rejected.push((index, error));
                     }
                 }
-                Err(error) => places.refused.push((index, error)),
+                Err(error) => meta.rejected.push((index, error)),
             }
         }
-        self.taken += places.count;
-        if self.options.skipping.on_error == OnError::Stop && !places.refused.is_empty() {
+        self.items_read += meta.count;
+        if self.options.skipping.on_error == OnError::Stop && !meta.rejected.is_empty() {
             // Nothing of this batch will be written.
             draft.clear();
-            places.indexes.clear();
+            meta.indexes.clear();
         }
-        (places.count > 0 || places.end_in_pause).then(|| (draft.finish(), places))
+        (meta.count > 0 || meta.ends_in_pause).then(|| (draft.finish(), meta))
     }
 
     /// Commits a prepared batch.
-    fn commit(&self, batch: PreparedBatch) -> Outcome {
+    fn commit(&self, batch: PreparedBatch) -> BatchOutcome {
         commit(self.target, &self.view, batch, self.options.skipping)
     }
 
     /// Adds the result of a batch to the total. Returns an error if it ends the call.
-    fn settle(&mut self, places: Places, outcome: Outcome) -> Result<()> {
+    fn record_outcome(&mut self, meta: BatchMeta, outcome: BatchOutcome) -> Result<()> {
         let BatchResult { first_seq, count, rejected } =
-            outcome.map_err(|error| error.ending_bulk(self.before()))?;
+            outcome.map_err(|error| error.ending_bulk(self.stop_point()))?;
         if count > 0 {
             self.result.inserted += count;
             self.result.first_seq.get_or_insert(first_seq);
             self.result.last_seq = Some(first_seq + count - 1);
         }
-        let at = |rejected: &Rejected| places.indexes[rejected.index as usize];
-        let rejected = rejected.into_iter().map(|rejected| (at(&rejected), rejected.error));
-        let mut refused: Vec<(u64, Error)> = rejected.chain(places.refused).collect();
-        refused.cold_sort_by_key(|(index, _)| *index);
-        for (index, error) in refused {
-            self.refuse(index, error)?;
+        let item_index = |rejected: &RejectedItem| meta.indexes[rejected.index as usize];
+        let rejected = rejected.into_iter().map(|rejected| (item_index(&rejected), rejected.error));
+        let mut rejections: Vec<(u64, Error)> = rejected.chain(meta.rejected).collect();
+        rejections.cold_sort_by_key(|(index, _)| *index);
+        for (index, error) in rejections {
+            self.record_rejection(index, error)?;
         }
-        self.done += places.count;
+        self.items_done += meta.count;
         Ok(())
     }
 
     /// Inserts batches on three threads, see the description of this module.
-    fn insert_side_by_side(
+    fn insert_pipelined(
         &mut self,
-        begun: &mut dyn Iterator<Item = (PreparedBatch, Places)>,
-        items: &mut dyn Iterator<Item = Incoming>,
-        committed: &mut dyn FnMut(u64, &BulkResult),
+        first_batches: &mut dyn Iterator<Item = (PreparedBatch, BatchMeta)>,
+        items: &mut dyn Iterator<Item = BulkInput>,
+        on_commit: &mut dyn FnMut(u64, &BulkResult),
     ) -> Result<()> {
         let target = self.target;
         let view = self.view.clone();
         let skipping = self.options.skipping;
         std::thread::scope(|scope| {
             // Start the two threads that check and commit.
-            let (give, take) = mpsc::channel::<PreparedBatch>();
-            let (answer, outcomes) = mpsc::channel::<Outcome>();
-            let stages = Arc::new(Stages::new(&target.database.shard, take, answer));
+            let (batch_sender, batch_receiver) = mpsc::channel::<PreparedBatch>();
+            let (outcome_sender, outcomes) = mpsc::channel::<BatchOutcome>();
+            let stages =
+                Arc::new(BulkPipeline::new(&target.database.shard, batch_receiver, outcome_sender));
             for _ in 0..2 {
                 let name = "blockdb-bulk";
-                let running = Running::here();
+                let running = EnclosingTransactions::here();
                 let stages = stages.clone();
                 let view = &view;
                 let work = move || running.within(|| stages.run(target, view, skipping));
                 let started = Builder::new().name(name.to_owned()).spawn_scoped(scope, work);
-                started.map_err(|cause| not_started(name, &cause))?;
+                started.map_err(|cause| spawn_error(name, &cause))?;
             }
             // Only the threads keep the other ends of the channels, so the channels close with them.
             drop(stages);
             // Prepare batches on this thread, and collect their results in order.
-            let mut under_way = VecDeque::new();
-            while let Some((batch, places)) = begun.next().or_else(|| self.read(items)) {
-                if under_way.back().is_some_and(|last: &Places| last.end_the_call(skipping)) {
+            let mut in_flight = VecDeque::new();
+            while let Some((batch, meta)) = first_batches.next().or_else(|| self.read_batch(items))
+            {
+                if in_flight
+                    .back()
+                    .is_some_and(|last: &BatchMeta| last.has_fatal_rejection(skipping))
+                {
                     break;
                 }
-                if places.count == 0 {
-                    self.read_results(&mut under_way, 0, &outcomes, committed)?;
+                if meta.count == 0 {
+                    self.read_results(&mut in_flight, 0, &outcomes, on_commit)?;
                     continue;
                 }
                 // The caller may have lost its rights since the beginning, for example because its token was revoked.
                 if let Err(error) = supervision::check_rights() {
-                    self.read_results(&mut under_way, 0, &outcomes, committed)?;
-                    return Err(error.ending_bulk(self.before()));
+                    self.read_results(&mut in_flight, 0, &outcomes, on_commit)?;
+                    return Err(error.ending_bulk(self.stop_point()));
                 }
-                let is_paused = places.end_in_pause;
-                if give.send(batch).is_err() {
+                let is_paused = meta.ends_in_pause;
+                if batch_sender.send(batch).is_err() {
                     // A batch has ended the call. Its error is among the results that are read here.
-                    self.read_results(&mut under_way, 0, &outcomes, committed)?;
-                    return Err(lost());
+                    self.read_results(&mut in_flight, 0, &outcomes, on_commit)?;
+                    return Err(worker_lost_error());
                 }
-                under_way.push_back(places);
+                in_flight.push_back(meta);
                 // The next items may come from a client that waits for these results before it sends more.
                 let may_block = items.size_hint().0 < self.options.batch.max(1);
                 let ahead = match (is_paused, may_block) {
                     (true, _) => 0,
                     (false, true) => 1,
-                    (false, false) => ahead_max(&under_way),
+                    (false, false) => in_flight_max(&in_flight),
                 };
-                self.read_results(&mut under_way, ahead, &outcomes, committed)?;
+                self.read_results(&mut in_flight, ahead, &outcomes, on_commit)?;
             }
-            self.read_results(&mut under_way, 0, &outcomes, committed)
+            self.read_results(&mut in_flight, 0, &outcomes, on_commit)
         })
     }
 
     /// Reads the available results. Waits for more until at most `ahead` batches are in flight.
     fn read_results(
         &mut self,
-        under_way: &mut VecDeque<Places>,
+        in_flight: &mut VecDeque<BatchMeta>,
         ahead: usize,
-        outcomes: &mpsc::Receiver<Outcome>,
-        committed: &mut dyn FnMut(u64, &BulkResult),
+        outcomes: &mpsc::Receiver<BatchOutcome>,
+        on_commit: &mut dyn FnMut(u64, &BulkResult),
     ) -> Result<()> {
         loop {
-            let outcome = match under_way.len() > ahead {
-                true => match outcomes.recv_timeout(COMMIT_MAX) {
+            let outcome = match in_flight.len() > ahead {
+                true => match outcomes.recv_timeout(COMMIT_WAIT_MAX) {
                     Err(RecvTimeoutError::Timeout) => {
                         // The commit may wait for the locks of an operation that waits for a permit.
-                        supervision::rest();
-                        outcomes.recv().map_err(|_| lost())?
+                        supervision::release_cpu();
+                        outcomes.recv().map_err(|_| worker_lost_error())?
                     }
-                    outcome => outcome.map_err(|_| lost())?,
+                    outcome => outcome.map_err(|_| worker_lost_error())?,
                 },
                 false => match outcomes.try_recv() {
                     Ok(outcome) => outcome,
                     Err(_) => return Ok(()),
                 },
             };
-            let places = under_way.pop_front().expect("each result belongs to a batch");
-            self.settle(places, outcome)?;
-            committed(self.done, &self.result);
+            let meta = in_flight.pop_front().expect("each result belongs to a batch");
+            self.record_outcome(meta, outcome)?;
+            on_commit(self.items_done, &self.result);
         }
     }
 
-    fn refuse(&mut self, index: u64, error: Error) -> Result<()> {
+    fn record_rejection(&mut self, index: u64, error: Error) -> Result<()> {
         if self.options.skipping.stops_at(&error) {
-            return Err(error.ending_bulk(BulkStop { item: Some(index), ..self.before() }));
+            return Err(error.ending_bulk(BulkStop { item: Some(index), ..self.stop_point() }));
         }
         let is_identical = error.reason() == Some(Reason::IdenticalDocument);
         let cause = if is_identical { BulkCause::IDENTICAL } else { error.code().as_str() };
         self.result.add_rejected(cause, 1);
-        if self.result.errors.len() < BULK_ERRORS_MAX && !self.options.skipping.passes(&error) {
+        if self.result.errors.len() < BULK_ERRORS_MAX
+            && !self.options.skipping.is_already_stored(&error)
+        {
             self.result.errors.push(BulkError::new(index, &error));
         }
         Ok(())
     }
 
-    fn before(&self) -> BulkStop {
+    fn stop_point(&self) -> BulkStop {
         BulkStop { item: None, inserted: self.result.inserted }
     }
 }
 
 /// The number of batches that may stay in flight while the next one is read: as many of the newest ones as
 /// the limits allow.
-fn ahead_max(under_way: &VecDeque<Places>) -> usize {
+fn in_flight_max(in_flight: &VecDeque<BatchMeta>) -> usize {
     let mut bytes = 0;
-    let newest = under_way.iter().rev().take_while(|places| {
-        bytes += places.memory_bytes;
+    let newest = in_flight.iter().rev().take_while(|meta| {
+        bytes += meta.memory_bytes;
         bytes <= AHEAD_BYTES_MAX
     });
     newest.count().clamp(1, BATCHES_AHEAD_MAX)
 }
 
-fn commit(target: Target<'_>, view: &View, batch: PreparedBatch, skipping: Skipping) -> Outcome {
+fn commit(
+    target: CollectionRef<'_>,
+    view: &CollectionView,
+    batch: PreparedBatch,
+    skipping: Skipping,
+) -> BatchOutcome {
     let shard = &target.database.shard;
     let locks = &target.database.locks;
-    target.counted(view, Counted::Insert, || {
+    target.with_stats(view, CountedOp::Insert, || {
         let checked = transaction::check_batch(shard, locks, view, batch, skipping)?;
         Ok(checked.commit(shard)?.swap_remove(0))
     })
 }
 
 /// The threads that insert batches ended without a result, because one of them panicked.
-fn lost() -> Error {
+fn worker_lost_error() -> Error {
     Error::new(Code::Internal, "the thread that commits batches ended early")
 }
 

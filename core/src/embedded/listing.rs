@@ -4,32 +4,33 @@
 use std::sync::Arc;
 
 use crate::api::info::CollectionInfo;
-use crate::embedded::follow::matching;
+use crate::embedded::change_feed::collections_with_prefix;
 use crate::error::Result;
 use crate::shard::state::ShardState;
 
 /// Iterates over descriptions of collections, ordered by name.
-pub struct Listing {
+pub struct CollectionInfoIter {
     state: Arc<ShardState>,
     prefix: String,
     /// The name of the last collection.
-    last: Option<String>,
+    last_name: Option<String>,
 }
 
-impl Listing {
+impl CollectionInfoIter {
     /// Lists the live collections whose names begin with `prefix`, after the name `last`.
     pub fn new(state: Arc<ShardState>, prefix: &str, last: Option<&str>) -> Self {
-        Listing { state, prefix: prefix.to_owned(), last: last.map(str::to_owned) }
+        CollectionInfoIter { state, prefix: prefix.to_owned(), last_name: last.map(str::to_owned) }
     }
 }
 
-impl Iterator for Listing {
+impl Iterator for CollectionInfoIter {
     type Item = Result<CollectionInfo>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let view = matching(&self.state, &self.prefix, self.last.as_deref()).next()?;
-        let info = CollectionInfo::of(view);
-        self.last = Some(info.name.clone());
+        let view =
+            collections_with_prefix(&self.state, &self.prefix, self.last_name.as_deref()).next()?;
+        let info = CollectionInfo::from_view(view);
+        self.last_name = Some(info.name.clone());
         Some(Ok(info))
     }
 }

@@ -1,24 +1,24 @@
 //! The engine in this process, as an implementation of [`Engine`]. Each call runs on the caller's thread.
 
+pub(crate) mod authorized;
 mod bulk;
-pub mod each;
-mod ended;
-pub(crate) mod follow;
-pub(crate) mod guarded;
+pub(crate) mod change_feed;
+pub mod collection;
+pub mod group_insert;
 #[cfg(test)]
 #[cfg(not(explored))]
-mod hanging;
-mod horizon;
+mod hung_archive_tests;
+pub(crate) mod idempotency;
 mod listing;
-pub(crate) mod named;
 mod open;
-mod opened;
-pub mod parts;
-pub(crate) mod places;
+mod open_folders;
+pub mod pagination;
+pub(crate) mod positions;
 mod query;
+mod replica_lag;
 #[cfg(feature = "client")]
 mod shared_folder;
-pub mod target;
+mod soft_delete;
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
@@ -29,17 +29,17 @@ pub mod version;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::access::Guard;
+use crate::access::AccessGuard;
+use crate::api::bulk_input::{BulkInput, BulkRules};
 use crate::api::engine::{
-    CollectionInfos, Committed, Engine, Events, Follow, Records, Session, Visit,
+    ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, Records, Session, Visit,
 };
 use crate::api::find::{Explain, FindQuery, Page};
-use crate::api::guardable::Guardable;
-use crate::api::incoming::{BulkRules, Incoming};
-use crate::api::leaves::{Opened, VerifiedLeaves};
+use crate::api::guardable::ServerEngine;
+use crate::api::leaves::{VerifiedLeafRef, VerifiedLeaves};
 use crate::api::operation::Execution;
 use crate::api::operation_list::{OperationList, OperationResults};
-use crate::api::place::{LogBound, Span};
+use crate::api::position::{LogBound, Span};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
@@ -53,40 +53,40 @@ use crate::error::Result;
 use crate::host::supervision;
 use crate::host::suspension::{blocking, repeatable};
 use crate::shard::entry::Actor;
-use crate::shard::entry::requests::Answer;
+use crate::shard::entry::idempotency::RequestResult;
 use crate::shard::read::KeyRange;
 use crate::transaction::TransactionOptions;
 
-use listing::Listing;
+use collection::CollectionRef;
+use listing::CollectionInfoIter;
 pub use query::aggregate;
-use target::Target;
 
 /// A database whose folder this process has opened.
 #[derive(Debug)]
-pub struct Embedded {
+pub struct EmbeddedEngine {
     database: Arc<Database>,
     /// The user recorded in everything that is written through this handle.
     actor: Actor,
 }
 
-impl Embedded {
+impl EmbeddedEngine {
     /// Wraps `database`, without a user.
     pub fn new(database: Arc<Database>) -> Self {
-        Embedded::by(database, None)
+        EmbeddedEngine::with_actor(database, None)
     }
 
     /// Wraps `database` for one user.
-    pub fn by(database: Arc<Database>, actor: Actor) -> Self {
-        Embedded { database, actor }
+    pub fn with_actor(database: Arc<Database>, actor: Actor) -> Self {
+        EmbeddedEngine { database, actor }
     }
 
-    fn on<'a>(&'a self, name: &'a str) -> Target<'a> {
-        Target { database: &self.database, name, actor: &self.actor }
+    fn collection<'a>(&'a self, name: &'a str) -> CollectionRef<'a> {
+        CollectionRef { database: &self.database, name, actor: &self.actor }
     }
 }
 
-impl Guardable for Embedded {
-    fn execute(&self, execution: &dyn Execution, guard: Option<&Guard>) -> Result<()> {
+impl ServerEngine for EmbeddedEngine {
+    fn execute(&self, execution: &dyn Execution, guard: Option<&AccessGuard>) -> Result<()> {
         // After a stall, a server can receive a client's cancelled request together with its next one.
         if execution.facts().writes {
             supervision::check_caller()?;
@@ -95,14 +95,14 @@ impl Guardable for Embedded {
     }
 }
 
-impl Engine for Embedded {
+impl Engine for EmbeddedEngine {
     fn perform(&self, execution: &dyn Execution) -> Result<()> {
         self.execute(execution, None)
     }
 
     fn collections(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
         self.database.check_open()?;
-        Ok(Box::new(Listing::new(self.database.shard.snapshot(), prefix, last)))
+        Ok(Box::new(CollectionInfoIter::new(self.database.shard.snapshot(), prefix, last)))
     }
 
     fn begin(&self, options: TransactionOptions) -> Result<Box<dyn Session>> {
@@ -118,28 +118,30 @@ impl Engine for Embedded {
         let begin = || self.begin(options).map(|session| Transaction::of(session, options));
         let Some(id) = request else { return repeatable(|| list.run(begin, None)) };
         let shard = &self.database.shard;
-        let asked = list.to_json();
-        let id = id.of_content(&[b"run", asked.as_bytes()]);
-        let again = |answer: &Answer| {
-            let commit = named::commit_of(&self.database, answer)?;
-            list.again(commit, |name, key| self.get(name, key, None))
+        let content = list.to_json();
+        let id = id.with_content_hash(&[b"run", content.as_bytes()]);
+        let replay = |stored: &RequestResult| {
+            let commit = idempotency::stored_commit(&self.database, stored)?;
+            list.replay(commit, |name, key| self.get(name, key, None))
         };
-        let mark = named::mark(&id, &[]);
-        mark.once(shard, id.wait_ms, again, || blocking(|| list.run(begin, Some(&id))))
+        let idempotency_key = idempotency::idempotency_key(&id, &[]);
+        idempotency_key
+            .execute_once(shard, id.wait_ms, replay, || blocking(|| list.run(begin, Some(&id))))
     }
 
     fn outcome(&self, request: &RequestId) -> Result<Option<CommitInfo>> {
         self.database.check_open()?;
-        let answer = named::mark(request, &[]).answer(&self.database.shard)?;
-        answer.map(|answer| named::commit_of(&self.database, &answer)).transpose()
+        let stored =
+            idempotency::idempotency_key(request, &[]).stored_result(&self.database.shard)?;
+        stored.map(|stored| idempotency::stored_commit(&self.database, &stored)).transpose()
     }
 
     fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
-        follow::changes_of(&self.database, prefix, cursor)
+        change_feed::changes_by_prefix(&self.database, prefix, cursor)
     }
 
-    fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn Follow>> {
-        follow::watch_of(&self.database, prefix, cursor)
+    fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn ChangeFeed>> {
+        change_feed::watch_prefix(&self.database, prefix, cursor)
     }
 
     fn backup(&self, dir: &Path) -> Result<BackupReport> {
@@ -151,7 +153,7 @@ impl Engine for Embedded {
     }
 
     fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
-        self.on(name).insert(item, request)
+        self.collection(name).insert(item, request)
     }
 
     fn put(
@@ -162,33 +164,33 @@ impl Engine for Embedded {
         expect: Option<u64>,
         request: Option<&RequestId>,
     ) -> Result<Record> {
-        self.on(name).put(key, document, expect, request)
+        self.collection(name).put(key, document, expect, request)
     }
 
     fn insert_by_rules(
         &self,
         name: &str,
-        items: &mut dyn Iterator<Item = Incoming>,
+        items: &mut dyn Iterator<Item = BulkInput>,
         options: BulkRules,
-        committed: Committed<'_>,
+        committed: OnBatchCommitted<'_>,
     ) -> Result<BulkResult> {
-        bulk::insert_many(self.on(name), items, options, committed)
+        bulk::insert_many(self.collection(name), items, options, committed)
     }
 
     fn get(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Option<Record>> {
-        self.on(name).get(key, revision)
+        self.collection(name).get(key, revision)
     }
 
     fn get_as_of(&self, name: &str, key: &str, as_of: LogBound) -> Result<Option<Record>> {
-        self.on(name).get_with_view(key, None, as_of).map(|(_, record)| record)
+        self.collection(name).get_with_view(key, None, as_of).map(|(_, record)| record)
     }
 
     fn get_many(&self, name: &str, keys: &[&str]) -> Result<Vec<Option<Record>>> {
-        self.on(name).get_many(keys)
+        self.collection(name).get_many(keys)
     }
 
     fn history(&self, name: &str, key: &str) -> Result<Vec<Record>> {
-        self.on(name).history(key)
+        self.collection(name).history(key)
     }
 
     fn scan(
@@ -198,7 +200,7 @@ impl Engine for Embedded {
         limit: Option<u64>,
         as_of: LogBound,
     ) -> Result<Records> {
-        self.on(name).scan(range, limit, as_of)
+        self.collection(name).scan(range, limit, as_of)
     }
 
     fn scan_each(
@@ -209,11 +211,11 @@ impl Engine for Embedded {
         as_of: LogBound,
         visit: Visit<'_>,
     ) -> Result<()> {
-        self.on(name).scan_each(range, limit, as_of, visit)
+        self.collection(name).scan_each(range, limit, as_of, visit)
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
-        query::find(self.on(name), query)
+        query::find(self.collection(name), query)
     }
 
     fn page(
@@ -223,19 +225,19 @@ impl Engine for Embedded {
         limit: u64,
         cursor: Option<&str>,
     ) -> Result<Page> {
-        query::page(self.on(name), query, limit, cursor)
+        query::page(self.collection(name), query, limit, cursor)
     }
 
     fn explain(&self, name: &str, query: &FindQuery) -> Result<Explain> {
-        query::explain(self.on(name), query)
+        query::explain(self.collection(name), query)
     }
 
     fn count(&self, name: &str, query: Option<&FindQuery>) -> Result<u64> {
-        query::count(self.on(name), query)
+        query::count(self.collection(name), query)
     }
 
     fn changes(&self, name: &str, span: Span) -> Result<Records> {
-        self.on(name).changes(span)
+        self.collection(name).changes(span)
     }
 
     fn watch(
@@ -243,12 +245,12 @@ impl Engine for Embedded {
         name: &str,
         after: LogBound,
         filter: Option<&Object>,
-    ) -> Result<Box<dyn Follow>> {
-        follow::watch(self.on(name), after, filter)
+    ) -> Result<Box<dyn ChangeFeed>> {
+        change_feed::watch(self.collection(name), after, filter)
     }
 
     fn get_verified(&self, name: &str, key: &str, trust: &Trust) -> Result<Record> {
-        verified::get(self.on(name), key, trust)
+        verified::get(self.collection(name), key, trust)
     }
 
     fn scan_verified(
@@ -258,7 +260,7 @@ impl Engine for Embedded {
         until: Option<u64>,
         trust: &Arc<Trust>,
     ) -> Result<Records> {
-        verified::scan(self.on(name), after, until, trust)
+        verified::scan(self.collection(name), after, until, trust)
     }
 
     fn leaves_verified(
@@ -268,7 +270,7 @@ impl Engine for Embedded {
         end_seq: u64,
         trust: &Arc<Trust>,
     ) -> Result<VerifiedLeaves> {
-        verified::leaves(self.on(name), first_seq..end_seq, trust)
+        verified::leaves(self.collection(name), first_seq..end_seq, trust)
     }
 
     fn visit_leaves(
@@ -276,9 +278,9 @@ impl Engine for Embedded {
         (name, origin): (&str, &str),
         seqs: std::ops::Range<u64>,
         trust: &Arc<Trust>,
-        visit: &mut dyn FnMut(&[Opened<'_>]) -> Result<()>,
+        visit: &mut dyn FnMut(&[VerifiedLeafRef<'_>]) -> Result<()>,
     ) -> Result<()> {
-        let mut batches = verified::leaves(self.on(name), seqs, trust)?;
+        let mut batches = verified::leaves(self.collection(name), seqs, trust)?;
         trust.require_log(origin, name)?;
         batches.try_for_each(|batch| {
             let batch = batch?;
@@ -293,7 +295,7 @@ impl Engine for Embedded {
         Some(&self.database)
     }
 
-    fn acting_for(&self, actor: Actor) -> Option<Box<dyn Guardable>> {
-        Some(Box::new(Embedded::by(self.database.clone(), actor)))
+    fn acting_for(&self, actor: Actor) -> Option<Box<dyn ServerEngine>> {
+        Some(Box::new(EmbeddedEngine::with_actor(self.database.clone(), actor)))
     }
 }

@@ -9,7 +9,7 @@ use crate::database::memory::is_in_memory;
 use crate::database::{Database, Options};
 #[cfg(feature = "client")]
 use crate::embedded::shared_folder::SharedFolder;
-use crate::embedded::{Embedded, opened};
+use crate::embedded::{EmbeddedEngine, open_folders};
 use crate::error::{Error, Result};
 use crate::shard::environment::Durability;
 
@@ -39,7 +39,7 @@ impl Options {
             return Err(Error::invalid(detail));
         }
         #[cfg(feature = "client")]
-        if self.guest_server.is_some() {
+        if self.local_client_server.is_some() {
             if is_in_memory(path) {
                 let detail =
                     "only its own process can use a database in memory; open it without `shared`";
@@ -47,15 +47,15 @@ impl Options {
             }
             return SharedFolder::open(self, path);
         }
-        let mut trust = self.trust()?;
-        let database = opened::open(self, path)?;
+        let mut trust = self.load_trust()?;
+        let database = open_folders::open(self, path)?;
         let has_keys = self.durability != Durability::None;
         if is_in_memory(path) && trust.keys().is_empty() && has_keys {
             // The key of a new database cannot be known before. So verified calls trust it, unless other keys are given.
             let own = database.keys().verifier_key()?.join("\n");
-            trust = self.clone().verifier_key(&own).trust()?;
+            trust = self.clone().verifier_key(&own).load_trust()?;
         }
-        Ok(Db { engine: Arc::new(Embedded::new(database)), trust })
+        Ok(Db { engine: Arc::new(EmbeddedEngine::new(database)), trust })
     }
 
     /// Connects to the process that shares the folder `path`, for a command that reads. `None` if there is none.
@@ -69,19 +69,20 @@ impl Options {
     #[doc(hidden)]
     #[cfg(feature = "client")]
     pub fn join_later(&self, path: &Path) -> Result<Db> {
-        SharedFolder::join_later(self, path)
+        SharedFolder::join_lazily(self, path)
     }
 
     /// Lets other processes use `db`, which a command or a server has opened in `path` with these options. Does nothing if `db`
     /// is a client, or if the options are not for a shared folder.
     #[doc(hidden)]
     pub fn serve_guests(&self, db: &Db, path: &Path) -> Result<()> {
-        let Some((database, server)) = db.engine.embedded().zip(self.guest_server.as_deref())
+        let Some((database, server)) =
+            db.engine.embedded().zip(self.local_client_server.as_deref())
         else {
             return Ok(());
         };
         let dir = std::path::absolute(path).map_err(|error| Error::storage("find", path, error))?;
-        database.serve_guests(&dir, server, self.participant)
+        database.serve_local_clients(&dir, server, self.participant)
     }
 }
 
@@ -91,7 +92,7 @@ impl Db {
     pub fn refreshed(&self) -> Result<Db> {
         match self.engine.embedded() {
             Some(database) if database.shard.env.read_only => {
-                let engine = Arc::new(Embedded::new(database.open_again()?));
+                let engine = Arc::new(EmbeddedEngine::new(database.reopen()?));
                 Ok(Db { engine, trust: self.trust.clone() })
             }
             _ => Ok(self.clone()),
@@ -102,14 +103,14 @@ impl Db {
     #[doc(hidden)]
     pub fn of_database(database: Arc<Database>) -> Result<Db> {
         let trust = Trust::from_config(&database.shard.env.host.vfs, None, None)?;
-        Ok(Db { engine: Arc::new(Embedded::new(database)), trust: Arc::new(trust) })
+        Ok(Db { engine: Arc::new(EmbeddedEngine::new(database)), trust: Arc::new(trust) })
     }
 
     /// Returns a handle of this embedded database whose records have `actor`, for tests without a server.
     #[cfg(feature = "simulated")]
     #[doc(hidden)]
     pub fn writing_as(&self, actor: Option<&str>) -> Db {
-        let engine = Embedded::by(self.database().clone(), actor.map(Arc::from));
+        let engine = EmbeddedEngine::with_actor(self.database().clone(), actor.map(Arc::from));
         Db { engine: Arc::new(engine), trust: self.trust.clone() }
     }
 }

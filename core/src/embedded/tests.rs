@@ -1,8 +1,8 @@
 //! Tests of versions and paginated histories after the erasure of personal keys, and of non-blocking queries.
 
-use super::parts::Revisions;
-use super::version::{self, Expected, Known};
-use crate::host::quick::attempt;
+use super::pagination::Revisions;
+use super::version::{self, KnownRevision, PutCondition};
+use crate::host::non_blocking::attempt;
 use crate::{
     Code, Collection, CollectionOptions, Db, Document, EraseOptions, ErasedRevisions, doc,
 };
@@ -28,9 +28,9 @@ fn the_version_of_an_erased_record_does_not_match_a_new_one_with_the_same_key() 
     let (db, people) = people();
     let newest = || {
         let found = version::get(db.database(), "people", "a", None).unwrap();
-        Known::Version(found.unwrap().1)
+        KnownRevision::Version(found.unwrap().1)
     };
-    let put = |expected: Expected| {
+    let put = |expected: PutCondition| {
         let document = numbered(2);
         version::put(db.database(), "people", "a", document, &expected, None, &None)
     };
@@ -41,11 +41,11 @@ fn the_version_of_an_erased_record_does_not_match_a_new_one_with_the_same_key() 
         if is_new {
             assert_eq!(people.put("a", numbered(1), None).unwrap().revision, 1);
         }
-        let refused = put(Expected::OneOf(vec![old])).unwrap_err();
+        let refused = put(PutCondition::OneOf(vec![old])).unwrap_err();
         assert_eq!(refused.code(), Code::PreconditionFailed, "{refused}");
     }
-    assert_eq!(put(Expected::OneOf(vec![old, newest()])).unwrap().revision, 2);
-    assert_eq!(put(Expected::NoneOf(vec![old])).unwrap().revision, 3);
+    assert_eq!(put(PutCondition::OneOf(vec![old, newest()])).unwrap().revision, 2);
+    assert_eq!(put(PutCondition::NoneOf(vec![old])).unwrap().revision, 3);
 }
 
 #[test]
@@ -59,15 +59,15 @@ fn a_history_that_is_read_in_parts_continues_after_an_erased_revision() {
     let mut revisions = read(None);
     let first = revisions.next().unwrap().unwrap();
     let cursor = revisions.cursor_of(first.seq, first.timestamp.micros());
-    let left = || {
-        let left = read(Some(&cursor)).map(|record| record.unwrap().revision);
-        left.collect::<Vec<_>>()
+    let remaining = || {
+        let remaining = read(Some(&cursor)).map(|record| record.unwrap().revision);
+        remaining.collect::<Vec<_>>()
     };
-    assert_eq!(left(), [2, 3]);
+    assert_eq!(remaining(), [2, 3]);
     erase(&people, ErasedRevisions::One(1));
-    assert_eq!(left(), [2, 3]);
+    assert_eq!(remaining(), [2, 3]);
     erase(&people, ErasedRevisions::All);
-    assert!(left().is_empty());
+    assert!(remaining().is_empty());
 }
 
 #[test]

@@ -7,28 +7,30 @@ use crate::api::find::{FindQuery, ParsedQuery};
 use crate::api::range::Keyed;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
-use crate::api::retries::{Pace, is_abort};
+use crate::api::retries::{RetryTimer, is_abort};
 use crate::api::transaction::CommitInfo;
 use crate::database::Database;
 use crate::document::{Document, Timestamp};
-use crate::embedded::ended::Ended;
-use crate::embedded::named;
-use crate::embedded::target::Target;
+use crate::embedded::collection::CollectionRef;
+use crate::embedded::idempotency;
+use crate::embedded::soft_delete::SoftDeleteFilter;
 use crate::error::Result;
 use crate::host::suspension::{self, repeatable};
 use crate::query::Projection;
 use crate::shard::entry::Actor;
-use crate::shard::operations::Counted;
+use crate::shard::metrics::CountedOp;
 use crate::shard::read::KeyRange;
-use crate::shard::state::View;
-use crate::transaction::locks::{Mode, Owner};
-use crate::transaction::{Expect, Merged, Session, TransactionOptions, TransactionState};
+use crate::shard::state::CollectionView;
+use crate::transaction::locks::{LockMode, LockOwner};
+use crate::transaction::{
+    KeyPrecondition, MergedRecords, TransactionOptions, TransactionSession, TransactionState,
+};
 
 /// An open transaction, with the options that it was begun with.
 #[derive(Debug)]
 pub struct EmbeddedSession {
     database: Arc<Database>,
-    pub session: Arc<Session>,
+    pub session: Arc<TransactionSession>,
     options: TransactionOptions,
     actor: Actor,
 }
@@ -38,7 +40,7 @@ pub fn begin(
     database: &Arc<Database>,
     options: TransactionOptions,
     actor: &Actor,
-    owner: Option<Owner>,
+    lock_owner: Option<LockOwner>,
 ) -> Result<Box<dyn engine::Session>> {
     match options.read_only {
         true => database.check_open()?,
@@ -46,7 +48,7 @@ pub fn begin(
     }
     let shard = &database.shard;
     let locks = &database.locks;
-    let session = Session::begin(shard, locks, options, actor.clone(), owner)?;
+    let session = TransactionSession::begin(shard, locks, options, actor.clone(), lock_owner)?;
     Ok(Box::new(EmbeddedSession {
         database: database.clone(),
         session,
@@ -58,14 +60,14 @@ pub fn begin(
 impl EmbeddedSession {
     /// Begins the part that the transaction `id` has in one group of a cluster.
     #[cfg(all(feature = "cluster", feature = "client"))]
-    pub fn branch(
+    pub fn begin_branch(
         database: &Arc<Database>,
         id: [u8; 16],
         options: TransactionOptions,
         actor: Actor,
     ) -> Result<Self> {
         database.check_open()?;
-        let session = Session::begin_as(
+        let session = TransactionSession::begin_with_id(
             Some(id),
             &database.shard,
             &database.locks,
@@ -76,23 +78,29 @@ impl EmbeddedSession {
         Ok(EmbeddedSession { database: database.clone(), session, options, actor })
     }
 
-    fn on<'a>(&'a self, name: &'a str) -> Target<'a> {
-        Target { database: &self.database, name, actor: &self.actor }
+    fn collection<'a>(&'a self, name: &'a str) -> CollectionRef<'a> {
+        CollectionRef { database: &self.database, name, actor: &self.actor }
     }
 
-    fn view(&self, name: &str) -> Result<View> {
+    fn view(&self, name: &str) -> Result<CollectionView> {
         self.database.check_open()?;
         self.session.view(name)
     }
 
-    fn write(&self, name: &str, item: Keyed, expect: Expect, kind: Counted) -> Result<String> {
-        let target = self.on(name);
+    fn write(
+        &self,
+        name: &str,
+        item: Keyed,
+        expect: KeyPrecondition,
+        kind: CountedOp,
+    ) -> Result<String> {
+        let target = self.collection(name);
         let view = target.writable_in_transaction()?;
-        let item = target.item(&view, item)?;
-        view.check_gaps_stay(&item.key, &item.document)?;
+        let item = target.keyed_item(&view, item)?;
+        view.check_gaps_preserved(&item.key, &item.document)?;
         let key = item.key.clone();
         let write = || self.session.write(&view, item, expect);
-        repeatable(|| target.counted(&view, kind, write))?;
+        repeatable(|| target.with_stats(&view, kind, write))?;
         Ok(key)
     }
 
@@ -100,8 +108,8 @@ impl EmbeddedSession {
     fn read<T>(
         &self,
         name: &str,
-        kind: Counted,
-        read: impl FnOnce(&View) -> Result<T>,
+        kind: CountedOp,
+        read: impl FnOnce(&CollectionView) -> Result<T>,
     ) -> Result<T> {
         let view = self.view(name)?;
         repeatable(|| {
@@ -123,11 +131,11 @@ impl engine::Session for EmbeddedSession {
     }
 
     fn started_at(&self) -> Timestamp {
-        Timestamp::from_micros(self.session.begun_us())
+        Timestamp::from_micros(self.session.start_time_us())
     }
 
     fn insert(&self, name: &str, item: Keyed) -> Result<String> {
-        self.write(name, item, Expect::New, Counted::Insert)
+        self.write(name, item, KeyPrecondition::New, CountedOp::Insert)
     }
 
     fn put(
@@ -138,49 +146,52 @@ impl engine::Session for EmbeddedSession {
         expect: Option<u64>,
     ) -> Result<String> {
         let item = Keyed { key: Some(key.to_owned()), document };
-        self.write(name, item, Expect::Revision(expect), Counted::Put)
+        self.write(name, item, KeyPrecondition::Revision(expect), CountedOp::Put)
     }
 
     fn get(&self, name: &str, key: &str, for_update: bool) -> Result<Option<Record>> {
         let view = self.view(name)?;
-        let mode = if for_update { Mode::Exclusive } else { Mode::Shared };
+        let mode = if for_update { LockMode::Exclusive } else { LockMode::Shared };
         let get = || self.session.get(&view, key, mode);
-        match repeatable(|| self.on(name).counted(&view, Counted::Get, get))? {
-            Some(leaf) => Record::within(name, leaf),
+        match repeatable(|| self.collection(name).with_stats(&view, CountedOp::Get, get))? {
+            Some(leaf) => Record::from_transaction_leaf(name, leaf),
             None => Ok(None),
         }
     }
 
     fn scan(&self, name: &str, range: &KeyRange, limit: Option<u64>) -> Result<Records> {
-        let ended = Ended::of(&self.view(name)?)?;
-        let limit_before = ended.limit_before(limit);
-        let scan = |view: &View| self.session.scan(view, range, limit_before);
-        let merged = self.read(name, Counted::Scan, scan)?;
-        let read = Read { merged, name: name.to_owned(), projection: Projection::all() };
-        Ok(ended.leave_out(read, limit))
+        let soft_deletes = SoftDeleteFilter::for_view(&self.view(name)?)?;
+        let scan_limit = soft_deletes.scan_limit(limit);
+        let scan = |view: &CollectionView| self.session.scan(view, range, scan_limit);
+        let merged = self.read(name, CountedOp::Scan, scan)?;
+        let read =
+            TransactionRecords { merged, name: name.to_owned(), projection: Projection::all() };
+        Ok(soft_deletes.skip_deleted(read, limit))
     }
 
     fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
         let ParsedQuery { search, projection, .. } = query.parse()?;
-        let find = |view: &View| self.session.find(view, &*Ended::query_in(view, &search)?);
-        let merged = self.read(name, Counted::Find, find)?;
-        Ok(Box::new(Read { merged, name: name.to_owned(), projection }))
+        let find = |view: &CollectionView| {
+            self.session.find(view, &*SoftDeleteFilter::rewrite_query(view, &search)?)
+        };
+        let merged = self.read(name, CountedOp::Find, find)?;
+        Ok(Box::new(TransactionRecords { merged, name: name.to_owned(), projection }))
     }
 
     fn count(&self, name: &str, query: &FindQuery) -> Result<u64> {
         let search = query.parse()?.search;
         let view = self.view(name)?;
-        let query = Ended::query_in(&view, &search)?;
+        let query = SoftDeleteFilter::rewrite_query(&view, &search)?;
         repeatable(|| self.session.count(&view, &query))
     }
 
-    fn commit(&self, told: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>> {
+    fn commit(&self, wants_info: bool, request: Option<&RequestId>) -> Result<Option<CommitInfo>> {
         self.database.check_open()?;
         // To repeat the request, the caller asks for the stored result, because a transaction commits only
         // once.
-        let mark = request.map(|id| named::mark(id, &[]));
-        let commit = repeatable(|| self.session.commit(mark))?;
-        Ok(told.then(|| CommitInfo::of(self.id(), commit)))
+        let idempotency_key = request.map(|id| idempotency::idempotency_key(id, &[]));
+        let commit = repeatable(|| self.session.commit(idempotency_key))?;
+        Ok(wants_info.then(|| CommitInfo::from_commit(self.id(), commit)))
     }
 
     fn rollback(&self) {
@@ -195,8 +206,8 @@ impl engine::Session for EmbeddedSession {
         begin(&self.database, self.options, &self.actor, Some(self.session.take_owner()))
     }
 
-    fn pace(&self) -> Pace {
-        Pace::of(&self.database.shard.env.host)
+    fn pace(&self) -> RetryTimer {
+        RetryTimer::of(&self.database.shard.env.host)
     }
 
     fn enter(&self) {
@@ -209,20 +220,20 @@ impl engine::Session for EmbeddedSession {
 }
 
 /// Records read within a transaction.
-struct Read {
-    merged: Merged,
+struct TransactionRecords {
+    merged: MergedRecords,
     name: String,
     projection: Projection,
 }
 
-impl Iterator for Read {
+impl Iterator for TransactionRecords {
     type Item = Result<Record>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let record = self.merged.next()?.and_then(|leaf| {
-                let record = Record::within(&self.name, leaf)?;
-                record.map(|record| record.showing(&self.projection)).transpose()
+                let record = Record::from_transaction_leaf(&self.name, leaf)?;
+                record.map(|record| record.project(&self.projection)).transpose()
             });
             match record.transpose() {
                 Some(record) => return Some(record),

@@ -10,48 +10,55 @@ use std::sync::Arc;
 
 use crate::api::engine::Records;
 use crate::api::leaves::{VerifiedLeaf, VerifiedLeaves};
-use crate::api::place::{LogBound, Place};
+use crate::api::position::{LogBound, LogPosition};
 use crate::api::record::Record;
 use crate::api::trust::Trust;
 use crate::api::trust::omissions::{ProvenErasures, refuse_withheld};
 use crate::database::Database;
-use crate::database::proofs::{Proven, as_hashed, consistency_of};
-use crate::embedded::places::first_after;
-use crate::embedded::target::Target;
+use crate::database::proofs::{LeafInclusion, consistency_proof, to_proof_leaf};
+use crate::embedded::collection::CollectionRef;
+use crate::embedded::positions::checked_seq_after;
 use crate::error::{Code, Error, Result};
-use crate::ledger::{LedgerIter, Slot, StoredLeaf, hash_leaves};
+use crate::ledger::{BodySlot, LedgerIter, StoredLeaf, hash_leaves};
 use crate::proof::{self, Checkpoint, LeafKind, Positions};
 use crate::shard::entry::signed::SignedNote;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
 /// Number of leaves that one range proof covers.
 const CHUNK_LEAVES: u64 = 1024;
 
 /// Returns the newest revision of a key, verified.
-pub fn get(target: Target<'_>, key: &str, trust: &Trust) -> Result<Record> {
+pub fn get(target: CollectionRef<'_>, key: &str, trust: &Trust) -> Result<Record> {
     trust.require_key()?;
     let proven = target.database.prover().locate_record(target.name, key, None)?;
-    let checkpoint = observe(target.database, trust, &proven.view, &proven.note)?;
-    checked(target.name, proven, key, checkpoint.checkpoint())
+    let checkpoint = verify_checkpoint(target.database, trust, &proven.view, &proven.checkpoint)?;
+    verify_record(target.name, proven, key, checkpoint.checkpoint())
 }
 
 /// Verifies the note and compares it with the remembered checkpoint of its log.
-fn observe(
+fn verify_checkpoint(
     database: &Database,
     trust: &Trust,
-    view: &View,
+    view: &CollectionView,
     note: &SignedNote,
 ) -> Result<Arc<proof::VerifiedCheckpoint>> {
     let origin = database.keys().origin(view)?;
     trust.require_log(&origin, &view.descriptor.name)?;
-    let path = |held, shown: u64| consistency_of(view, shown.min(held), shown.max(held));
+    let path = |trusted_size, received_size: u64| {
+        consistency_proof(view, received_size.min(trusted_size), received_size.max(trusted_size))
+    };
     Ok(trust.observe(&origin, &note.text, path)?.checkpoint)
 }
 
 /// Verifies a leaf and returns its record. The hashed bytes consist of the same fields, salt and body that
 /// are returned, so the inclusion proof covers all of them.
-fn checked(name: &str, proven: Proven, key: &str, checkpoint: &Checkpoint) -> Result<Record> {
-    let Proven { leaf, leaf_bytes, path, .. } = proven;
+fn verify_record(
+    name: &str,
+    proven: LeafInclusion,
+    key: &str,
+    checkpoint: &Checkpoint,
+) -> Result<Record> {
+    let LeafInclusion { leaf, leaf_bytes, path, .. } = proven;
     if leaf.kind != LeafKind::Record || leaf.key.as_deref() != Some(key.as_bytes()) {
         return Err(violation(format!("leaf {} is not of key {key:?}", leaf.seq)));
     }
@@ -63,15 +70,15 @@ fn checked(name: &str, proven: Proven, key: &str, checkpoint: &Checkpoint) -> Re
 
 /// Returns all records of a range of the log, verified.
 pub fn scan(
-    target: Target<'_>,
+    target: CollectionRef<'_>,
     after: Option<u64>,
     until: Option<u64>,
     trust: &Arc<Trust>,
 ) -> Result<Records> {
     trust.require_key()?;
     let view = target.database.shard.current().by_name(target.name)?.clone();
-    let after = after.map_or(LogBound::Open, |seq| LogBound::Place(Place::Seq(seq)));
-    let first = first_after(target.database, &view, after, 0)?;
+    let after = after.map_or(LogBound::Open, |seq| LogBound::Place(LogPosition::Seq(seq)));
+    let first = checked_seq_after(target.database, &view, after, 0)?;
     let end = until.map_or(view.end_seq, |until| until.saturating_add(1)).min(view.end_seq);
     let scan = VerifiedScan::begin(target, &view, first..end, trust)?;
     let name = target.name.to_owned();
@@ -89,7 +96,11 @@ pub fn scan(
 }
 
 /// Returns the leaves of a range of the log, verified.
-pub fn leaves(target: Target<'_>, seqs: Range<u64>, trust: &Arc<Trust>) -> Result<VerifiedLeaves> {
+pub fn leaves(
+    target: CollectionRef<'_>,
+    seqs: Range<u64>,
+    trust: &Arc<Trust>,
+) -> Result<VerifiedLeaves> {
     let view = target.database.shard.current().by_name(target.name)?.clone();
     if seqs.end > view.end_seq {
         return Err(violation(format!("the leaves from {} on are missing", view.end_seq)));
@@ -97,12 +108,12 @@ pub fn leaves(target: Target<'_>, seqs: Range<u64>, trust: &Arc<Trust>) -> Resul
     let id = view.collection.id.0;
     let verified = move |stored: &StoredLeaf| {
         let opening = match &stored.slot {
-            Slot::Live { salt, .. } if stored.kind != LeafKind::BlockHeader => {
+            BodySlot::Live { salt, .. } if stored.kind != LeafKind::BlockHeader => {
                 stored.body().map(|body| (*salt, body))
             }
             _ => None,
         };
-        Ok(VerifiedLeaf { leaf: as_hashed(stored, id)?, opening })
+        Ok(VerifiedLeaf { leaf: to_proof_leaf(stored, id)?, opening })
     };
     let chunks = VerifiedScan::begin(target, &view, seqs, trust)?.into_iter().flatten();
     Ok(Box::new(chunks.map(move |chunk| chunk?.iter().map(verified).collect())))
@@ -112,42 +123,44 @@ pub fn leaves(target: Target<'_>, seqs: Range<u64>, trust: &Arc<Trust>) -> Resul
 struct VerifiedScan {
     database: Arc<Database>,
     trust: Arc<Trust>,
-    view: View,
+    view: CollectionView,
     checkpoint: Checkpoint,
     leaves: LedgerIter,
     next: u64,
     end: u64,
     erasures: ProvenErasures,
     /// The leaves in `erasures`.
-    proven: BTreeSet<u64>,
+    proven_seqs: BTreeSet<u64>,
 }
 
 impl VerifiedScan {
     /// Returns `None` for an empty range.
     fn begin(
-        target: Target<'_>,
-        view: &View,
+        target: CollectionRef<'_>,
+        view: &CollectionView,
         seqs: Range<u64>,
         trust: &Arc<Trust>,
     ) -> Result<Option<VerifiedScan>> {
         if seqs.is_empty() {
             return Ok(None);
         }
-        let (view, note) = target.database.prover().signed_beyond(view, seqs.end - 1)?;
+        let (view, note) = target.database.prover().checkpoint_covering(view, seqs.end - 1)?;
         Ok(Some(VerifiedScan {
             database: target.database.clone(),
             trust: trust.clone(),
-            checkpoint: observe(target.database, trust, &view, &note)?.checkpoint().clone(),
+            checkpoint: verify_checkpoint(target.database, trust, &view, &note)?
+                .checkpoint()
+                .clone(),
             leaves: view.collection.ledger.iter(seqs.start, true),
             view,
             next: seqs.start,
             end: seqs.end,
             erasures: ProvenErasures::default(),
-            proven: BTreeSet::new(),
+            proven_seqs: BTreeSet::new(),
         }))
     }
 
-    fn chunk(&mut self) -> Result<Vec<StoredLeaf>> {
+    fn next_chunk(&mut self) -> Result<Vec<StoredLeaf>> {
         let count = CHUNK_LEAVES.min(self.end - self.next);
         let mut leaves = Vec::with_capacity(count as usize);
         for seq in self.next..self.next + count {
@@ -159,43 +172,45 @@ impl VerifiedScan {
         let size = self.checkpoint.size;
         let root = &self.checkpoint.root;
         let tiles = self.view.collection.ledger.tiles();
-        let range = proof::range_proof(&tiles.path(), self.next, self.next + count, size)?;
+        let range = proof::range_proof(&tiles.proof_source(), self.next, self.next + count, size)?;
         proof::verify_range(self.next, &hashes, size, &range, root)?;
         self.next += count;
         let missing = leaves.iter().filter(|leaf| leaf.is_erased());
-        self.explain(Positions::from_runs(missing.map(|leaf| (leaf.seq, leaf.seq))))?;
+        self.check_missing_documents(Positions::from_runs(
+            missing.map(|leaf| (leaf.seq, leaf.seq)),
+        ))?;
         Ok(leaves)
     }
 
     /// Verifies an erasure leaf for each of the `missing` documents. The engine's list of erasures only shows where
     /// these leaves are.
-    fn explain(&mut self, mut missing: Positions) -> Result<()> {
-        self.erasures.explain(&mut missing);
+    fn check_missing_documents(&mut self, mut missing: Positions) -> Result<()> {
+        self.erasures.remove_erased(&mut missing);
         if missing.is_empty() {
             return Ok(());
         }
         let collection = self.view.collection.clone();
         let descriptor = self.view.descriptor.clone();
         for leaf in &collection.erasures_for_table().leaves {
-            if missing.meets(leaf.first, leaf.last + 1) && self.proven.insert(leaf.seq) {
-                let named = collection.erasure_at(leaf.seq)?.positions;
+            if missing.meets(leaf.first, leaf.last + 1) && self.proven_seqs.insert(leaf.seq) {
+                let erased_positions = collection.erasure_at(leaf.seq)?.positions;
                 match self.prove_erasure(leaf.seq) {
                     // A read-only handle cannot sign the newest erasures.
                     Err(error) if error.code() == Code::ReadOnly => {
-                        self.proven.remove(&leaf.seq);
-                        if missing.iter().any(|seq| named.contains(seq)) {
+                        self.proven_seqs.remove(&leaf.seq);
+                        if missing.iter().any(|seq| erased_positions.contains(seq)) {
                             return Err(error);
                         }
                     }
                     proven => proven?,
                 }
-                self.erasures.explain(&mut missing);
+                self.erasures.remove_erased(&mut missing);
             }
         }
         if !missing.is_empty() {
             // The collection may have been purged meanwhile, or another process has erased records.
             self.database.shard.snapshot().view_of(&collection, &descriptor.name)?;
-            let newest = self.database.open_again()?.shard.snapshot();
+            let newest = self.database.reopen()?.shard.snapshot();
             let view = newest.by_name(&descriptor.name)?;
             let erased = view.collection.erasures_for_table();
             if self.database.shard.env.read_only
@@ -211,15 +226,16 @@ impl VerifiedScan {
 
     /// Verifies that the leaf `seq` is in a signed checkpoint, and adds its erasure.
     fn prove_erasure(&mut self, seq: u64) -> Result<()> {
-        let (view, note) = self.database.prover().signed_beyond(&self.view, seq)?;
-        let verified = observe(&self.database, &self.trust, &view, &note)?;
+        let (view, note) = self.database.prover().checkpoint_covering(&self.view, seq)?;
+        let verified = verify_checkpoint(&self.database, &self.trust, &view, &note)?;
         let Checkpoint { size, root, .. } = verified.checkpoint();
         let leaf = view.collection.read(seq)?;
         let hashes = hash_leaves(view.collection.id.0, std::slice::from_ref(&leaf))?;
-        let path = proof::inclusion_path(&view.collection.ledger.tiles().path(), seq, *size)?;
+        let path =
+            proof::inclusion_path(&view.collection.ledger.tiles().proof_source(), seq, *size)?;
         proof::verify_inclusion(&hashes[0], seq, *size, &path, root)?;
         match (leaf.kind, leaf.slot) {
-            (LeafKind::Erasure, Slot::Live { body, .. }) => self.erasures.add(seq, body),
+            (LeafKind::Erasure, BodySlot::Live { body, .. }) => self.erasures.add(seq, body),
             _ => Err(violation(format!("leaf {seq} is not an erasure"))),
         }
     }
@@ -232,7 +248,7 @@ impl Iterator for VerifiedScan {
         if self.next >= self.end {
             return None;
         }
-        let chunk = self.chunk();
+        let chunk = self.next_chunk();
         if chunk.is_err() {
             self.next = self.end;
         }

@@ -4,18 +4,18 @@
 
 use std::sync::Arc;
 
-use crate::api::place::LogBound;
+use crate::api::position::LogBound;
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::document::Document;
-use crate::embedded::named;
-use crate::embedded::target::Target;
+use crate::embedded::collection::CollectionRef;
+use crate::embedded::idempotency;
 use crate::error::{Code, Error, Result};
 use crate::shard::entry::Actor;
-use crate::shard::entry::requests::{Answer, Mark};
-use crate::shard::state::View;
+use crate::shard::entry::idempotency::{IdempotencyKey, RequestResult};
+use crate::shard::state::CollectionView;
 
 /// One revision of a key in one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,23 +31,24 @@ pub struct Version {
 }
 
 impl Version {
-    fn of(view: &View, record: &Record) -> Version {
+    fn new(view: &CollectionView, record: &Record) -> Version {
         let Record { seq, revision, .. } = *record;
-        let incarnation = view.descriptor.incarnation();
-        Version { collection: view.collection.id, incarnation, seq, revision }
+        let generation = view.descriptor.log_generation();
+        Version { collection: view.collection.id, incarnation: generation, seq, revision }
     }
 
     /// Whether the revision number means the same record in the log of `view`. After a personal key was erased, another
     /// record can have it.
-    fn is_in(&self, view: &View) -> bool {
-        (self.collection, self.incarnation) == (view.collection.id, view.descriptor.incarnation())
+    fn is_in(&self, view: &CollectionView) -> bool {
+        (self.collection, self.incarnation)
+            == (view.collection.id, view.descriptor.log_generation())
             && !view.collection.is_key_erased(self.seq)
     }
 }
 
 /// The condition that a put places on the newest revision of its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Expected {
+pub enum PutCondition {
     /// No condition.
     Anything,
     /// The key must not exist.
@@ -55,14 +56,14 @@ pub enum Expected {
     /// The key must exist.
     Present,
     /// The newest revision must be one of these.
-    OneOf(Vec<Known>),
+    OneOf(Vec<KnownRevision>),
     /// The newest revision must be none of these. The key may be missing.
-    NoneOf(Vec<Known>),
+    NoneOf(Vec<KnownRevision>),
 }
 
 /// A revision that a client knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Known {
+pub enum KnownRevision {
     /// A revision number, which is valid in any log.
     Revision(u64),
     /// A version, which is valid in one log only.
@@ -96,10 +97,10 @@ fn read(
     revision: Option<u64>,
     as_of: LogBound,
 ) -> Result<Option<(Record, Version)>> {
-    let target = Target { database, name, actor: &None };
+    let target = CollectionRef { database, name, actor: &None };
     let (view, record) = target.get_with_view(key, revision, as_of)?;
     Ok(record.map(|record| {
-        let version = Version::of(&view, &record);
+        let version = Version::new(&view, &record);
         (record, version)
     }))
 }
@@ -114,7 +115,7 @@ pub fn of_written(database: &Database, record: &Record) -> Option<Version> {
     }
     // Two logs that have had the same name never have the same commit times.
     let leaf = view.collection.read_leaf(record.seq).ok()?;
-    (leaf.time_us == record.timestamp.micros()).then(|| Version::of(view, record))
+    (leaf.time_us == record.timestamp.micros()).then(|| Version::new(view, record))
 }
 
 /// Appends a revision if the newest one is as `expected`. With an `id`, a repeated request returns the first
@@ -124,58 +125,65 @@ pub fn put(
     name: &str,
     key: &str,
     document: Document,
-    expected: &Expected,
+    expected: &PutCondition,
     id: Option<&RequestId>,
     actor: &Actor,
 ) -> Result<Record> {
-    let target = Target { database, name, actor };
+    let target = CollectionRef { database, name, actor };
     match expected {
-        Expected::Anything => return target.put(key, document, None, id),
-        Expected::Absent => return target.put(key, document, Some(0), id),
-        Expected::OneOf(known) => {
-            if let [Known::Revision(revision)] = known[..] {
+        PutCondition::Anything => return target.put(key, document, None, id),
+        PutCondition::Absent => return target.put(key, document, Some(0), id),
+        PutCondition::OneOf(known) => {
+            if let [KnownRevision::Revision(revision)] = known[..] {
                 return target.put(key, document, Some(revision), id);
             }
         }
-        Expected::Present | Expected::NoneOf(_) => {}
+        PutCondition::Present | PutCondition::NoneOf(_) => {}
     }
     // The hash of this text is stored with the request id, so the `Debug` output must stay the same.
-    let asked = format!("{expected:?}");
-    let put = |document: Document, mark: Option<Mark>| {
+    let content = format!("{expected:?}");
+    let put = |document: Document, idempotency_key: Option<IdempotencyKey>| {
         // The condition is checked in the log that is written to.
-        let view = target.writable()?;
+        let view = target.writable_view()?;
         let expect = expected_revision(&view, key, expected)?;
-        target.put_to(&view, key, document, expect, mark)
+        target.put_to(&view, key, document, expect, idempotency_key)
     };
     let Some(id) = id else { return put(document, None) };
-    let asked: [&[u8]; 5] =
-        [b"put if", name.as_bytes(), key.as_bytes(), document.as_bytes(), asked.as_bytes()];
-    let mark = named::mark(id, &asked);
-    let again = |answer: &Answer| named::record_of(database, answer);
-    mark.once(&database.shard, id.wait_ms, again, || put(document, Some(mark)))
+    let content: [&[u8]; 5] =
+        [b"put if", name.as_bytes(), key.as_bytes(), document.as_bytes(), content.as_bytes()];
+    let idempotency_key = idempotency::idempotency_key(id, &content);
+    let replay = |stored: &RequestResult| idempotency::stored_record(database, stored);
+    idempotency_key
+        .execute_once(&database.shard, id.wait_ms, replay, || put(document, Some(idempotency_key)))
 }
 
 /// Returns the revision that must be the newest of `key` in the log of `view`; `None` if any revision is
 /// allowed.
-fn expected_revision(view: &View, key: &str, expected: &Expected) -> Result<Option<u64>> {
+fn expected_revision(
+    view: &CollectionView,
+    key: &str,
+    expected: &PutCondition,
+) -> Result<Option<u64>> {
     let newest = || -> Result<u64> {
-        Ok(view.collection.newest(key.as_bytes(), view.end_seq)?.map_or(0, |hit| hit.rank))
+        Ok(view.collection.newest_revision(key.as_bytes(), view.end_seq)?.map_or(0, |hit| hit.rank))
     };
     let refuse = |detail: String| Err(Error::new(Code::PreconditionFailed, detail));
-    let in_this_log = |known: &[Known]| -> Vec<u64> {
+    let in_this_log = |known: &[KnownRevision]| -> Vec<u64> {
         let revisions = known.iter().filter_map(|known| match known {
-            Known::Revision(revision) => Some(*revision),
-            Known::Version(version) => version.is_in(view).then_some(version.revision),
+            KnownRevision::Revision(revision) => Some(*revision),
+            KnownRevision::Version(version) => version.is_in(view).then_some(version.revision),
         });
         revisions.collect()
     };
-    let here = match expected {
-        Expected::Anything => return Ok(None),
-        Expected::Absent => return Ok(Some(0)),
-        Expected::Present if newest()? == 0 => return refuse(format!("there is no key {key:?}")),
+    let candidates = match expected {
+        PutCondition::Anything => return Ok(None),
+        PutCondition::Absent => return Ok(Some(0)),
+        PutCondition::Present if newest()? == 0 => {
+            return refuse(format!("there is no key {key:?}"));
+        }
         // The key still exists when the put is executed, unless it is personal and erased at this moment.
-        Expected::Present => return Ok(None),
-        Expected::NoneOf(known) => {
+        PutCondition::Present => return Ok(None),
+        PutCondition::NoneOf(known) => {
             let newest = newest()?;
             let excluded = in_this_log(known);
             if excluded.contains(&newest) {
@@ -185,9 +193,9 @@ fn expected_revision(view: &View, key: &str, expected: &Expected) -> Result<Opti
             // Revisions only grow, so a concurrent put can only reach an excluded one that is higher.
             return Ok(excluded.iter().any(|revision| *revision > newest).then_some(newest));
         }
-        Expected::OneOf(known) => in_this_log(known),
+        PutCondition::OneOf(known) => in_this_log(known),
     };
-    match here[..] {
+    match candidates[..] {
         [] => refuse(format!(
             "key {key:?} is at none of the expected versions: collection {:?} was created again or restored \
              since, or they are of another or an erased record; read it again",
@@ -196,12 +204,16 @@ fn expected_revision(view: &View, key: &str, expected: &Expected) -> Result<Opti
         [revision] => Ok(Some(revision)),
         _ => {
             let newest = newest()?;
-            match here.contains(&newest) {
+            match candidates.contains(&newest) {
                 true => Ok(Some(newest)),
-                false => {
-                    refuse(format!("key {key:?} is at revision {newest}, expected one of {here:?}"))
-                }
+                false => refuse(format!(
+                    "key {key:?} is at revision {newest}, expected one of {candidates:?}"
+                )),
             }
         }
     }
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{KnownRevision as Known, PutCondition as Expected};

@@ -3,17 +3,17 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::collection::Status;
+use crate::collection::CollectionStatus;
 use crate::document::Timestamp;
 use crate::erasure::Eraser;
 use crate::error::{Code, Error, Result};
-use crate::shard::commit::acts::Act;
+use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::entry::Actor;
-use crate::shard::environment::level::Level;
+use crate::shard::environment::feature_level::FeatureLevel;
 use crate::shard::erasure::postponed;
 use crate::shard::erasure::purge::{RETENTION, is_due};
 use crate::shard::erasure::removal::finish_erasures;
-use crate::shard::erasure::retention::Retention;
+use crate::shard::erasure::retention::RetentionChecker;
 
 /// What has expired by the clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -43,14 +43,14 @@ impl Eraser<'_> {
     /// records and purges these collections. Returns `corrupt` or `unavailable` if expired records cannot be read, and
     /// so are not erased.
     pub fn expire(&self, confirm: bool, actor: &Actor) -> Result<ExpiryReport> {
-        self.scope.check_open()?;
+        self.handle.check_open()?;
         let mut report = match confirm {
             true => self.expire_now(actor)?,
-            false => self.count_expired_at(self.confirmed_us()?)?,
+            false => self.count_expired_at(self.confirmed_time_us()?)?,
         };
         // In a cluster, the leader of each group gets the call.
         if !self.shard.is_replica() {
-            for group in self.scope.groups.open() {
+            for group in self.handle.groups.open_groups() {
                 report.add(&group.eraser().expire(confirm, actor)?);
             }
         }
@@ -58,12 +58,12 @@ impl Eraser<'_> {
     }
 
     /// The time that counts after a confirmation.
-    fn confirmed_us(&self) -> Result<i64> {
+    fn confirmed_time_us(&self) -> Result<i64> {
         let env = &self.shard.env;
-        if !env.trusted.has_voters() || env.read_only {
+        if !env.trusted_clock.has_voters() || env.read_only {
             return Ok(env.host.clock.wall_us());
         }
-        self.shard.clock().trusted_times().map(|times| times.maximum_us).ok_or_else(|| {
+        self.shard.clock().trusted_times().map(|times| times.for_max_age_us).ok_or_else(|| {
             let detail = "the clocks of most nodes are not known yet; try again in some seconds";
             Error::new(Code::Unavailable, detail)
         })
@@ -74,8 +74,10 @@ impl Eraser<'_> {
         let mut report = ExpiryReport { clock_at, ..ExpiryReport::default() };
         for view in self.shard.snapshot().collections.values() {
             report.dropped_collections += u64::from(is_due(&view.descriptor, RETENTION, now_us));
-            if view.descriptor.status == Status::Live {
-                report.records += Retention::agreed(view, self.shard, now_us)?.due(0)?.records;
+            if view.descriptor.status == CollectionStatus::Live {
+                report.records += RetentionChecker::at_time(view, self.shard, now_us)?
+                    .expiry_forecast(0)?
+                    .records;
                 report.records += postponed::count_due(view, self.shard, now_us)?;
             }
         }
@@ -83,18 +85,18 @@ impl Eraser<'_> {
     }
 
     fn expire_now(&self, actor: &Actor) -> Result<ExpiryReport> {
-        self.scope.check_writable()?;
+        self.handle.check_writable()?;
         let shard = &**self.shard;
-        let act = Act::begin(shard)?.by(actor);
-        shard.env.levels.check_all_read(Level::Archives, "expiry")?;
-        let now_us = self.confirmed_us()?;
+        let admin_op = AdminOp::begin(shard)?.with_actor(actor);
+        shard.env.feature_levels.check_all_support(FeatureLevel::Archives, "expiry")?;
+        let now_us = self.confirmed_time_us()?;
         let clock_at = Timestamp::from_micros(now_us).to_string();
         shard.clock().confirm()?;
         let state = shard.snapshot();
-        let before = shard.trace.total();
-        shard.purges.run_round(&act)?;
-        let after = shard.trace.total();
-        drop(act);
+        let totals_before = shard.retention_stats.total();
+        shard.purger.run_round(&admin_op)?;
+        let totals_after = shard.retention_stats.total();
+        drop(admin_op);
         for view in state.names.values().filter_map(|id| state.live(*id)) {
             if view.descriptor.awaits_expiry() {
                 finish_erasures(shard, view.collection.id)?;
@@ -105,8 +107,8 @@ impl Eraser<'_> {
             error.note("expired records that cannot be read are not erased; all others are")
         })?;
         Ok(ExpiryReport {
-            records: after.records - before.records,
-            dropped_collections: after.collections - before.collections,
+            records: totals_after.records - totals_before.records,
+            dropped_collections: totals_after.collections - totals_before.collections,
             clock_at,
             is_done: true,
         })

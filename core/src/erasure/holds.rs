@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::collection::Descriptor;
-use crate::collection::descriptor::Hold;
+use crate::collection::descriptor::LegalHold;
 use crate::database::admin::refuse_system;
-use crate::database::confirmation::check_harmless;
+use crate::database::confirmation::check_not_destructive;
 use crate::disk::damage::unless_corrupt;
 use crate::document::Document;
 use crate::erasure::Eraser;
@@ -13,14 +13,14 @@ use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::{HOLD_KEYS_MAX, HOLDS_MAX};
 use crate::proof::LeafKind;
 use crate::query::{FieldPath, Filter};
-use crate::shard::commit::acts::Act;
+use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::entry::Actor;
-use crate::shard::erasure::retention::{Due, Retention};
-use crate::shard::state::View;
+use crate::shard::erasure::retention::{ExpiryForecast, RetentionChecker};
+use crate::shard::state::CollectionView;
 
 impl Eraser<'_> {
     /// Sets a legal hold on records of a collection. A hold with the same name must be released first.
-    pub fn hold(&self, name: &str, hold: Hold, actor: &Actor) -> Result<()> {
+    pub fn set_hold(&self, name: &str, hold: LegalHold, actor: &Actor) -> Result<()> {
         if hold.name.is_empty() || hold.name.len() > 128 {
             return Err(Error::invalid("a legal hold needs a name of 1 to 128 bytes"));
         }
@@ -38,9 +38,9 @@ impl Eraser<'_> {
                     return Err(Error::new(Code::PreconditionFailed, detail));
                 }
                 check_limit("the number of legal holds", descriptor.holds.len() + 1, HOLDS_MAX)?;
-                let hold = Hold { set_us: now_us, ..hold };
+                let hold = LegalHold { set_us: now_us, ..hold };
                 descriptor.holds.push(match view.collection.has_personal_keys {
-                    true => by_records(view, hold)?,
+                    true => replace_keys_with_seqs(view, hold)?,
                     false => hold,
                 });
                 Ok(())
@@ -49,11 +49,11 @@ impl Eraser<'_> {
     }
 
     /// Returns the legal holds of a collection, with the keys that they cover.
-    pub fn holds(&self, name: &str) -> Result<Vec<Hold>> {
+    pub fn holds(&self, name: &str) -> Result<Vec<LegalHold>> {
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let with_keys = |hold: &Hold| {
+        let with_keys = |hold: &LegalHold| {
             let keys = view.held_keys(hold)?.unwrap_or_default();
-            Ok(Hold { keys, ..hold.clone() })
+            Ok(LegalHold { keys, ..hold.clone() })
         };
         view.descriptor.holds.iter().map(with_keys).collect()
     }
@@ -62,29 +62,29 @@ impl Eraser<'_> {
     /// because the holds must still be listed then.
     pub fn protected_records(&self, name: &str) -> Result<BTreeMap<String, u64>> {
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let counts = Retention::now(&view, self.shard)?.count_protected();
+        let counts = RetentionChecker::at_trusted_time(&view, self.shard)?.count_protected();
         let counts = unless_corrupt(counts)?.unwrap_or_default();
         Ok(view.descriptor.holds.iter().map(|hold| hold.name.clone()).zip(counts).collect())
     }
 
     /// Releases a legal hold. Without `confirm`, fails with `precondition_failed` if records would expire at once.
-    pub fn release(&self, name: &str, hold: &str, confirm: bool, actor: &Actor) -> Result<()> {
-        let check = |view: &View| {
-            let mut next = Descriptor::clone(&view.descriptor);
-            next.holds.retain(|other| other.name != hold);
-            if confirm { Ok(()) } else { check_harmless(view, &next, self.shard) }
+    pub fn release_hold(&self, name: &str, hold: &str, confirm: bool, actor: &Actor) -> Result<()> {
+        let check = |view: &CollectionView| {
+            let mut proposed = Descriptor::clone(&view.descriptor);
+            proposed.holds.retain(|other| other.name != hold);
+            if confirm { Ok(()) } else { check_not_destructive(view, &proposed, self.shard) }
         };
         self.change_holds(name, actor, check, |_, descriptor, _| {
-            let at = descriptor.holds.iter().position(|other| other.name == hold);
-            let missing = || {
+            let index = descriptor.holds.iter().position(|other| other.name == hold);
+            let not_found = || {
                 Error::new(
                     Code::NotFound,
                     format!("collection {name:?} has no legal hold {hold:?}"),
                 )
             };
-            descriptor.holds.remove(at.ok_or_else(missing)?);
+            descriptor.holds.remove(index.ok_or_else(not_found)?);
             // The next round waits for the end of this operation.
-            self.shard.purges.hurry(self.shard);
+            self.shard.purger.schedule_now(self.shard);
             Ok(())
         })
     }
@@ -94,33 +94,34 @@ impl Eraser<'_> {
         &self,
         name: &str,
         actor: &Actor,
-        check: impl FnOnce(&View) -> Result<()>,
-        change: impl FnOnce(&View, &mut Descriptor, i64) -> Result<()>,
+        check: impl FnOnce(&CollectionView) -> Result<()>,
+        change: impl FnOnce(&CollectionView, &mut Descriptor, i64) -> Result<()>,
     ) -> Result<()> {
-        self.scope.check_writable()?;
+        self.handle.check_writable()?;
         refuse_system(name, "changed")?;
-        let act = Act::requested(self.shard, actor)?;
+        let admin_op = AdminOp::begin_for_request(self.shard, actor)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         check(&view)?;
         // No erasure is decided at the same time.
-        let _gate = view.collection.gate.write();
-        self.shard.readers().refuse_prepared(view.collection.id, name)?;
+        let _gate = view.collection.collection_lock.write();
+        self.shard.prepared_barrier().check_none_prepared(view.collection.id, name)?;
         let mut descriptor = Descriptor::clone(&view.descriptor);
-        let now_us = self.shard.env.times.now_us();
+        let now_us = self.shard.env.commit_clock.now_us();
         change(self.shard.snapshot().by_name(name)?, &mut descriptor, now_us)?;
-        let body = Document::from_value(&descriptor.rules())?;
-        act.record(&descriptor, Some((LeafKind::Settings, &body)))
+        let body = Document::from_value(&descriptor.settings_with_holds())?;
+        admin_op.commit_descriptor(&descriptor, Some((LeafKind::Settings, &body)))
     }
 
     /// Returns what the retention rules of a collection will erase within the next `days` days.
-    pub fn due(&self, name: &str, days: u64) -> Result<Due> {
+    pub fn upcoming_expiry(&self, name: &str, days: u64) -> Result<ExpiryForecast> {
         let view = self.shard.snapshot().by_name(name)?.clone();
-        Retention::agreed(&view, self.shard, self.shard.env.times.now_us())?.due(days)
+        RetentionChecker::at_time(&view, self.shard, self.shard.env.commit_clock.now_us())?
+            .expiry_forecast(days)
     }
 }
 
 /// Fails if a filter would put personal keys into the logs, which keep it for ever.
-fn refuse_personal_keys(view: &View, filter: &Filter) -> Result<()> {
+fn refuse_personal_keys(view: &CollectionView, filter: &Filter) -> Result<()> {
     if !view.collection.has_personal_keys {
         return Ok(());
     }
@@ -129,8 +130,8 @@ fn refuse_personal_keys(view: &View, filter: &Filter) -> Result<()> {
         let backslash = if field.starts_with('$') { "\\" } else { "" };
         FieldPath::parse(&format!("{backslash}{field}")).ok()
     });
-    let reads = |field: FieldPath| filter.names(&field) || filter.searches_all_texts();
-    match filter.names_key() || key_field.is_some_and(reads) {
+    let reads_field = |field: FieldPath| filter.names(&field) || filter.searches_all_texts();
+    match filter.names_key() || key_field.is_some_and(reads_field) {
         false => Ok(()),
         true => Err(Error::invalid(format!(
             "the filter of the hold names keys of collection {:?}, which are personal, and filters can never be erased; \
@@ -142,14 +143,14 @@ fn refuse_personal_keys(view: &View, filter: &Filter) -> Result<()> {
 
 /// The hold with the records of its keys instead of the keys. The system collection stores holds for ever, so it must
 /// not contain personal keys. As long as the hold protects a record, the record contains the key.
-fn by_records(view: &View, mut hold: Hold) -> Result<Hold> {
+fn replace_keys_with_seqs(view: &CollectionView, mut hold: LegalHold) -> Result<LegalHold> {
     for key in std::mem::take(&mut hold.keys) {
-        let newest = view.collection.newest(key.as_bytes(), view.end_seq)?;
-        let missing = || {
+        let newest = view.collection.newest_revision(key.as_bytes(), view.end_seq)?;
+        let not_found = || {
             let detail = format!("collection {:?} has no key {key:?}", view.descriptor.name);
             Error::new(Code::NotFound, detail)
         };
-        let seq = newest.ok_or_else(missing)?.seq;
+        let seq = newest.ok_or_else(not_found)?.seq;
         // Commit times can be slightly ahead of the clock, and the hold must not be older than its records.
         hold.set_us = hold.set_us.max(view.collection.read_leaf(seq)?.time_us);
         hold.seqs.push(seq);

@@ -1,8 +1,8 @@
 //! The calls that erase records or protect them: by key, by person and by age, legal holds, and the file that repeats
 //! erasures after a restore. `shard/erasure/` removes the documents from the files.
 
+pub mod erasure_file;
 pub mod expire;
-pub mod file;
 pub(crate) mod holds;
 pub mod records;
 pub(crate) mod removals;
@@ -11,14 +11,14 @@ pub mod subjects;
 use std::sync::Arc;
 
 use crate::database::Database;
-use crate::database::scope::Scope;
+use crate::database::handle::GroupHandle;
 use crate::shard::Shard;
 use crate::transaction::LockManager;
 
 /// Erases and protects the records of a database.
 #[derive(Debug)]
 pub struct Eraser<'a> {
-    scope: Scope<'a>,
+    handle: GroupHandle<'a>,
     shard: &'a Arc<Shard>,
     locks: &'a LockManager,
 }
@@ -26,6 +26,6 @@ pub struct Eraser<'a> {
 impl Database {
     /// Erasures, expiry and legal holds.
     pub fn eraser(&self) -> Eraser<'_> {
-        Eraser { scope: self.scope(), shard: &self.shard, locks: &self.locks }
+        Eraser { handle: self.group_handle(), shard: &self.shard, locks: &self.locks }
     }
 }

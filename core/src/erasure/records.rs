@@ -3,14 +3,14 @@
 use crate::collection::CollectionId;
 use crate::database::admin::refuse_system;
 use crate::erasure::Eraser;
-use crate::erasure::subjects::{Subject, plain};
+use crate::erasure::subjects::{SubjectId, normalize};
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::ERASURE_REASON_BYTES_MAX;
 use crate::proof::Positions;
 use crate::proof::assessment::removals::requested_reason;
 use crate::shard::erasure::removal::finish_erasures;
-use crate::shard::state::View;
-use crate::transaction::{self, Caller, Chosen, ErasedRevisions};
+use crate::shard::state::CollectionView;
+use crate::transaction::{self, ErasedRevisions, ErasureSelection, WriteCaller};
 
 /// Options of an erasure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,64 +43,64 @@ impl Eraser<'_> {
         name: &str,
         keys: &[&str],
         options: &EraseOptions,
-        caller: Caller,
+        caller: WriteCaller,
     ) -> Result<ErasedRecords> {
-        self.scope.check_writable()?;
+        self.handle.check_writable()?;
         refuse_system(name, "erased from")?;
         check_reason(&options.reason)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         if view.collection.has_personal_keys {
             keys.iter()
-                .filter(|key| !plain(key).is_empty())
-                .try_for_each(|key| Subject::new(key)?.check_reason(&options.reason))?;
+                .filter(|key| !normalize(key).is_empty())
+                .try_for_each(|key| SubjectId::new(key)?.check_reason(&options.reason))?;
         }
-        let chosen = Chosen::Revisions(options.revisions);
+        let selection = ErasureSelection::Revisions(options.revisions);
         let reason = &requested_reason(&options.reason);
-        let logged =
-            transaction::erase(self.shard, self.locks, &view, keys, chosen, reason, caller);
-        let logged = match logged {
+        let logged_erasure =
+            transaction::erase(self.shard, self.locks, &view, keys, selection, reason, caller);
+        let logged_erasure = match logged_erasure {
             Err(error) if error.code() == Code::NotFound && !options.in_background => {
-                return Err(self.finish_earlier(&view, error)?);
+                return Err(self.finish_earlier_erasures(&view, error)?);
             }
-            logged => logged?,
+            logged_erasure => logged_erasure?,
         };
         let id = view.collection.id;
         let is_removed = !options.in_background && {
             let is_removed_here = finish_erasures(self.shard, id)?;
             self.unconfirmed_nodes(&[id])?.map_or(is_removed_here, |nodes| nodes.is_empty())
         };
-        if is_removed && logged.records == 0 {
-            check_not_returned(&view, keys)?;
+        if is_removed && logged_erasure.records == 0 {
+            check_not_resurrected(&view, keys)?;
         }
-        Ok(ErasedRecords { records: logged.records, seq: logged.seq, is_removed })
+        Ok(ErasedRecords { records: logged_erasure.records, seq: logged_erasure.seq, is_removed })
     }
 
     /// Completes the removals of earlier calls before `not_found` is returned. An erased personal key is missing too,
     /// and the caller takes this error as the proof that nothing is left of it.
-    fn finish_earlier(&self, view: &View, missing: Error) -> Result<Error> {
+    fn finish_earlier_erasures(&self, view: &CollectionView, not_found: Error) -> Result<Error> {
         let ids = [view.collection.id];
         if view.collection.erasures.load().leaves.is_empty() {
-            return Ok(missing);
+            return Ok(not_found);
         }
         if !self.shard.has_removed(&ids) {
             finish_erasures(self.shard, view.collection.id)?;
         }
         if !view.collection.has_personal_keys {
-            return Ok(missing);
+            return Ok(not_found);
         }
         Ok(match self.unconfirmed_nodes(&ids)?.as_deref() {
-            None => missing,
+            None => not_found,
             Some([]) => {
-                missing.note("all nodes have removed the erased documents of this collection")
+                not_found.note("all nodes have removed the erased documents of this collection")
             }
-            Some(nodes) => missing.note(describe_unconfirmed(nodes)),
+            Some(nodes) => not_found.note(describe_unconfirmed(nodes)),
         })
     }
 
     /// Returns the nodes of the cluster that do not confirm, within some seconds, that no erased document of these
     /// collections is in their files. `None` without a cluster.
     pub(crate) fn unconfirmed_nodes(&self, ids: &[CollectionId]) -> Result<Option<Vec<u64>>> {
-        let Some(others) = self.scope.other_groups() else { return Ok(None) };
+        let Some(other_groups) = self.handle.other_groups() else { return Ok(None) };
         // A node keeps its log until the records in it are in blocks, and only the leader ends blocks.
         match self.shard.seal_all() {
             // The responses of the nodes show whether the next leader has done it.
@@ -108,7 +108,7 @@ impl Eraser<'_> {
             sealed => sealed?,
         }
         let applied = self.shard.snapshot().applied;
-        others.unconfirmed_nodes(self.shard.env.group, applied, ids).map(Some)
+        other_groups.unconfirmed_nodes(self.shard.env.group, applied, ids).map(Some)
     }
 }
 
@@ -127,7 +127,7 @@ pub(crate) fn check_reason(reason: &str) -> Result<()> {
         0 => Err(Error::invalid(
             "an erasure needs a reason, for example the number of the request; it stays in the log for ever",
         )),
-        found => check_limit("the length of a reason in bytes", found, ERASURE_REASON_BYTES_MAX),
+        length => check_limit("the length of a reason in bytes", length, ERASURE_REASON_BYTES_MAX),
     }
 }
 
@@ -136,7 +136,7 @@ pub(crate) fn check_reason(reason: &str) -> Result<()> {
 mod tests;
 
 /// Returns `corrupt` if an operator has put back a file or an object from before the erasure of these keys.
-fn check_not_returned(view: &View, keys: &[&str]) -> Result<()> {
+fn check_not_resurrected(view: &CollectionView, keys: &[&str]) -> Result<()> {
     let collection = &view.collection;
     let mut seqs = Vec::new();
     for key in keys {
@@ -146,9 +146,9 @@ fn check_not_returned(view: &View, keys: &[&str]) -> Result<()> {
     let erased = Positions::from_runs(seqs);
     for seq in erased.within(collection.ledger.archived_end()?, view.end_seq).iter() {
         if !collection.read(seq)?.is_erased() {
-            let what = "a file is from before the erasure, and has the document; `blockdb repair` removes it";
-            return Err(Error::corrupt(&collection.dir, 0, what));
+            let detail = "a file is from before the erasure, and has the document; `blockdb repair` removes it";
+            return Err(Error::corrupt(&collection.dir, 0, detail));
         }
     }
-    collection.ledger.check_not_returned(&erased)
+    collection.ledger.check_no_stale_objects(&erased)
 }

@@ -6,19 +6,19 @@ use crate::database::Database;
 use crate::document::Document;
 use crate::error::Result;
 use crate::host::supervision;
-use crate::ledger::Slot;
+use crate::ledger::BodySlot;
 use crate::proof::Removals;
 use crate::proof::assessment::removals::expiry_days;
 
 /// Sums up the erasures in the collection `name`, or only those of the revisions of `key`. Reasons are left out, because they
 /// can name a person.
-pub fn removals_of(database: &Database, name: &str, key: Option<&str>) -> Result<Removals> {
+pub fn summarize_removals(database: &Database, name: &str, key: Option<&str>) -> Result<Removals> {
     let state = database.shard.snapshot();
     let view = state.by_name(name)?.clone();
     // An operator can write any reason, so an expiry must match the setting of its time.
     let mut settings = Vec::new();
-    for leaf in state.collections[&state.system].history(view.descriptor.key().as_bytes())? {
-        if let Slot::Live { body, .. } = leaf.slot {
+    for leaf in state.collections[&state.system_id].history(view.descriptor.key().as_bytes())? {
+        if let BodySlot::Live { body, .. } = leaf.slot {
             let descriptor = Descriptor::from_document(&Document::from_canonical(body)?)?;
             settings.push((leaf.time_us, descriptor.settings.retain_max_days));
         }
@@ -44,10 +44,10 @@ pub fn removals_of(database: &Database, name: &str, key: Option<&str>) -> Result
             None => erasure.reason.clear(),
         }
         if erasure.records > 0 {
-            let act = (stored.time_us, stored.actor.as_deref());
-            let set = settings.iter().rfind(|(time_us, _)| *time_us <= stored.time_us);
-            let max_days = set.or(settings.first()).map_or(0, |(_, days)| *days);
-            removals.add_erasure(&erasure, act, Some(max_days), |_| youngest_us);
+            let time_and_actor = (stored.time_us, stored.actor.as_deref());
+            let active_setting = settings.iter().rfind(|(time_us, _)| *time_us <= stored.time_us);
+            let max_days = active_setting.or(settings.first()).map_or(0, |(_, days)| *days);
+            removals.add_erasure(&erasure, time_and_actor, Some(max_days), |_| youngest_us);
         }
     }
     removals.0.iter_mut().for_each(|removal| removal.reason = None);
@@ -60,9 +60,9 @@ mod tests {
     use std::sync::Arc;
 
     use crate::host::simulated::SimClock;
-    use crate::host::{Background, Host};
+    use crate::host::{BackgroundMode, Host};
     use crate::proof::RemovalKind;
-    use crate::transaction::{Caller, Chosen, erase};
+    use crate::transaction::{ErasureSelection, WriteCaller, erase};
     use crate::{CollectionOptions, ErasedRevisions, Options, doc};
 
     const DAY_US: i64 = 86_400_000_000;
@@ -70,7 +70,8 @@ mod tests {
     #[test]
     fn an_expiry_needs_the_setting_that_its_reason_states() {
         let clock = Arc::new(SimClock::new(20_000 * DAY_US));
-        let host = Host { clock: clock.clone(), background: Background::Manual, ..Host::real() };
+        let host =
+            Host { clock: clock.clone(), background: BackgroundMode::Manual, ..Host::real() };
         let dir = tempfile::tempdir().unwrap();
         let db = Options::new().host(host).open(dir.path()).unwrap();
         let aging = CollectionOptions::new().set("retain_max_days", 7);
@@ -81,12 +82,12 @@ mod tests {
         let database = db.database();
         database.eraser().expire(true, &None).unwrap();
         let view = database.shard.snapshot().by_name("kept").unwrap().clone();
-        let all = Chosen::Revisions(ErasedRevisions::All);
+        let all = ErasureSelection::Revisions(ErasedRevisions::All);
         let reason = "older than 7 days";
-        erase(&database.shard, &database.locks, &view, &["a"], all, reason, Caller::default())
+        erase(&database.shard, &database.locks, &view, &["a"], all, reason, WriteCaller::default())
             .unwrap();
 
-        let kind = |name| super::removals_of(database, name, None).unwrap().0[0].kind;
+        let kind = |name| super::summarize_removals(database, name, None).unwrap().0[0].kind;
         assert_eq!([kind("kept"), kind("aging")], [RemovalKind::Erased, RemovalKind::Expired]);
     }
 }

@@ -6,16 +6,16 @@
 
 use std::sync::LazyLock;
 
-const VARIABLE: &str = "BLOCKDB_BUG";
+const ENV_VAR: &str = "BLOCKDB_BUG";
 /// The value of the variable for a build with all defects, and for a program that has none of them.
 const ANY: &str = "any";
-const LIST: &str = include_str!("../../bugs.txt");
+const BUG_LIST: &str = include_str!("../../bugs.txt");
 
 /// The defect that this program has. The text is empty or [`ANY`] if it has none.
-static CHOSEN: LazyLock<String> = LazyLock::new(|| {
-    let name = std::env::var(VARIABLE).unwrap_or_default();
+static ACTIVE_BUG: LazyLock<String> = LazyLock::new(|| {
+    let name = std::env::var(ENV_VAR).unwrap_or_default();
     let is_known = name.is_empty() || name == ANY || is_listed(&name);
-    assert!(is_known, "{VARIABLE}={name}: core/bugs.txt lists no such defect");
+    assert!(is_known, "{ENV_VAR}={name}: core/bugs.txt lists no such defect");
     name
 });
 
@@ -28,7 +28,7 @@ macro_rules! bug {
 pub(crate) use bug;
 
 pub(crate) fn is_chosen(name: &str) -> bool {
-    *CHOSEN == name
+    *ACTIVE_BUG == name
 }
 
 /// Returns `name`. Called at compile time, where a panic is a compile error.
@@ -39,21 +39,21 @@ pub(crate) const fn listed(name: &str) -> &str {
 
 /// Whether a line of the list begins with `name` and a space.
 const fn is_listed(name: &str) -> bool {
-    let list = LIST.as_bytes();
+    let list = BUG_LIST.as_bytes();
     let name = name.as_bytes();
-    let mut line = 0;
-    while line + name.len() < list.len() {
-        let mut same = 0;
-        while same < name.len() && list[line + same] == name[same] {
-            same += 1;
+    let mut line_start = 0;
+    while line_start + name.len() < list.len() {
+        let mut matched_len = 0;
+        while matched_len < name.len() && list[line_start + matched_len] == name[matched_len] {
+            matched_len += 1;
         }
-        if same == name.len() && list[line + same] == b' ' {
+        if matched_len == name.len() && list[line_start + matched_len] == b' ' {
             return true;
         }
-        while line < list.len() && list[line] != b'\n' {
-            line += 1;
+        while line_start < list.len() && list[line_start] != b'\n' {
+            line_start += 1;
         }
-        line += 1;
+        line_start += 1;
     }
     false
 }

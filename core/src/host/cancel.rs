@@ -21,24 +21,24 @@ pub struct CancelFlag(AtomicBool);
 
 impl CancelFlag {
     /// Lets all further checks fail.
-    pub fn request(&self) {
+    pub fn cancel(&self) {
         self.0.store(true, Ordering::Release);
     }
 
     /// Lets later work run again.
-    pub fn withdraw(&self) {
+    pub fn reset(&self) {
         self.0.store(false, Ordering::Release);
     }
 
     /// Whether the work has to end.
-    pub fn is_requested(&self) -> bool {
+    pub fn is_cancelled(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
 }
 
 impl Cancel for CancelFlag {
     fn check(&self) -> Result<()> {
-        match self.is_requested() {
+        match self.is_cancelled() {
             true => Err(Error::new(Code::Closed, "the database is being closed")),
             false => Ok(()),
         }

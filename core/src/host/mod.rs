@@ -2,33 +2,33 @@
 //! Wall time is used only for timestamps of records, through [`slewed_clock`], which does not follow jumps
 //! of the clock. All waits and deadlines use the monotonic clock.
 
-pub mod arrivals;
 pub mod backoff;
+pub mod batch_delay;
 pub(crate) mod bugs;
+pub mod call_timeout;
 pub mod cancel;
-pub mod command;
-pub mod keys;
-pub mod offline;
+pub mod key_generator;
+pub mod local_only;
+pub mod non_blocking;
 pub mod parallel;
-pub mod patience;
-pub mod quick;
 pub mod real;
+pub mod signing_command;
 #[cfg(any(test, feature = "simulated"))]
 pub mod simulated;
-pub mod steady;
-pub mod striped;
+pub mod slewed_clock;
+pub mod striped_counter;
 pub mod supervision;
 pub mod suspension;
 pub mod sync;
 pub mod threads;
-pub mod trusted;
+pub mod trusted_clock;
 
 use std::fmt::Debug;
 use std::sync::Arc;
 
 use crate::disk::Vfs;
 
-pub use threads::Threads;
+pub use threads::ThreadSpawner;
 
 /// Wall and monotonic time.
 pub trait Clock: Send + Sync + Debug {
@@ -73,7 +73,7 @@ impl dyn Random + '_ {
 
 /// How background work runs: sealing, flushing, compaction, restart points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Background {
+pub enum BackgroundMode {
     /// On separate threads, as in production.
     Threads,
     /// Only when the caller runs a step, for reproducible tests.
@@ -90,7 +90,7 @@ pub struct Host {
     /// Randomness.
     pub random: Arc<dyn Random>,
     /// How background work runs.
-    pub background: Background,
+    pub background: BackgroundMode,
     /// Starts threads for background work.
-    pub threads: Arc<dyn Threads>,
+    pub threads: Arc<dyn ThreadSpawner>,
 }

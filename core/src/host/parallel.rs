@@ -19,9 +19,9 @@ use std::thread::{Scope, ScopedJoinHandle};
 
 use parking_lot::Mutex;
 
-use super::supervision::{self, MemoryPermit, SpareTurn, Supervisor};
+use super::supervision::{self, HelperPermit, MemoryPermit, Supervisor};
 use super::threads::RealThreads;
-use super::{Background, Host, Threads, offline, quick};
+use super::{BackgroundMode, Host, ThreadSpawner, local_only, non_blocking};
 use crate::error::{Code, Error, Result};
 
 pub use pipeline::Pipeline;
@@ -32,20 +32,20 @@ const HELPER_NAME: &str = "blockdb-worker";
 /// The threads that can share a job.
 #[derive(Clone, Debug)]
 pub struct Workers {
-    threads: Arc<dyn Threads>,
+    threads: Arc<dyn ThreadSpawner>,
     count: usize,
 }
 
 impl Workers {
     /// One worker for each processor. Simulations have a single one, so that they repeat from a seed.
-    pub fn of(host: &Host) -> Workers {
-        let is_simulated = cfg!(explored) || host.background == Background::Manual;
+    pub fn for_host(host: &Host) -> Workers {
+        let is_simulated = cfg!(explored) || host.background == BackgroundMode::Manual;
         let count = if is_simulated { 1 } else { host.threads.processors().max(1) };
         Workers { threads: host.threads.clone(), count }
     }
 
     /// Only the calling thread.
-    pub fn one() -> Workers {
+    pub fn single() -> Workers {
         Workers { threads: Arc::new(RealThreads), count: 1 }
     }
 
@@ -53,7 +53,7 @@ impl Workers {
     #[cfg(test)]
     #[cfg(not(explored))]
     pub(crate) fn exactly(count: usize) -> Workers {
-        Workers { count, ..Workers::one() }
+        Workers { count, ..Workers::single() }
     }
 
     /// The largest number of threads that work at the same time, including the caller. At least 1.
@@ -69,21 +69,21 @@ impl Workers {
     /// Runs `task` for each index below `task_count`, and returns the results in this order.
     pub fn map<T: Send>(
         &self,
-        tasks: usize,
+        task_count: usize,
         task: impl Fn(usize) -> Result<T> + Sync,
     ) -> Result<Vec<T>> {
-        self.map_with(tasks, || (), |(), index| task(index))
+        self.map_with(task_count, || (), |(), index| task(index))
     }
 
     /// Like [`Workers::map`]. Each worker has a state from `init`, such as buffers that its tasks reuse.
     pub fn map_with<S: Send, T: Send>(
         &self,
-        tasks: usize,
-        start: impl Fn() -> S + Sync,
+        task_count: usize,
+        init: impl Fn() -> S + Sync,
         task: impl Fn(&mut S, usize) -> Result<T> + Sync,
     ) -> Result<Vec<T>> {
-        let results: Vec<Mutex<Option<T>>> = (0..tasks).map(|_| Mutex::new(None)).collect();
-        self.fold(tasks, start, |state, index| {
+        let results: Vec<Mutex<Option<T>>> = (0..task_count).map(|_| Mutex::new(None)).collect();
+        self.fold(task_count, init, |state, index| {
             let result = task(state, index)?;
             *results[index].lock() = Some(result);
             Ok(())
@@ -110,29 +110,33 @@ impl Workers {
     /// are between 1 and [`Workers::count`]. Each state sees rising indexes, but any state can get any task.
     pub fn fold<S: Send>(
         &self,
-        tasks: usize,
-        start: impl Fn() -> S + Sync,
+        task_count: usize,
+        init: impl Fn() -> S + Sync,
         task: impl Fn(&mut S, usize) -> Result<()> + Sync,
     ) -> Result<Vec<S>> {
-        let mut own = start();
+        let mut caller_state = init();
         // Helpers would not know that the caller must not wait for the disk or the archive.
-        if self.count == 1 || tasks <= 1 || quick::is_attempted() || offline::is_attempted() {
-            (0..tasks).try_for_each(|index| task(&mut own, index))?;
-            return Ok(vec![own]);
+        if self.count == 1
+            || task_count <= 1
+            || non_blocking::is_active()
+            || local_only::is_active()
+        {
+            (0..task_count).try_for_each(|index| task(&mut caller_state, index))?;
+            return Ok(vec![caller_state]);
         }
-        let job = Job::new(tasks);
+        let job = Job::new(task_count);
         let idle_states: Mutex<Vec<S>> = Mutex::new(Vec::new());
-        self.run(&job, &mut |index| task(&mut own, index), &|helper| {
+        self.run(&job, &mut |index| task(&mut caller_state, index), &|helper| {
             let idle = idle_states.lock().pop();
-            let mut state = idle.unwrap_or_else(&start);
-            job.help(helper, &mut |index| task(&mut state, index));
+            let mut state = idle.unwrap_or_else(&init);
+            job.run_as_helper(helper, &mut |index| task(&mut state, index));
             idle_states.lock().push(state);
         });
         if let Some(failure) = job.failure.into_inner() {
             return Err(failure.error);
         }
         let mut states = idle_states.into_inner();
-        states.insert(0, own);
+        states.insert(0, caller_state);
         Ok(states)
     }
 
@@ -141,7 +145,7 @@ impl Workers {
         &self,
         job: &Job,
         task: &mut dyn FnMut(usize) -> Result<()>,
-        help: &(dyn Fn(&Helper) + Sync),
+        helper_body: &(dyn Fn(&Helper) + Sync),
     ) {
         std::thread::scope(|scope| {
             let _stop = StopOnPanic(job);
@@ -149,11 +153,11 @@ impl Workers {
             let mut can_start = true;
             while let Some(index) = job.take() {
                 // Permits that were in use at the last task can be free by now.
-                can_start = can_start && self.start_helpers(scope, job, help, &mut helpers);
+                can_start = can_start && self.start_helpers(scope, job, helper_body, &mut helpers);
                 job.report(index, task(index));
             }
             if helpers.iter().any(|helper| !helper.is_finished()) {
-                supervision::rest();
+                supervision::release_cpu();
             }
             // Unlike the end of the scope, a join also waits for the thread's destructors. The library can be unloaded
             // after the call.
@@ -169,22 +173,27 @@ impl Workers {
         &self,
         scope: &'scope Scope<'scope, '_>,
         job: &'scope Job,
-        help: &'scope (dyn Fn(&Helper) + Sync),
+        helper_body: &'scope (dyn Fn(&Helper) + Sync),
         helpers: &mut Vec<ScopedJoinHandle<'scope, ()>>,
     ) -> bool {
-        let wanted = job.tasks_left().min(self.count - 1);
-        for _ in job.helpers.load(Ordering::Acquire)..wanted {
-            let turn = match supervision::supervisor().map(|it| it.spare_turn()) {
+        let target_helpers = job.tasks_left().min(self.count - 1);
+        for _ in job.helpers.load(Ordering::Acquire)..target_helpers {
+            let permit = match supervision::supervisor().map(|it| it.try_helper_permit()) {
                 Some(None) => break,
-                Some(turn) => turn,
+                Some(permit) => permit,
                 None => None,
             };
             let tenant = supervision::tenant();
             let body = move || {
                 let _stop = StopOnPanic(job);
-                let end = job.end.clone();
-                let helper = Rc::new(Helper { turn, tenant, end, task: AtomicUsize::new(0) });
-                supervision::under(helper.clone(), || help(&helper));
+                let task_limit = job.task_limit.clone();
+                let helper = Rc::new(Helper {
+                    permit,
+                    tenant,
+                    task_limit,
+                    current_task: AtomicUsize::new(0),
+                });
+                supervision::with_supervisor(helper.clone(), || helper_body(&helper));
                 job.helpers.fetch_sub(1, Ordering::AcqRel);
             };
             job.helpers.fetch_add(1, Ordering::AcqRel);
@@ -201,9 +210,9 @@ impl Workers {
 /// The state that the workers of a job share.
 struct Job {
     /// The lowest task that no worker has taken.
-    next: AtomicUsize,
+    next_task: AtomicUsize,
     /// The results of this task and of higher ones are not needed.
-    end: Arc<AtomicUsize>,
+    task_limit: Arc<AtomicUsize>,
     /// The number of helpers that run.
     helpers: AtomicUsize,
     /// Any worker replaces it if a lower task fails, and lowers `task_limit` under the same lock.
@@ -219,22 +228,24 @@ struct Failure {
 }
 
 impl Job {
-    fn new(tasks: usize) -> Job {
+    fn new(task_count: usize) -> Job {
         Job {
-            next: AtomicUsize::new(0),
-            end: Arc::new(AtomicUsize::new(tasks)),
+            next_task: AtomicUsize::new(0),
+            task_limit: Arc::new(AtomicUsize::new(task_count)),
             helpers: AtomicUsize::new(0),
             failure: Mutex::new(None),
         }
     }
 
     fn tasks_left(&self) -> usize {
-        self.end.load(Ordering::Acquire).saturating_sub(self.next.load(Ordering::Acquire))
+        self.task_limit
+            .load(Ordering::Acquire)
+            .saturating_sub(self.next_task.load(Ordering::Acquire))
     }
 
     fn take(&self) -> Option<usize> {
-        let index = self.next.fetch_add(1, Ordering::AcqRel);
-        (index < self.end.load(Ordering::Acquire)).then_some(index)
+        let index = self.next_task.fetch_add(1, Ordering::AcqRel);
+        (index < self.task_limit.load(Ordering::Acquire)).then_some(index)
     }
 
     /// Lower tasks continue after a failure, because one of them can fail too.
@@ -243,15 +254,15 @@ impl Job {
         let mut failure = self.failure.lock();
         if failure.as_ref().is_none_or(|lowest| task < lowest.task) {
             *failure = Some(Failure { task, error });
-            self.end.fetch_min(task, Ordering::AcqRel);
+            self.task_limit.fetch_min(task, Ordering::AcqRel);
         }
     }
 
     /// Runs tasks on the thread of `helper`, until none is left or another operation waits for its permit.
-    fn help(&self, helper: &Helper, task: &mut dyn FnMut(usize) -> Result<()>) {
-        while !helper.turn.as_ref().is_some_and(|turn| turn.is_wanted()) {
+    fn run_as_helper(&self, helper: &Helper, task: &mut dyn FnMut(usize) -> Result<()>) {
+        while !helper.permit.as_ref().is_some_and(|permit| permit.is_contended()) {
             let Some(index) = self.take() else { return };
-            helper.task.store(index, Ordering::Relaxed);
+            helper.current_task.store(index, Ordering::Relaxed);
             self.report(index, task(index));
         }
     }
@@ -263,7 +274,7 @@ struct StopOnPanic<'a>(&'a Job);
 impl Drop for StopOnPanic<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.0.end.store(0, Ordering::Release);
+            self.0.task_limit.store(0, Ordering::Release);
         }
     }
 }
@@ -271,18 +282,18 @@ impl Drop for StopOnPanic<'_> {
 /// Supervises the tasks of a helper. It has no spare permits, so a job inside such a task starts no further threads.
 struct Helper {
     /// `None` if the caller has no supervisor.
-    turn: Option<Box<dyn SpareTurn>>,
+    permit: Option<Box<dyn HelperPermit>>,
     /// The tenant of the caller, on whose behalf the helper works.
     tenant: Option<Arc<str>>,
     /// See [`Job::task_limit`].
-    end: Arc<AtomicUsize>,
+    task_limit: Arc<AtomicUsize>,
     /// The task that runs.
-    task: AtomicUsize,
+    current_task: AtomicUsize,
 }
 
 impl Supervisor for Helper {
     fn check(&self) -> Result<()> {
-        if self.task.load(Ordering::Relaxed) >= self.end.load(Ordering::Acquire) {
+        if self.current_task.load(Ordering::Relaxed) >= self.task_limit.load(Ordering::Acquire) {
             // The caller gets the error of the lower task.
             return Err(Error::new(Code::Unavailable, "another part of the operation has failed"));
         }
@@ -298,13 +309,13 @@ impl Supervisor for Helper {
     }
 
     fn check_caller(&self) -> Result<()> {
-        self.turn.as_ref().map_or(Ok(()), |turn| turn.check_caller())
+        self.permit.as_ref().map_or(Ok(()), |permit| permit.check_caller())
     }
 
-    fn rest(&self) {}
+    fn release_cpu(&self) {}
 
     /// The caller takes the permit for the whole job, before its tasks use much memory.
-    fn take_memory(&self) -> Result<MemoryPermit> {
+    fn acquire_memory(&self) -> Result<MemoryPermit> {
         Ok(Arc::new(()))
     }
 

@@ -15,7 +15,7 @@ use rand::rngs::{StdRng, SysRng};
 use rand::{Rng, SeedableRng, TryRng};
 
 use super::threads::RealThreads;
-use super::{Background, Clock, Host, Random};
+use super::{BackgroundMode, Clock, Host, Random};
 use crate::disk::real::RealVfs;
 
 /// Bytes generated from one seed. A seed needs a system call, whose cost is negligible for so many bytes.
@@ -28,7 +28,7 @@ impl Host {
             vfs: Arc::new(RealVfs::new()),
             clock: Arc::new(RealClock::new()),
             random: Arc::new(RealRandom::new()),
-            background: Background::Threads,
+            background: BackgroundMode::Threads,
             threads: Arc::new(RealThreads),
         }
     }
@@ -43,8 +43,8 @@ pub fn set_temporary_folder(path: PathBuf) {
 
 /// The folder for temporary files: `TMPDIR`, the one that was set, or that of the system.
 pub fn temporary_folder() -> PathBuf {
-    let own = TEMPORARY_FOLDER.get().filter(|_| std::env::var_os("TMPDIR").is_none());
-    own.cloned().unwrap_or_else(std::env::temp_dir)
+    let configured = TEMPORARY_FOLDER.get().filter(|_| std::env::var_os("TMPDIR").is_none());
+    configured.cloned().unwrap_or_else(std::env::temp_dir)
 }
 
 /// The system's wall and monotonic clocks.
@@ -96,8 +96,8 @@ impl Clock for RealClock {
     #[cfg(unix)]
     fn boot_id(&self) -> Option<String> {
         static ID: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| {
-            let own = |_| crate::text::hex(&<dyn Random>::array::<16>(&RealRandom::new()));
-            std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_else(own)
+            let random_id = |_| crate::text::hex(&<dyn Random>::array::<16>(&RealRandom::new()));
+            std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_else(random_id)
         });
         Some(ID.trim().to_owned())
     }
@@ -112,13 +112,13 @@ const AWAKE_OR_ASLEEP: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
 /// Cryptographically strong random bytes, one stream per thread.
 #[derive(Clone, Copy, Debug)]
 pub struct RealRandom {
-    process: u32,
+    pid: u32,
 }
 
 impl RealRandom {
     /// A source for the process that calls this. After a fork the child makes its own.
     pub fn new() -> Self {
-        RealRandom { process: std::process::id() }
+        RealRandom { pid: std::process::id() }
     }
 }
 
@@ -133,8 +133,8 @@ impl Random for RealRandom {
         let streamed = STREAM.try_with(|stream| {
             let mut stream = stream.borrow_mut();
             match &mut *stream {
-                Some(stream) if stream.serves(self.process, bytes.len()) => stream,
-                stale => stale.insert(Stream::seeded()),
+                Some(stream) if stream.can_serve(self.pid, bytes.len()) => stream,
+                stale => stale.insert(RandomStream::seeded()),
             }
             .fill(bytes);
         });
@@ -151,35 +151,35 @@ impl Random for RealRandom {
 }
 
 thread_local! {
-    static STREAM: RefCell<Option<Stream>> = const { RefCell::new(None) };
+    static STREAM: RefCell<Option<RandomStream>> = const { RefCell::new(None) };
 }
 
-struct Stream {
+struct RandomStream {
     generator: StdRng,
-    process: u32,
-    left_bytes: usize,
+    pid: u32,
+    bytes_until_reseed: usize,
 }
 
-impl Stream {
+impl RandomStream {
     fn seeded() -> Self {
         let mut seed = <StdRng as SeedableRng>::Seed::default();
         system_bytes(&mut seed);
-        Stream {
+        RandomStream {
             generator: StdRng::from_seed(seed),
-            process: std::process::id(),
-            left_bytes: RESEED_BYTES,
+            pid: std::process::id(),
+            bytes_until_reseed: RESEED_BYTES,
         }
     }
 
     // The process id is compared with the caller's, noted when its host was made, because asking
     // the system at every call would cost more than the bytes.
-    fn serves(&self, process: u32, count: usize) -> bool {
-        self.process == process && self.left_bytes >= count.min(RESEED_BYTES)
+    fn can_serve(&self, pid: u32, count: usize) -> bool {
+        self.pid == pid && self.bytes_until_reseed >= count.min(RESEED_BYTES)
     }
 
     fn fill(&mut self, bytes: &mut [u8]) {
         self.generator.fill_bytes(bytes);
-        self.left_bytes = self.left_bytes.saturating_sub(bytes.len());
+        self.bytes_until_reseed = self.bytes_until_reseed.saturating_sub(bytes.len());
     }
 }
 
@@ -215,17 +215,20 @@ mod tests {
 
     #[test]
     fn a_source_of_another_process_gets_another_stream() {
-        let mine = Stream::seeded();
-        assert!(mine.serves(std::process::id(), 16));
-        assert!(!mine.serves(std::process::id() + 1, 16));
+        let stream = RandomStream::seeded();
+        assert!(stream.can_serve(std::process::id(), 16));
+        assert!(!stream.can_serve(std::process::id() + 1, 16));
     }
 
     #[test]
     fn a_stream_is_seeded_again_when_used_up() {
-        let mut stream = Stream::seeded();
+        let mut stream = RandomStream::seeded();
         stream.fill(&mut vec![0; RESEED_BYTES - 8]);
-        assert!(!stream.serves(stream.process, 16));
-        assert!(Stream::seeded().serves(stream.process, 10 * RESEED_BYTES), "no endless reseeding");
+        assert!(!stream.can_serve(stream.pid, 16));
+        assert!(
+            RandomStream::seeded().can_serve(stream.pid, 10 * RESEED_BYTES),
+            "no endless reseeding"
+        );
     }
 
     #[test]

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::thread::{Scope, ScopedJoinHandle};
 
-use super::threads::{RealThreads, Threads};
-use super::{Background, Clock, Host, Random};
+use super::threads::{RealThreads, ThreadSpawner};
+use super::{BackgroundMode, Clock, Host, Random};
 use crate::disk::Vfs;
 use crate::host::sync::Mutex;
 use crate::host::sync::thread::JoinHandle;
@@ -21,14 +21,14 @@ impl Host {
             vfs,
             clock: Arc::new(clock),
             random: Arc::new(SimRandom::new(seed)),
-            background: Background::Manual,
+            background: BackgroundMode::Manual,
             threads: Arc::new(RealThreads),
         }
     }
 }
 
 #[derive(Debug)]
-struct Times {
+struct ClockState {
     /// The time since the Unix epoch. A test can move it in both directions.
     wall_us: AtomicI64,
     /// The monotonic time, which does not advance during a simulated sleep.
@@ -39,12 +39,13 @@ struct Times {
 
 /// A clock that only moves when a test moves it. Clones share their time.
 #[derive(Clone, Debug)]
-pub struct SimClock(Arc<Times>);
+pub struct SimClock(Arc<ClockState>);
 
 impl SimClock {
     /// A clock that shows `wall_us` microseconds since the Unix epoch, and zero monotonic time.
     pub fn new(wall_us: i64) -> Self {
-        let times = Times { wall_us: wall_us.into(), monotonic_us: 0.into(), asleep_us: 0.into() };
+        let times =
+            ClockState { wall_us: wall_us.into(), monotonic_us: 0.into(), asleep_us: 0.into() };
         SimClock(Arc::new(times))
     }
 
@@ -54,8 +55,8 @@ impl SimClock {
     }
 
     /// Moves only the wall clock, forwards or backwards.
-    pub fn advance_wall_us(&self, by_us: i64) {
-        self.0.wall_us.fetch_add(by_us, Ordering::SeqCst);
+    pub fn advance_wall_us(&self, delta_us: i64) {
+        self.0.wall_us.fetch_add(delta_us, Ordering::SeqCst);
     }
 
     /// Sets only the monotonic clock. An earlier time than now is ignored.
@@ -64,20 +65,20 @@ impl SimClock {
     }
 
     /// Moves only the monotonic clock.
-    pub fn advance_monotonic_us(&self, by_us: u64) {
-        self.0.monotonic_us.fetch_add(by_us, Ordering::SeqCst);
+    pub fn advance_monotonic_us(&self, delta_us: u64) {
+        self.0.monotonic_us.fetch_add(delta_us, Ordering::SeqCst);
     }
 
     /// Moves both clocks.
-    pub fn advance_us(&self, by_us: u64) {
-        self.advance_monotonic_us(by_us);
-        self.advance_wall_us(i64::try_from(by_us).unwrap_or(i64::MAX));
+    pub fn advance_us(&self, delta_us: u64) {
+        self.advance_monotonic_us(delta_us);
+        self.advance_wall_us(i64::try_from(delta_us).unwrap_or(i64::MAX));
     }
 
     /// Simulates a machine that sleeps: the monotonic clock stops, and the wall clock continues.
-    pub fn sleep_us(&self, by_us: u64) {
-        self.0.asleep_us.fetch_add(by_us, Ordering::SeqCst);
-        self.advance_wall_us(i64::try_from(by_us).unwrap_or(i64::MAX));
+    pub fn sleep_us(&self, delta_us: u64) {
+        self.0.asleep_us.fetch_add(delta_us, Ordering::SeqCst);
+        self.advance_wall_us(i64::try_from(delta_us).unwrap_or(i64::MAX));
     }
 }
 
@@ -106,19 +107,19 @@ impl Clock for SimClock {
 /// The generator SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators",
 /// OOPSLA 2014). For simulations only.
 #[derive(Clone, Debug)]
-pub struct Dice {
+pub struct SeededRng {
     /// The seed plus one fixed increment for each number that was drawn.
     state: u64,
 }
 
-impl Dice {
+impl SeededRng {
     /// The stream of `seed`.
     pub fn new(seed: u64) -> Self {
-        Dice { state: seed }
+        SeededRng { state: seed }
     }
 
     /// The next 64 bits.
-    pub fn bits(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.state;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -128,30 +129,30 @@ impl Dice {
 
     /// A number below `bound`; zero if `bound` is zero. Its bias is below `bound / 2^64`.
     pub fn below(&mut self, bound: u64) -> u64 {
-        ((u128::from(self.bits()) * u128::from(bound)) >> 64) as u64
+        ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
     /// True `count` times out of `total`, on average.
-    pub fn chance(&mut self, count: u64, of: u64) -> bool {
-        self.below(of) < count
+    pub fn chance(&mut self, count: u64, total: u64) -> bool {
+        self.below(total) < count
     }
 
     /// Fills `bytes`.
     pub fn fill(&mut self, bytes: &mut [u8]) {
         for chunk in bytes.chunks_mut(8) {
-            chunk.copy_from_slice(&self.bits().to_le_bytes()[..chunk.len()]);
+            chunk.copy_from_slice(&self.next_u64().to_le_bytes()[..chunk.len()]);
         }
     }
 }
 
 /// Random bytes that depend on a seed and the order of the calls. Clones share the stream.
 #[derive(Clone, Debug)]
-pub struct SimRandom(Arc<Mutex<Dice>>);
+pub struct SimRandom(Arc<Mutex<SeededRng>>);
 
 impl SimRandom {
     /// The stream of `seed`.
     pub fn new(seed: u64) -> Self {
-        SimRandom(Arc::new(Mutex::new(Dice::new(seed))))
+        SimRandom(Arc::new(Mutex::new(SeededRng::new(seed))))
     }
 }
 
@@ -172,13 +173,14 @@ impl LimitedThreads {
     }
 
     fn take_one(&self) -> io::Result<()> {
-        let taken =
-            self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+        let taken = self
+            .0
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |remaining| remaining.checked_sub(1));
         taken.map(drop).map_err(|_| io::ErrorKind::WouldBlock.into())
     }
 }
 
-impl Threads for LimitedThreads {
+impl ThreadSpawner for LimitedThreads {
     fn start(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
         self.take_one()?;
         RealThreads.start(name, body)
@@ -235,8 +237,8 @@ mod tests {
 
     #[test]
     fn numbers_stay_below_their_bound() {
-        let mut dice = Dice::new(3);
-        assert!((0..1000).all(|_| dice.below(7) < 7));
-        assert_eq!(dice.below(0), 0);
+        let mut rng = SeededRng::new(3);
+        assert!((0..1000).all(|_| rng.below(7) < 7));
+        assert_eq!(rng.below(0), 0);
     }
 }

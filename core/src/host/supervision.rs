@@ -8,14 +8,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::error::Result;
-use crate::host::quick::{self, QUICK_BYTES_MAX};
+use crate::host::non_blocking::{self, NON_BLOCKING_BYTES_MAX};
 
 /// Steps between two calls of [`Supervisor::check`]. A step reads a record or an index entry.
-const STEPS: u32 = 64;
+const STEPS_PER_CHECK: u32 = 64;
 /// Converting a document of this size takes about a millisecond.
-const LONG_BYTES: usize = 128 << 10;
+const SLOW_CONVERSION_BYTES: usize = 128 << 10;
 /// An operation with more memory than this needs a permit, see [`MemoryReservation`].
-const LARGE_BYTES: u64 = 8 << 20;
+const MEMORY_PERMIT_BYTES: u64 = 8 << 20;
 
 /// Supervises the operation on the current thread.
 pub trait Supervisor {
@@ -32,24 +32,24 @@ pub trait Supervisor {
         Ok(())
     }
     /// Called before the thread waits for something. Other operations can use the processor meanwhile.
-    fn rest(&self);
+    fn release_cpu(&self);
     /// Waits for a permit to use much memory. It is returned when all clones are dropped.
-    fn take_memory(&self) -> Result<MemoryPermit>;
+    fn acquire_memory(&self) -> Result<MemoryPermit>;
     /// The tenant whose share the operation uses, if it has one.
     fn tenant(&self) -> Option<Arc<str>> {
         None
     }
     /// Returns a permit for a further thread of the operation, if a processor is idle and the tenant's share allows
     /// it. Does not block.
-    fn spare_turn(&self) -> Option<Box<dyn SpareTurn>> {
+    fn try_helper_permit(&self) -> Option<Box<dyn HelperPermit>> {
         None
     }
 }
 
 /// Lets a further thread work for an operation, until it is dropped.
-pub trait SpareTurn: Send {
+pub trait HelperPermit: Send {
     /// Whether another operation needs the permit or the processor.
-    fn is_wanted(&self) -> bool;
+    fn is_contended(&self) -> bool;
     /// See [`Supervisor::check_caller`].
     fn check_caller(&self) -> Result<()>;
 }
@@ -66,44 +66,44 @@ thread_local! {
 }
 
 /// Calls `run` with `supervisor` as the supervisor of this thread.
-pub fn under<T>(supervisor: Rc<dyn Supervisor>, act: impl FnOnce() -> T) -> T {
-    let _restored = Restored {
+pub fn with_supervisor<T>(supervisor: Rc<dyn Supervisor>, run: impl FnOnce() -> T) -> T {
+    let _guard = RestoreOnDrop {
         supervisor: SUPERVISOR.replace(Some(supervisor)),
         is_detached: IS_DETACHED.replace(false),
     };
-    act()
+    run()
 }
 
 /// Calls `run`, which has to take effect also if the caller disconnects.
-pub(crate) fn detached<T>(act: impl FnOnce() -> T) -> T {
-    let _restored = Restored { supervisor: supervisor(), is_detached: IS_DETACHED.replace(true) };
-    act()
+pub(crate) fn run_detached<T>(run: impl FnOnce() -> T) -> T {
+    let _guard = RestoreOnDrop { supervisor: supervisor(), is_detached: IS_DETACHED.replace(true) };
+    run()
 }
 
 /// Must be called for each step of a long read, and not while the thread holds locks that other callers need.
 pub fn check() -> Result<()> {
-    let done = DONE.get() + 1;
-    if done < STEPS {
-        DONE.set(done);
+    let step_count = DONE.get() + 1;
+    if step_count < STEPS_PER_CHECK {
+        DONE.set(step_count);
         return Ok(());
     }
     DONE.set(0);
-    quick::spend(QUICK_BYTES_MAX)?;
+    non_blocking::spend_budget(NON_BLOCKING_BYTES_MAX)?;
     supervisor().map_or(Ok(()), |supervisor| supervisor.check())
 }
 
 /// Like [`check`], for steps that take a millisecond or more.
 pub fn check_now() -> Result<()> {
-    quick::check()?;
+    non_blocking::check_may_block()?;
     supervisor().map_or(Ok(()), |supervisor| supervisor.check())
 }
 
 /// Must be called before a document of `bytes` bytes is parsed or converted to JSON.
 pub fn begin_conversion(bytes: usize) -> Result<()> {
-    if bytes > QUICK_BYTES_MAX {
-        quick::check()?;
+    if bytes > NON_BLOCKING_BYTES_MAX {
+        non_blocking::check_may_block()?;
     }
-    if bytes > LONG_BYTES { begin_long_work() } else { Ok(()) }
+    if bytes > SLOW_CONVERSION_BYTES { begin_long_work() } else { Ok(()) }
 }
 
 /// Must be called before work that takes long and does not call [`check`].
@@ -122,9 +122,9 @@ pub fn check_caller() -> Result<()> {
 }
 
 /// Must be called before the thread waits for a lock, another thread or a client.
-pub fn rest() {
+pub fn release_cpu() {
     if let Some(supervisor) = supervisor() {
-        supervisor.rest();
+        supervisor.release_cpu();
     }
 }
 
@@ -142,13 +142,13 @@ pub(super) fn supervisor() -> Option<Rc<dyn Supervisor>> {
 /// The memory of an operation. Only a few operations of a client can use much memory at the same time. The others wait
 /// before they use more than 8 MiB.
 #[derive(Clone, Default)]
-pub struct LargeMemory(Option<MemoryPermit>);
+pub struct MemoryReservation(Option<MemoryPermit>);
 
-impl LargeMemory {
+impl MemoryReservation {
     /// Must be called when the operation uses `bytes` in total.
     pub fn grow_to(&mut self, bytes: u64) -> Result<()> {
-        if bytes > LARGE_BYTES && self.0.is_none() {
-            let permit = supervisor().map(|supervisor| supervisor.take_memory()).transpose()?;
+        if bytes > MEMORY_PERMIT_BYTES && self.0.is_none() {
+            let permit = supervisor().map(|supervisor| supervisor.acquire_memory()).transpose()?;
             // Without a supervisor there is no limit. The empty permit avoids another call.
             self.0 = Some(permit.unwrap_or_else(|| Arc::new(())));
         }
@@ -157,12 +157,12 @@ impl LargeMemory {
 }
 
 /// Sets the earlier state again, also after a panic.
-struct Restored {
+struct RestoreOnDrop {
     supervisor: Option<Rc<dyn Supervisor>>,
     is_detached: bool,
 }
 
-impl Drop for Restored {
+impl Drop for RestoreOnDrop {
     fn drop(&mut self) {
         SUPERVISOR.set(self.supervisor.take());
         IS_DETACHED.set(self.is_detached);
@@ -177,18 +177,18 @@ mod tests {
 
     /// Allows `checks_left` checks, and counts permits for memory.
     #[derive(Default)]
-    struct Counting {
-        left: Cell<u32>,
+    struct CountingSupervisor {
+        checks_left: Cell<u32>,
         /// Number of parts that may be written.
-        parts: Cell<u32>,
+        parts_left: Cell<u32>,
         permits: Cell<u32>,
-        has_left: bool,
+        is_disconnected: bool,
     }
 
-    impl Supervisor for Counting {
+    impl Supervisor for CountingSupervisor {
         fn check(&self) -> Result<()> {
-            let left = self.left.get().checked_sub(1);
-            self.left.set(left.ok_or_else(|| Error::new(Code::Unavailable, "gone"))?);
+            let remaining = self.checks_left.get().checked_sub(1);
+            self.checks_left.set(remaining.ok_or_else(|| Error::new(Code::Unavailable, "gone"))?);
             Ok(())
         }
 
@@ -197,18 +197,19 @@ mod tests {
         }
 
         fn check_rights(&self) -> Result<()> {
-            let left = self.parts.get().checked_sub(1);
-            self.parts.set(left.ok_or_else(|| Error::new(Code::Unauthenticated, "revoked"))?);
+            let remaining = self.parts_left.get().checked_sub(1);
+            self.parts_left
+                .set(remaining.ok_or_else(|| Error::new(Code::Unauthenticated, "revoked"))?);
             Ok(())
         }
 
         fn check_caller(&self) -> Result<()> {
-            if self.has_left { Err(Error::new(Code::Unavailable, "gone")) } else { Ok(()) }
+            if self.is_disconnected { Err(Error::new(Code::Unavailable, "gone")) } else { Ok(()) }
         }
 
-        fn rest(&self) {}
+        fn release_cpu(&self) {}
 
-        fn take_memory(&self) -> Result<MemoryPermit> {
+        fn acquire_memory(&self) -> Result<MemoryPermit> {
             self.permits.set(self.permits.get() + 1);
             Ok(Arc::new(()))
         }
@@ -216,20 +217,23 @@ mod tests {
 
     #[test]
     fn only_a_supervised_read_can_be_stopped_by_its_supervisor() {
-        let supervisor = Rc::new(Counting { left: Cell::new(3), ..Counting::default() });
-        let steps = || (0..10 * STEPS).take_while(|_| check().is_ok()).count() as u32;
-        let done = under(supervisor, steps);
-        assert!((3 * STEPS..=4 * STEPS).contains(&done), "{done}");
-        assert_eq!(steps(), 10 * STEPS);
+        let supervisor = Rc::new(CountingSupervisor {
+            checks_left: Cell::new(3),
+            ..CountingSupervisor::default()
+        });
+        let steps = || (0..10 * STEPS_PER_CHECK).take_while(|_| check().is_ok()).count() as u32;
+        let step_count = with_supervisor(supervisor, steps);
+        assert!((3 * STEPS_PER_CHECK..=4 * STEPS_PER_CHECK).contains(&step_count), "{step_count}");
+        assert_eq!(steps(), 10 * STEPS_PER_CHECK);
     }
 
     #[test]
     fn an_operation_needs_one_permit_for_much_memory_and_none_for_little() {
-        let supervisor = Rc::new(Counting::default());
-        under(supervisor.clone(), || {
-            let mut memory = LargeMemory::default();
+        let supervisor = Rc::new(CountingSupervisor::default());
+        with_supervisor(supervisor.clone(), || {
+            let mut memory = MemoryReservation::default();
             for (bytes, permits) in
-                [(1000, 0), (LARGE_BYTES, 0), (LARGE_BYTES + 1, 1), (1 << 40, 1)]
+                [(1000, 0), (MEMORY_PERMIT_BYTES, 0), (MEMORY_PERMIT_BYTES + 1, 1), (1 << 40, 1)]
             {
                 memory.grow_to(bytes).unwrap();
                 assert_eq!(supervisor.permits.get(), permits, "{bytes}");
@@ -249,13 +253,26 @@ mod tests {
         events.insert_many((0..1000).map(|n| doc! { "n": n })).unwrap();
         events.create_index("by_n", &["n"], Default::default()).unwrap();
         let supervised = |read: &dyn Fn() -> Result<()>| {
-            let left = Cell::new(2);
-            under(Rc::new(Counting { left, ..Counting::default() }), read).unwrap_err().code()
+            let remaining = Cell::new(2);
+            with_supervisor(
+                Rc::new(CountingSupervisor {
+                    checks_left: remaining,
+                    ..CountingSupervisor::default()
+                }),
+                read,
+            )
+            .unwrap_err()
+            .code()
         };
-        let none = || doc! { "n": { "$gte": 0 }, "other": 1 };
-        let find = || events.find(none())?.iter()?.try_for_each(|one| one.map(drop));
-        let sort =
-            || events.find(none())?.sort("-other")?.iter()?.try_for_each(|one| one.map(drop));
+        let unmatched_filter = || doc! { "n": { "$gte": 0 }, "other": 1 };
+        let find = || events.find(unmatched_filter())?.iter()?.try_for_each(|one| one.map(drop));
+        let sort = || {
+            events
+                .find(unmatched_filter())?
+                .sort("-other")?
+                .iter()?
+                .try_for_each(|one| one.map(drop))
+        };
         let count = || events.find(doc! { "n": { "$gte": 0 } })?.count().map(drop);
         let scan = || events.scan(..).iter()?.try_for_each(|one| one.map(drop));
         let changes = || events.changes(None, None)?.try_for_each(|one| one.map(drop));
@@ -265,7 +282,7 @@ mod tests {
             read().unwrap();
         }
         let verify = || db.verify(&Default::default(), &|_, _| {});
-        let report = under(Rc::new(Counting::default()), verify).unwrap();
+        let report = with_supervisor(Rc::new(CountingSupervisor::default()), verify).unwrap();
         assert!(report.interrupted.is_some(), "{report:?}");
     }
 
@@ -273,11 +290,15 @@ mod tests {
     fn an_operation_whose_caller_has_left_changes_nothing() {
         let (db, _dir) = open();
         let events = db.create_collection("events", Default::default()).unwrap();
-        let supervisor = Rc::new(Counting { has_left: true, ..Counting::default() });
+        let supervisor =
+            Rc::new(CountingSupervisor { is_disconnected: true, ..CountingSupervisor::default() });
         let hold = || events.hold("audit", &[], None);
-        assert_eq!(under(supervisor.clone(), hold).unwrap_err().code(), Code::Unavailable);
+        assert_eq!(
+            with_supervisor(supervisor.clone(), hold).unwrap_err().code(),
+            Code::Unavailable
+        );
         assert!(events.holds().unwrap().is_empty());
-        under(supervisor, || detached(hold)).unwrap();
+        with_supervisor(supervisor, || run_detached(hold)).unwrap();
     }
 
     #[test]
@@ -285,12 +306,16 @@ mod tests {
         let (db, _dir) = open();
         let events = db.create_collection("events", Default::default()).unwrap();
         let insert = |items: usize| {
-            let parts = Cell::new(2);
+            let parts_left = Cell::new(2);
             let options = InsertMany { batch: 10, ..InsertMany::default() };
             let items = (0..items).map(|n| doc! { "n": n as i64 });
-            let supervisor = Counting { parts, left: Cell::new(u32::MAX), ..Default::default() };
+            let supervisor = CountingSupervisor {
+                parts_left,
+                checks_left: Cell::new(u32::MAX),
+                ..Default::default()
+            };
             let insert = || events.insert_many_with(items, options, &mut |_, _| {});
-            under(Rc::new(supervisor), insert)
+            with_supervisor(Rc::new(supervisor), insert)
         };
         let error = insert(100).unwrap_err();
         assert_eq!(error.code(), Code::Unauthenticated);

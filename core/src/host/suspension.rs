@@ -24,14 +24,14 @@ use crate::error::{Code, Error, Result};
 
 thread_local! {
     /// The call that the thread runs.
-    static CALL: RefCell<Option<Arc<Resumable>>> = const { RefCell::new(None) };
+    static CALL: RefCell<Option<Arc<ResumableCall>>> = const { RefCell::new(None) };
     /// Whether the thread is inside an operation that can run again.
     static IS_REPEATABLE: Cell<bool> = const { Cell::new(false) };
 }
 
 /// How long a call may block its thread until a server responds. After that, it waits without a thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
+pub enum BlockingLimit {
     /// The thread runs an event loop.
     None,
     /// The thread also runs cooperative tasks, such as greenlets.
@@ -41,74 +41,77 @@ pub enum Patience {
 }
 
 /// A call that can wait without a thread.
-pub struct Resumable {
+pub struct ResumableCall {
     /// Schedules the next run. It runs on the thread that ends the wait or cancels the call.
     wake: Box<dyn Fn() + Send + Sync>,
     /// How long a run may block its thread for the response of a server.
-    patience: Patience,
+    blocking_limit: BlockingLimit,
     /// Set by `cancel` from any thread, and never cleared. `stop_flag` shares it with long
     /// operations.
     is_cancelled: Arc<AtomicBool>,
     /// Written by the thread that runs the call. Each run can have another thread.
-    state: Mutex<State>,
+    state: Mutex<WaitState>,
 }
 
 /// The wait of a call, guarded by `ResumableCall::state`.
 #[derive(Default)]
-struct State {
+struct WaitState {
     /// True from the beginning of a wait until the end of the run.
     is_suspended: bool,
     /// Whether the call has waited in an earlier run.
     is_resumed: bool,
     /// How long the wait may last.
-    limit: Option<Duration>,
+    timeout: Option<Duration>,
     /// The values that an operation has saved for its next run.
-    kept: Vec<Box<dyn Any + Send>>,
+    stashed: Vec<Box<dyn Any + Send>>,
 }
 
-impl fmt::Debug for Resumable {
+impl fmt::Debug for ResumableCall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Resumable").finish_non_exhaustive()
     }
 }
 
-impl Resumable {
+impl ResumableCall {
     /// Creates a call. `wake` is called when the call has to run again. It can be called at any time, even before
     /// [`ResumableCall::run`] has returned, and while mutexes of the engine are held. So it must neither block nor run
     /// the call itself.
     pub fn new(wake: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
-        Resumable::with_patience(Patience::Short, wake)
+        ResumableCall::with_blocking_limit(BlockingLimit::Short, wake)
     }
 
     /// Like [`ResumableCall::new`], which has [`BlockingLimit::Short`].
-    pub fn with_patience(patience: Patience, wake: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
+    pub fn with_blocking_limit(
+        blocking_limit: BlockingLimit,
+        wake: impl Fn() + Send + Sync + 'static,
+    ) -> Arc<Self> {
         let wake = Box::new(wake);
         let is_cancelled = Arc::default();
-        Arc::new(Resumable { wake, patience, is_cancelled, state: Mutex::default() })
+        Arc::new(ResumableCall { wake, blocking_limit, is_cancelled, state: Mutex::default() })
     }
 
     /// How long the call may block its thread until a server responds.
-    pub fn patience(&self) -> Patience {
-        self.patience
+    pub fn blocking_limit(&self) -> BlockingLimit {
+        self.blocking_limit
     }
 
     /// Runs the call from its beginning. Returns `None` if it waits.
-    pub fn run<T>(self: &Arc<Self>, act: impl FnOnce() -> T) -> Option<T> {
-        let entered = self.enter();
-        let done = act();
-        entered.leave().then_some(done)
+    pub fn run<T>(self: &Arc<Self>, body: impl FnOnce() -> T) -> Option<T> {
+        let guard = self.enter();
+        let result = body();
+        guard.leave().then_some(result)
     }
 
     /// Marks the thread as running the call, until the returned value is dropped. For callers that cannot pass a
     /// function to [`ResumableCall::run`].
-    pub fn enter(self: &Arc<Self>) -> Entered {
-        Entered { call: self.clone(), _before: Before::replace(Some(self.clone())) }
+    pub fn enter(self: &Arc<Self>) -> CallGuard {
+        CallGuard { call: self.clone(), _saved: SavedThreadState::replace(Some(self.clone())) }
     }
 
     /// How long the call may wait, from the end of its last run. It must run again after this time, even without
     /// `wake`.
-    pub fn limit(&self) -> Option<Duration> {
-        self.state.lock().limit
+    pub fn wait_timeout(&self) -> Option<Duration> {
+        self.state.lock().timeout
     }
 
     /// Ends the wait of the call, now or when it begins. The next run then fails.
@@ -133,21 +136,21 @@ impl Resumable {
     }
 
     /// Begins a wait of at most `timeout`. The operation returns this error immediately.
-    pub(crate) fn suspend(&self, limit: Option<Duration>) -> Error {
+    pub(crate) fn suspend(&self, timeout: Option<Duration>) -> Error {
         let mut state = self.state.lock();
         state.is_suspended = true;
-        state.limit = limit;
+        state.timeout = timeout;
         Error::new(Code::Internal, "the call waits without a thread, and has to run again")
     }
 }
 
 /// A run of a call on this thread.
-pub struct Entered {
-    call: Arc<Resumable>,
-    _before: Before,
+pub struct CallGuard {
+    call: Arc<ResumableCall>,
+    _saved: SavedThreadState,
 }
 
-impl Entered {
+impl CallGuard {
     /// Ends the run. Returns whether the call has ended; otherwise it waits.
     pub fn leave(self) -> bool {
         let mut state = self.call.state.lock();
@@ -156,58 +159,58 @@ impl Entered {
             return false;
         }
         // An operation that failed before its wait has not taken this. Dropping it can wake other calls.
-        let kept = std::mem::take(&mut state.kept);
+        let stashed = std::mem::take(&mut state.stashed);
         drop(state);
-        drop(kept);
+        drop(stashed);
         true
     }
 }
 
 /// The earlier state of the thread. Dropping it restores this state, also after a panic.
-struct Before {
-    call: Option<Arc<Resumable>>,
+struct SavedThreadState {
+    call: Option<Arc<ResumableCall>>,
     is_repeatable: bool,
     /// It belongs to this thread.
     _thread: PhantomData<*const ()>,
 }
 
-impl Before {
-    fn replace(call: Option<Arc<Resumable>>) -> Before {
-        let call = CALL.with(|own| own.replace(call));
-        let is_repeatable = IS_REPEATABLE.with(|is| is.replace(false));
-        Before { call, is_repeatable, _thread: PhantomData }
+impl SavedThreadState {
+    fn replace(call: Option<Arc<ResumableCall>>) -> SavedThreadState {
+        let call = CALL.with(|current| current.replace(call));
+        let is_repeatable = IS_REPEATABLE.with(|flag| flag.replace(false));
+        SavedThreadState { call, is_repeatable, _thread: PhantomData }
     }
 }
 
-impl Drop for Before {
+impl Drop for SavedThreadState {
     fn drop(&mut self) {
-        let before = self.call.take();
-        drop(CALL.with(|call| call.replace(before)));
-        IS_REPEATABLE.with(|is| is.set(self.is_repeatable));
+        let previous = self.call.take();
+        drop(CALL.with(|call| call.replace(previous)));
+        IS_REPEATABLE.with(|flag| flag.set(self.is_repeatable));
     }
 }
 
 /// Runs an operation that can run again after any of its waits.
-pub(crate) fn repeatable<T>(act: impl FnOnce() -> T) -> T {
+pub(crate) fn repeatable<T>(body: impl FnOnce() -> T) -> T {
     struct Restore(bool);
     impl Drop for Restore {
         fn drop(&mut self) {
-            IS_REPEATABLE.with(|is| is.set(self.0));
+            IS_REPEATABLE.with(|flag| flag.set(self.0));
         }
     }
-    let _restore = Restore(IS_REPEATABLE.with(|is| is.replace(true)));
-    act()
+    let _restore = Restore(IS_REPEATABLE.with(|flag| flag.replace(true)));
+    body()
 }
 
 /// Runs code that must not run again, inside a call that otherwise could. Its waits block the thread.
-pub fn blocking<T>(act: impl FnOnce() -> T) -> T {
-    let _before = Before::replace(None);
-    act()
+pub fn blocking<T>(body: impl FnOnce() -> T) -> T {
+    let _saved = SavedThreadState::replace(None);
+    body()
 }
 
 /// The call of this thread, if it can wait without a thread here.
 #[inline]
-pub(crate) fn here() -> Option<Arc<Resumable>> {
+pub(crate) fn current_call() -> Option<Arc<ResumableCall>> {
     if IS_REPEATABLE.with(Cell::get) { CALL.with(|call| call.borrow().clone()) } else { None }
 }
 
@@ -219,7 +222,7 @@ pub fn stop_flag() -> Arc<AtomicBool> {
 
 /// Fails if the caller has cancelled the call of this thread, or has disconnected. A write checks this when it holds
 /// its locks. So it either has no effect, or later writes of its keys wait for it.
-pub(crate) fn check_wanted() -> Result<()> {
+pub(crate) fn check_not_cancelled() -> Result<()> {
     if CALL.with(|call| call.borrow().as_ref().is_some_and(|call| call.is_cancelled())) {
         return Err(Error::new(Code::Timeout, "the call was cancelled, and has written nothing"));
     }
@@ -233,36 +236,36 @@ pub(crate) fn can_be_cancelled() -> bool {
 
 /// Whether the call of this thread waits without a thread. Its error is not the result of the operation.
 pub(crate) fn is_suspended() -> bool {
-    here().is_some_and(|call| call.state.lock().is_suspended)
+    current_call().is_some_and(|call| call.state.lock().is_suspended)
 }
 
 /// Whether the caller of this thread's call no longer waits for it.
 pub(crate) fn is_cancelled() -> bool {
-    here().is_some_and(|call| call.is_cancelled())
+    current_call().is_some_and(|call| call.is_cancelled())
 }
 
 /// Whether the call of this thread continues after a wait, so that its beginning is not the beginning of an operation.
 #[inline]
 pub(crate) fn is_resumed() -> bool {
-    here().is_some_and(|call| call.is_resumed())
+    current_call().is_some_and(|call| call.is_resumed())
 }
 
 /// Suspends the call of this thread for `time`.
 pub(crate) fn sleep(time: Duration) -> Result<()> {
-    repeatable(here).map_or(Ok(()), |call| Err(call.suspend(Some(time))))
+    repeatable(current_call).map_or(Ok(()), |call| Err(call.suspend(Some(time))))
 }
 
 /// Keeps a value for the next run of the call of this thread, which is suspended.
-pub(crate) fn keep<T: Send + 'static>(value: T) {
-    if let Some(call) = here() {
-        call.state.lock().kept.push(Box::new(value));
+pub(crate) fn stash<T: Send + 'static>(value: T) {
+    if let Some(call) = current_call() {
+        call.state.lock().stashed.push(Box::new(value));
     }
 }
 
 /// Takes the value of this type that the last run has kept.
-pub(crate) fn take<T: Send + 'static>() -> Option<T> {
-    let call = here()?;
+pub(crate) fn take_stashed<T: Send + 'static>() -> Option<T> {
+    let call = current_call()?;
     let mut state = call.state.lock();
-    let at = state.kept.iter().position(|kept| kept.is::<T>())?;
-    state.kept.swap_remove(at).downcast().ok().map(|value| *value)
+    let index = state.stashed.iter().position(|stashed| stashed.is::<T>())?;
+    state.stashed.swap_remove(index).downcast().ok().map(|value| *value)
 }

@@ -9,7 +9,7 @@ use super::sync::thread::{self, JoinHandle};
 use crate::error::{Code, Error};
 
 /// Starts threads.
-pub trait Threads: Send + Sync + Debug {
+pub trait ThreadSpawner: Send + Sync + Debug {
     /// Runs `body` on a new thread of that name. The error is the system's.
     fn start(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>>;
 
@@ -26,12 +26,12 @@ pub trait Threads: Send + Sync + Debug {
     /// The number of threads of this process that can run at the same time.
     fn processors(&self) -> usize {
         // Finding the number takes several reads of files. A lock around it could stay held in the child of a `fork`.
-        static KNOWN: AtomicUsize = AtomicUsize::new(0);
-        if KNOWN.load(Ordering::Relaxed) == 0 {
+        static CACHED_COUNT: AtomicUsize = AtomicUsize::new(0);
+        if CACHED_COUNT.load(Ordering::Relaxed) == 0 {
             let count = std::thread::available_parallelism().map_or(1, usize::from);
-            KNOWN.store(count, Ordering::Relaxed);
+            CACHED_COUNT.store(count, Ordering::Relaxed);
         }
-        KNOWN.load(Ordering::Relaxed)
+        CACHED_COUNT.load(Ordering::Relaxed)
     }
 }
 
@@ -39,14 +39,14 @@ pub trait Threads: Send + Sync + Debug {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealThreads;
 
-impl Threads for RealThreads {
+impl ThreadSpawner for RealThreads {
     fn start(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
         thread::Builder::new().name(name.to_owned()).spawn(body)
     }
 }
 
 /// The error of a call that needs the thread `name`, which the system refused to start.
-pub fn not_started(name: &str, cause: &io::Error) -> Error {
+pub fn spawn_error(name: &str, cause: &io::Error) -> Error {
     Error::new(
         Code::Unavailable,
         format!(

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use crate::api::Db;
 use crate::database::stats::CollectionStats;
-use crate::shard::operations::Counted;
-use crate::shard::state::View;
+use crate::shard::metrics::CountedOp;
+use crate::shard::state::CollectionView;
 use crate::sorting::ColdSort;
 
 /// The name for the sum of the smaller collections. No collection can have it.
@@ -24,10 +24,10 @@ pub fn largest_collections(databases: &[Db], count_max: usize) -> Vec<Collection
             .filter_map(|(name, id)| Some((name, (db, state.collections.get(id)?))));
         by_name.extend(live);
     }
-    let mut views: Vec<(&Db, &View)> = by_name.into_values().collect();
+    let mut views: Vec<(&Db, &CollectionView)> = by_name.into_values().collect();
     views.cold_sort_by_key(|(_, view)| Reverse(view.records));
-    let own = count_max.min(views.len());
-    let (largest, others) = views.split_at(own);
+    let named_count = count_max.min(views.len());
+    let (largest, others) = views.split_at(named_count);
     // Skips collections that were dropped in the meantime.
     let mut stats: Vec<CollectionStats> = largest
         .iter()
@@ -36,15 +36,15 @@ pub fn largest_collections(databases: &[Db], count_max: usize) -> Vec<Collection
     if !others.is_empty() {
         stats.push(others.iter().fold(
             CollectionStats { collection: OTHERS.to_owned(), ..Default::default() },
-            |sum, (_, view)| add(sum, view),
+            |sum, (_, view)| add_stats(sum, view),
         ));
     }
     stats
 }
 
 /// Adds the statistics of a collection that are known without reading files.
-fn add(mut sum: CollectionStats, view: &View) -> CollectionStats {
-    let (accepted, rejected) = view.collection.operations.validation();
+fn add_stats(mut sum: CollectionStats, view: &CollectionView) -> CollectionStats {
+    let (accepted, rejected) = view.collection.operations.validation_counts();
     sum.keys += view.keys;
     sum.records += view.records;
     sum.document_bytes += view.body_bytes;
@@ -55,11 +55,11 @@ fn add(mut sum: CollectionStats, view: &View) -> CollectionStats {
     }
     sum.validation_accepted += accepted;
     sum.validation_rejected += rejected;
-    for operation in Counted::ALL {
-        let all = sum.operations.entry(operation.as_str().to_owned()).or_default();
-        let own = view.collection.operations.of(operation);
-        all.count += own.count;
-        all.total_us += own.total_us;
+    for operation in CountedOp::ALL {
+        let total = sum.operations.entry(operation.as_str().to_owned()).or_default();
+        let counters = view.collection.operations.stats(operation);
+        total.count += counters.count;
+        total.total_us += counters.total_us;
     }
     sum
 }

@@ -9,11 +9,13 @@
 mod metrics;
 #[cfg(all(feature = "cluster", feature = "client"))]
 pub mod node;
-mod sampling;
+mod sampled_verification;
 
 pub use blockdb_verifier::text;
 pub use metrics::largest_collections;
-pub use sampling::{OldestCheck, Passes, Sample, Sampling};
+pub use sampled_verification::{
+    OldestVerification, SampleVerifier, VerificationPasses, VerifiedSample,
+};
 
 pub use crate::access::protections::record_protections;
 pub use crate::collection::CollectionId;
@@ -21,105 +23,113 @@ pub use crate::database::Database;
 pub use crate::database::hosted::snapshot::CollectionSnapshot;
 pub use crate::database::hosted::{CommitSignal, FolderVersion, HostedStatus};
 pub use crate::database::memory::{IN_MEMORY, is_in_memory};
-pub use crate::database::opening::{clock_doubt, span, times_apart};
-pub use crate::disk::damage::Damage;
-pub use crate::erasure::removals::removals_of;
-pub use crate::shard::entry::signed::Signed;
-pub use crate::shard::erasure::unremoved::WaitingRemovals;
-pub use crate::shard::operations::EffortStats;
-pub use crate::shard::repair::rebuild::Lost;
+pub use crate::database::recovery_report::{
+    clock_jump_warning, clock_skew_warning, format_duration,
+};
+pub use crate::disk::damage::DamagedFile;
+pub use crate::erasure::removals::summarize_removals;
+pub use crate::shard::entry::signed::TreeHead;
+pub use crate::shard::erasure::pending_removals::WaitingRemovals;
+pub use crate::shard::metrics::EffortStats;
+pub use crate::shard::repair::rebuild::LostLeaves;
 
 /// Tokens, roles, tenants and the audit log.
 pub mod access {
     pub use crate::access::{
-        AUDIT_NAME, AccessRequest, Answer, AuditLog, BUILT_IN, Event, Grant, Guard, Needs,
-        NewTenant, NewToken, Outcome, Part, Pattern, Permission, Principal, Registry, RoleInfo,
-        Room, Table, Tenant, TenantInfo, TokenInfo, Usage, ensure_administrator, is_token,
+        AUDIT_NAME, AccessGuard, AccessRegistry, AccessRequest, AccessResponse, AccessTable,
+        AuditEvent, AuditLog, AuditOutcome, AuditTarget, BUILT_IN_ROLES, Grant, Needs, NewTenant,
+        NewToken, Pattern, Permission, Principal, RoleInfo, Tenant, TenantInfo, TenantQuota,
+        TenantUsage, TokenInfo, ensure_administrator, is_token,
     };
 }
 
 /// Backups and archives in buckets, their schedule, and the copy that a monitor keeps.
 pub mod backups {
-    pub use crate::archive::{ObjectStore, Place, SETTINGS_FILE, Stores, is_object, test_store};
-    pub use crate::backup::direct::{Attempt, Bucket, Head, Sent};
-    pub use crate::backup::mirror::{CopiedLog, Kept, Mirror};
+    pub use crate::archive::{
+        ArchiveStore, ObjectStore, ObjectStoreFactory, SETTINGS_FILE, check_capabilities, is_object,
+    };
+    pub use crate::backup::direct::{BackupAttempt, BackupBucket, BackupHead, UploadedBackup};
+    pub use crate::backup::lineage::{behind_original_error, taken_over_error};
+    pub use crate::backup::mirror::{BackupMirror, CopiedLog, DeferredRemovals};
     pub use crate::backup::partial::group_names;
     pub use crate::backup::schedule::BackupSchedule;
-    pub use crate::backup::scrub::{ScrubCursor, ScrubSlice, Scrubbed, Scrubber};
-    pub use crate::backup::succession::{behind_original, taken_over};
-    pub use crate::maps::audit::Finding;
+    pub use crate::backup::scrub::{ScrubCursor, ScrubOutcome, ScrubSlice, Scrubber};
+    pub use crate::maps::audit::MapAuditResult;
 }
 
 /// Names, settings and schemas of collections, and the parts of queries. None of them reads a database.
 pub mod collections {
-    pub use crate::collection::descriptor::{HOLDS, Hold, ImportProfile};
+    pub use crate::collection::descriptor::{ImportProfile, LEGAL_HOLDS_FIELD, LegalHold};
+    pub use crate::collection::follower_ownership::accepts_all_documents;
     pub use crate::collection::name::{is_reserved, validate_name};
-    pub use crate::collection::owner::accepts_all;
-    pub use crate::collection::settings::{CONFIRM, Settings, parse_change};
-    pub use crate::collection::{Descriptor, SYSTEM_NAME, Status};
-    pub use crate::query::network::Network;
-    pub use crate::query::words::{Phrase, QUOTES, WORDS};
+    pub use crate::collection::settings::{CONFIRM_FLAG, CollectionSettings, parse_change};
+    pub use crate::collection::{CollectionStatus, Descriptor, SYSTEM_NAME};
+    pub use crate::query::cidr::IpNetwork;
+    pub use crate::query::words::{Phrase, QUOTES, WORDS_OPERATOR};
     pub use crate::query::{
-        Cursor, Encoded, EventTime, FieldPath, Filter, Reached, Reading, Sort, Source, Target,
-        query_hash,
+        EncodedRecord, EventTime, FieldPath, Filter, PathValues, QueryCursor, Reading,
+        RecordSource, Sort, Target, query_hash,
     };
-    pub use crate::schema::similar::is_near;
+    pub use crate::schema::similar::is_similar_name;
     pub use crate::schema::{Schema, SubjectMarks};
 }
 
 /// The checker of signed logs that serves `verify` and the monitor, and its rules for erasures, drops and restores.
 pub mod checker {
-    pub use crate::checker::{Checker, LogMemory, Resumed, SignedLog};
-    pub use crate::verify::judge::{
-        Event, Judge, Judged, ReadLeaves, Rules, Sources, Tally, Waiting, Watch, Watches,
-        judge_time, kept,
+    pub use crate::checker::{AuditState, LogChecker, ResumePosition, SignedLog};
+    pub use crate::verify::retention_audit::{
+        AuditInputs, CollectionWatch, CollectionWatches, DeferredRemoval, LogSummary, ReadLeaves,
+        RetentionAuditor, RetentionEvent, RetentionFindings, RetentionRules, deferred_removals,
+        reject_future_commitment,
     };
 }
 
 /// Serving the other processes that share a folder.
 pub mod guests {
-    pub use crate::database::guests::connections::Listener;
-    pub use crate::database::guests::{GuestServer, Participant, Proof};
+    pub use crate::database::local_clients::connections::Listener;
+    pub use crate::database::local_clients::{ChallengeResponse, LocalClientServer, ProcessKind};
 }
 
 /// The limits that hosts check before they call the engine.
 pub mod limits {
     pub use crate::limits::{
-        ANSWER_BYTES_MAX, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, COLLECTION_NAME_BYTES_MAX,
-        DECIMAL_TEXT_BYTES_MAX, DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX, ERASURE_WAIT_S_DEFAULT,
-        KEY_BYTES_MAX, MESSAGE_BYTES_MAX, NOTE_BYTES_MAX, PAGE_BYTES_MAX, PAGE_RECORDS_MAX,
-        PROPOSAL_MS_MAX, SORT_FIELDS_MAX, TRANSACTION_MS_MAX,
+        BATCH_BYTES_MAX, BATCH_RECORDS_MAX, COLLECTION_NAME_BYTES_MAX, DECIMAL_TEXT_BYTES_MAX,
+        DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX, ERASURE_WAIT_S_DEFAULT, KEY_BYTES_MAX,
+        MESSAGE_BYTES_MAX, NOTE_BYTES_MAX, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, PROPOSAL_MS_MAX,
+        RESPONSE_BYTES_MAX, SORT_FIELDS_MAX, TRANSACTION_MS_MAX,
     };
 }
 
 /// Control over the call that runs on this thread: its deadline, its share of the machine, and whether it may wait.
 pub mod supervision {
-    pub use crate::host::arrivals::gather;
-    pub use crate::host::patience::within;
-    pub use crate::host::quick::{QUICK_BYTES_MAX, QUICK_RECORDS_MAX, attempt};
-    pub use crate::host::supervision::{
-        LargeMemory, MemoryPermit, SpareTurn, Supervisor, begin_conversion, begin_long_work, check,
-        check_caller, check_now, rest, under,
+    pub use crate::host::batch_delay::wait_for_batch;
+    pub use crate::host::call_timeout::with_limit;
+    pub use crate::host::non_blocking::{
+        NON_BLOCKING_BYTES_MAX, NON_BLOCKING_RECORDS_MAX, attempt,
     };
-    pub use crate::host::suspension::{Patience, Resumable};
+    pub use crate::host::supervision::{
+        HelperPermit, MemoryPermit, MemoryReservation, Supervisor, begin_conversion,
+        begin_long_work, check, check_caller, check_now, release_cpu, with_supervisor,
+    };
+    pub use crate::host::suspension::{BlockingLimit, ResumableCall};
 }
 
 /// Files, clocks, random numbers and threads, which tests can simulate.
 pub mod system {
-    pub use crate::disk::descriptors::check_intact;
+    pub use crate::disk::closed_fds::check_intact;
     pub use crate::disk::fields::Field;
-    pub use crate::disk::found::{found, list_found, read_found};
+    pub use crate::disk::if_exists::{if_exists, list_if_exists, read_if_exists};
     pub use crate::disk::real::{RealVfs, close_inherited_locks};
-    pub use crate::disk::replace::{Readers, Replacement, replace_file};
+    pub use crate::disk::replace::{FileReaders, FileReplacement, replace_file};
     #[cfg(unix)]
-    pub use crate::disk::socket::{inherited, register};
-    pub use crate::disk::{Access, Vfs, VfsLock};
+    pub use crate::disk::socket::{register, take_inherited};
+    pub use crate::disk::{FileAccess, Vfs, VfsLock};
     pub use crate::host::backoff::Backoff;
-    pub use crate::host::command::SigningCommand;
-    pub use crate::host::keys::KeySource;
+    pub use crate::host::key_generator::KeyGenerator;
     pub use crate::host::parallel::{Pipeline, Workers};
     pub use crate::host::real::{RealClock, set_temporary_folder};
+    pub use crate::host::signing_command::SigningCommand;
     pub use crate::host::sync::Mutex;
-    pub use crate::host::threads::not_started;
-    pub use crate::host::{Background, Clock, Host, Random, Threads};
+    pub use crate::host::threads::spawn_error;
+    pub use crate::host::{BackgroundMode, Clock, Host, Random, ThreadSpawner};
 }

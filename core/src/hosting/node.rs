@@ -2,64 +2,70 @@
 
 /// Making the folder of a node, and reading it before the node starts.
 pub mod founding {
-    pub use crate::raft::membership::founding::{
-        client_address, found_together, is_continued, is_member, members, open_log, others,
+    pub use crate::raft::membership::bootstrap::{
+        bootstrap_cluster, client_address, is_member, is_superseded, members, open_log,
+        peer_client_addresses,
     };
 }
 
 /// A cluster with several groups.
 pub mod groups {
-    pub use crate::shard::state::directory::{Phase, ReplicaId, Wishes, node_of};
-    pub use crate::shard::state::is_elsewhere;
-    pub use crate::sharding::placement::replicas::{Needed, ReplicaFolder};
+    pub use crate::shard::state::directory::{MovePhase, PlacementPolicy, ReplicaId, node_of};
+    pub use crate::shard::state::is_other_group;
+    pub use crate::sharding::placement::local_replicas::{ReplicaFolder, StartPrerequisite};
     pub use crate::sharding::{
-        Healer, Hub, Lead, Links, Message, Mover, NewGroups, NodeFacts, PrefixFeed, RaftLead,
-        RecoveryErasures, RecoveryPlan, Remains, ReplicaAllocator, Settler, StartedReplica, Survey,
-        add_stats, coordinator_of, may_wait, stats_of_node,
+        ClusterSurvey, CollectionMover, GroupMessage, GroupRouter, GroupTransport, Healer,
+        InDoubtResolver, NewGroups, NodeSelfReport, OpenRaftGroup, PrefixFeed, RaftGroup,
+        RecoveryErasures, RecoveryPlan, Remains, ReplicaAllocator, StartedReplica, add_stats,
+        coordinator_of, may_wait_for_lock, stats_of_node,
     };
 }
 
 /// The members of a group: who they are, and how they join, leave and return.
 pub mod members {
-    pub use crate::raft::membership::ended::{Ended, KEEP_GROUPS};
     pub use crate::raft::membership::members::{
-        WITHOUT_MAJORITY, answers, check_removal, confirm, drain, failure, leader, member,
-        others_of, own, promote, records, remove, sources, status, transfer, voters,
+        NO_QUORUM_ADVICE, check_removal, confirm_leadership, copy_sources, drain, fatal_error,
+        is_responsive, leader, local_member, member, other_members, promote_learners_loop, records,
+        remove, status, transfer_leadership, voters,
     };
-    pub use crate::raft::membership::parting::{announce_committed, apply_committed};
-    pub use crate::raft::membership::records::{NodeRecord, Role, of_nodes};
-    pub use crate::raft::membership::returning::{Known, Probation, Returning};
-    pub use crate::raft::{Member, NodeId};
-    pub use crate::shard::environment::level::Level;
-    pub use crate::shard::member::Identity;
+    pub use crate::raft::membership::node_records::{NodeRecord, NodeRole, for_applied_members};
+    pub use crate::raft::membership::rejoin::{PeerLogReport, Rejoin, RejoinGate};
+    pub use crate::raft::membership::retirement::{KEEP_FOLDER_ADVICE, RetirementReason};
+    pub use crate::raft::membership::shutdown::{announce_committed, apply_committed};
+    pub use crate::raft::{MemberAddresses, NodeId};
+    pub use crate::shard::environment::feature_level::FeatureLevel;
+    pub use crate::shard::member::ReplicaIdentity;
 }
 
 /// Connections between nodes, and the service that answers them.
 pub mod peers {
-    pub use crate::raft::data::comparing::ends;
     pub use crate::raft::peer::{
-        Channels, ENCRYPTED, NODE_NAME, NodeCertificate, Notes, Peer, PeerService, Peers,
-        Recipient, Services, Wanted, channel, client, identity_target, read_known,
+        ENCRYPTED_HEADER, NODE_DNS_NAME, NodeCertificate, PeerChannelCache, PeerConnection,
+        PeerDispatcher, PeerNetwork, PeerService, PeerServiceState, Recipient, RestartRequest,
+        channel, client, decode_log_report, identity_target,
     };
+    pub use crate::raft::state_transfer::ledger_comparison::ledger_ends;
 }
 
 /// Running Raft for one group, and confirming its leader.
 pub mod raft {
-    pub use crate::database::leader::{CommonEnd, Leader};
-    pub use crate::raft::consensus::{GROUP, Node, Start, Timing, Waiting, config, start};
-    pub use crate::raft::leading::leases::Leases;
-    pub use crate::raft::leading::rounds::{Rounds, Support};
-    pub use crate::raft::leading::shared_round::SharedRound;
-    pub use crate::raft::{Announced, RaftLog, TypeConfig};
-    pub use crate::shard::commit::logged::during;
-    pub use crate::shard::epoch::Permit;
+    pub use crate::database::leader::{LeaderClient, SealPoint};
+    pub use crate::raft::consensus::{
+        PRIMARY_GROUP, RaftNode, RaftRuntime, RaftStartParams, RaftTiming, config, start,
+    };
+    pub use crate::raft::leader::leases::ReadLeases;
+    pub use crate::raft::leader::read_index::{ReadIndex, VoterAck};
+    pub use crate::raft::leader::shared_round::SharedRound;
+    pub use crate::raft::{AnnouncedCommit, RaftLog, TypeConfig};
+    pub use crate::shard::commit::commit_tracker::track_commits;
+    pub use crate::shard::epoch::WritePermit;
 }
 
 /// Copying all data from another node, and continuing after the loss of a majority.
 pub mod recovering {
     pub use crate::raft::MissingEntries;
-    pub use crate::raft::data::receiving::{ReceivingFolder, interrupted};
-    pub use crate::raft::membership::recovering::{
-        Newest, continue_alone, continues, newest, newest_of_groups, prepare_to_rejoin,
+    pub use crate::raft::membership::quorum_loss::{
+        RaftLogEnd, force_new_cluster, group_log_ends, log_end, prepare_to_rejoin, supersedes,
     };
+    pub use crate::raft::state_transfer::copy_receiver::{ReceivingFolder, interrupted_copy};
 }

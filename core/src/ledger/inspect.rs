@@ -4,13 +4,13 @@
 
 use bytes::Bytes;
 
+use super::files::slot_len_matches;
 use super::format::block::{BlockHead, FrameKind, FrameRef};
-use super::format::frame::{commitment_in, read_leaf, read_slot};
-use super::format::leaf::{StoredLeaf, Tally};
-use super::read::window::Window;
-use super::store::slot_fits;
-use super::tree::hashing::{LEAVES_AT_ONCE, commitments};
-use super::write::seal::add_header;
+use super::format::frame::{read_commitment, read_leaf, read_slot};
+use super::format::leaf::{LeafTotals, StoredLeaf};
+use super::read::buffered_file::FileWindow;
+use super::tree::hashing::{HASH_BATCH_LEAVES, commitments};
+use super::write::seal::count_header_leaf;
 use crate::error::{Code, Error};
 use crate::proof::Hash;
 use crate::proof::batch::LeafBatch;
@@ -20,142 +20,147 @@ use crate::proof::batch::LeafBatch;
 pub(super) struct BlockFault {
     pub offset: u64,
     pub seq: Option<u64>,
-    pub what: String,
+    pub detail: String,
 }
 
 /// The position of a readable leaf in its block, and the commitment in its leaf frame, if there is one.
-struct Entry {
-    place: usize,
+struct LeafEntry {
+    index: usize,
     commitment: Option<Hash>,
 }
 
 /// The result of reading a block.
 #[derive(Debug)]
-pub(super) struct Inspection {
+pub(super) struct BlockInspection {
     /// The readable leaves, without the header leaf. A leaf with an unreadable body has
     /// [`super::Slot::Skipped`].
     pub leaves: Vec<StoredLeaf>,
     /// Leaf hashes by position in the block; `None` for unreadable leaves.
     pub hashes: Vec<Option<Hash>>,
-    pub tally: Tally,
+    pub totals: LeafTotals,
     pub faults: Vec<BlockFault>,
 }
 
-impl Inspection {
+impl BlockInspection {
     /// All leaf hashes; `None` if one is missing.
-    pub fn whole_hashes(&self) -> Option<Vec<Hash>> {
+    pub fn all_hashes(&self) -> Option<Vec<Hash>> {
         self.hashes.iter().copied().collect()
     }
 
     /// Hashes the leaves, each with its element of `entries`. Returns the indexes of the leaves whose document does
     /// not match the commitment in the leaf frame. Such a leaf is hashed with the stored commitment.
-    fn hash_leaves(&mut self, entries: &[Entry], collection: [u8; 16]) -> Vec<usize> {
+    fn hash_leaves(&mut self, entries: &[LeafEntry], collection: [u8; 16]) -> Vec<usize> {
         let mut encoded = LeafBatch::default();
-        let mut hashes = Vec::with_capacity(LEAVES_AT_ONCE);
-        let mut differing = Vec::new();
+        let mut hashes = Vec::with_capacity(HASH_BATCH_LEAVES);
+        let mut mismatches = Vec::new();
         for (leaves, entries) in
-            self.leaves.chunks(LEAVES_AT_ONCE).zip(entries.chunks(LEAVES_AT_ONCE))
+            self.leaves.chunks(HASH_BATCH_LEAVES).zip(entries.chunks(HASH_BATCH_LEAVES))
         {
             let mut commitments = commitments(leaves);
             for (entry, commitment) in entries.iter().zip(&mut commitments) {
-                if let Some(own) = entry.commitment {
-                    let differs = commitment.replace(own).is_some_and(|computed| computed != own);
-                    differing.extend(differs.then_some(entry.place));
+                if let Some(stored) = entry.commitment {
+                    let differs =
+                        commitment.replace(stored).is_some_and(|computed| computed != stored);
+                    mismatches.extend(differs.then_some(entry.index));
                 }
             }
             for (leaf, commitment) in leaves.iter().zip(&commitments) {
                 let leaf_ref = leaf.leaf_ref(collection, commitment.unwrap_or_default());
-                self.tally.raw_bytes += encoded.push(&leaf_ref) as u64 + leaf.body_len;
+                self.totals.raw_bytes += encoded.push(&leaf_ref) as u64 + leaf.body_len;
             }
             encoded.hash_into(&mut hashes);
             for ((entry, commitment), hash) in entries.iter().zip(commitments).zip(hashes.drain(..))
             {
-                self.hashes[entry.place] = commitment.map(|_| hash);
+                self.hashes[entry.index] = commitment.map(|_| hash);
             }
         }
-        differing
+        mismatches
     }
 
-    fn fault(&mut self, offset: u64, seq: Option<u64>, error: &Error) {
+    fn add_fault(&mut self, offset: u64, seq: Option<u64>, error: &Error) {
         let offset = error.place().and_then(|(_, offset)| offset).unwrap_or(offset);
-        let what = match error.code() {
+        let detail = match error.code() {
             Code::Corrupt => error.detail().to_owned(),
             _ => error.to_string(),
         };
-        self.faults.push(BlockFault { offset, seq, what });
+        self.faults.push(BlockFault { offset, seq, detail });
     }
 }
 
 /// Reads the whole block at `offset` and hashes its content.
 pub(super) fn inspect(
-    window: &mut Window,
+    window: &mut FileWindow,
     offset: u64,
     head: &BlockHead,
     collection: [u8; 16],
-) -> Inspection {
-    let mut found = Inspection {
+) -> BlockInspection {
+    let mut inspection = BlockInspection {
         leaves: Vec::new(),
         hashes: Vec::new(),
-        tally: Tally { last_time_us: i64::MIN, ..Tally::default() },
+        totals: LeafTotals { last_time_us: i64::MIN, ..LeafTotals::default() },
         faults: Vec::new(),
     };
-    let leaves = read_leaves(window, offset, head, &mut found);
-    found.hashes = vec![None; leaves.len()];
+    let leaves = read_leaves(window, offset, head, &mut inspection);
+    inspection.hashes = vec![None; leaves.len()];
     // A verification adds the header leaf.
-    found.leaves.reserve(leaves.len() + 1);
-    let mut bodies = Bodies { window, offset, head, next: 0, held: None };
+    inspection.leaves.reserve(leaves.len() + 1);
+    let mut bodies = BodyReader { window, offset, head, next_frame: 0, current: None };
     let mut entries = Vec::with_capacity(leaves.len());
-    for (place, leaf) in leaves.into_iter().enumerate() {
+    for (leaf_index, leaf) in leaves.into_iter().enumerate() {
         let Some((mut leaf, commitment)) = leaf else { continue };
-        found.tally.add(leaf.kind, leaf.revision, leaf.time_us, leaf.body_len);
-        bodies.fill(&mut leaf, place, &mut found);
-        found.leaves.push(leaf);
-        entries.push(Entry { place, commitment });
+        inspection.totals.add(leaf.kind, leaf.revision, leaf.time_us, leaf.body_len);
+        bodies.fill(&mut leaf, leaf_index, &mut inspection);
+        inspection.leaves.push(leaf);
+        entries.push(LeafEntry { index: leaf_index, commitment });
     }
-    bodies.check_rest(&mut found);
-    for place in found.hash_leaves(&entries, collection) {
-        let frame = head.frame_of(FrameKind::Bodies, place as u64);
+    bodies.check_rest(&mut inspection);
+    for leaf_index in inspection.hash_leaves(&entries, collection) {
+        let frame = head.frame_containing(FrameKind::Bodies, leaf_index as u64);
         let error =
             Error::new(Code::Corrupt, "the document does not match the commitment in its leaf");
-        found.fault(offset + frame.offset, Some(head.first_seq() + place as u64), &error);
+        inspection.add_fault(
+            offset + frame.offset,
+            Some(head.first_seq() + leaf_index as u64),
+            &error,
+        );
     }
-    add_header(&mut found.tally, &head.header(), collection);
-    if found.faults.is_empty() && found.tally.raw_bytes != head.raw_bytes() {
+    count_header_leaf(&mut inspection.totals, &head.header(), collection);
+    if inspection.faults.is_empty() && inspection.totals.raw_bytes != head.raw_bytes() {
         let error =
             Error::new(Code::Corrupt, "the block's uncompressed size differs from its head");
-        found.fault(offset + 24, None, &error);
+        inspection.add_fault(offset + 24, None, &error);
     }
-    found
+    inspection
 }
 
 /// Reads the leaves by position, with the commitments in their frames; `None` where a frame is
 /// damaged.
 fn read_leaves(
-    window: &mut Window,
+    window: &mut FileWindow,
     offset: u64,
     head: &BlockHead,
-    found: &mut Inspection,
+    inspection: &mut BlockInspection,
 ) -> Vec<Option<(StoredLeaf, Option<Hash>)>> {
     let mut leaves = Vec::new();
     for index in 0..head.frame_count(FrameKind::Leaves) {
         let frame = head.frame(FrameKind::Leaves, index);
         let first_seq = head.first_seq() + frame.first_leaf;
-        let at = offset + frame.offset;
-        let raw = match window.frame(offset, &frame) {
+        let frame_offset = offset + frame.offset;
+        let raw = match window.read_frame(offset, &frame) {
             Ok(raw) => Some(raw),
             Err(error) => {
-                found.fault(at, Some(first_seq), &error);
+                inspection.add_fault(frame_offset, Some(first_seq), &error);
                 None
             }
         };
-        for place in 0..frame.count {
-            let seq = first_seq + place as u64;
+        for leaf_index in 0..frame.count {
+            let seq = first_seq + leaf_index as u64;
             let leaf = raw.as_ref().and_then(|raw| {
-                let leaf = read_leaf(raw, frame.count, place, seq)?;
-                Some((leaf, commitment_in(raw, frame.count, place)))
+                let leaf = read_leaf(raw, frame.count, leaf_index, seq)?;
+                Some((leaf, read_commitment(raw, frame.count, leaf_index)))
             });
             if raw.is_some() && leaf.is_none() {
-                found.fault(at, Some(seq), &malformed());
+                inspection.add_fault(frame_offset, Some(seq), &malformed_error());
             }
             leaves.push(leaf);
         }
@@ -163,61 +168,63 @@ fn read_leaves(
     leaves
 }
 
-fn malformed() -> Error {
+fn malformed_error() -> Error {
     Error::new(Code::Corrupt, "the frame's content is malformed")
 }
 
 /// Reads the body frames of a block one after the other.
-struct Bodies<'a> {
-    window: &'a mut Window,
+struct BodyReader<'a> {
+    window: &'a mut FileWindow,
     offset: u64,
     head: &'a BlockHead,
-    next: usize,
+    next_frame: usize,
     /// The frame that was read last, and its content. The content is `None` if the frame is damaged.
-    held: Option<(FrameRef, Option<Bytes>)>,
+    current: Option<(FrameRef, Option<Bytes>)>,
 }
 
-impl Bodies<'_> {
+impl BodyReader<'_> {
     /// Reads the slot at `leaf_index` of the block into `leaf`.
-    fn fill(&mut self, leaf: &mut StoredLeaf, place: usize, found: &mut Inspection) {
-        let place = place as u64;
+    fn fill(&mut self, leaf: &mut StoredLeaf, leaf_index: usize, inspection: &mut BlockInspection) {
+        let leaf_index = leaf_index as u64;
         while self
-            .held
+            .current
             .as_ref()
-            .is_none_or(|(frame, _)| place >= frame.first_leaf + frame.count as u64)
+            .is_none_or(|(frame, _)| leaf_index >= frame.first_leaf + frame.count as u64)
         {
-            if !self.advance(found) {
+            if !self.advance(inspection) {
                 return;
             }
         }
-        let Some((frame, Some(raw))) = &self.held else { return };
-        let slot = read_slot(raw, frame.count, (place - frame.first_leaf) as usize);
-        match slot.filter(|slot| slot_fits(slot, leaf.body_len)) {
+        let Some((frame, Some(raw))) = &self.current else { return };
+        let slot = read_slot(raw, frame.count, (leaf_index - frame.first_leaf) as usize);
+        match slot.filter(|slot| slot_len_matches(slot, leaf.body_len)) {
             Some(slot) => leaf.slot = slot,
-            None => found.fault(self.offset + frame.offset, Some(leaf.seq), &malformed()),
+            None => {
+                inspection.add_fault(self.offset + frame.offset, Some(leaf.seq), &malformed_error())
+            }
         }
     }
 
-    fn advance(&mut self, found: &mut Inspection) -> bool {
-        if self.next >= self.head.frame_count(FrameKind::Bodies) {
+    fn advance(&mut self, inspection: &mut BlockInspection) -> bool {
+        if self.next_frame >= self.head.frame_count(FrameKind::Bodies) {
             return false;
         }
-        let frame = self.head.frame(FrameKind::Bodies, self.next);
-        self.next += 1;
-        let raw = match self.window.frame(self.offset, &frame) {
+        let frame = self.head.frame(FrameKind::Bodies, self.next_frame);
+        self.next_frame += 1;
+        let raw = match self.window.read_frame(self.offset, &frame) {
             Ok(raw) => Some(raw),
             Err(error) => {
                 let seq = self.head.first_seq() + frame.first_leaf;
-                found.fault(self.offset + frame.offset, Some(seq), &error);
+                inspection.add_fault(self.offset + frame.offset, Some(seq), &error);
                 None
             }
         };
-        self.held = Some((frame, raw));
+        self.current = Some((frame, raw));
         true
     }
 
     /// Checks the remaining frames, which no readable leaf needed.
-    fn check_rest(&mut self, found: &mut Inspection) {
-        while self.advance(found) {}
+    fn check_rest(&mut self, inspection: &mut BlockInspection) {
+        while self.advance(inspection) {}
     }
 }

@@ -23,23 +23,23 @@
 //!   from the head, leaf hashes from leaves and documents. Exceptions make proofs fast: the hashes
 //!   above the leaves, and the commitments to long documents.
 //! - Appending never syncs. The last restart point ([`LedgerPosition`]) determines the durable end.
-//!   On open, [`Ledger::cut`] removes everything after it, and the log restores it.
+//!   On open, [`Ledger::truncate`] removes everything after it, and the log restores it.
 //! - Every byte of a segment has a checksum, which is verified before the byte is used. Tiles have
 //!   none: [`verify()`] compares them with the ledger, and a proof from a damaged tile is invalid.
 //! - Opening reads no files. An idle ledger needs a few hundred bytes of memory;
-//!   [`Ledger::release`] frees the rest.
+//!   [`Ledger::release_memory`] frees the rest.
 //!
 //! Sealing, appending and reading run concurrently. Sealing only computes. Appending publishes a
 //! new immutable view. Readers never block.
 
 mod archive;
 mod erasure;
+mod error_correction;
+mod files;
 mod format;
 mod inspect;
-mod mend;
 mod position;
 mod read;
-mod store;
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
@@ -57,29 +57,30 @@ use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::limits::LEDGER_SEGMENT_BYTES;
+use crate::lsm::bloom_filter;
 use crate::lsm::cache::{BlockCache, CacheKey};
-use crate::lsm::filter;
 use crate::proof::{BlockHeader, Hash, Positions};
 
 pub use archive::{
-    ArchivedPart, ArchivedSource, Change, Depth, Destination, Followed, OldestLocal, Reference,
-    Sending, UsedShelf, WholeObject, outdated_names,
+    ArchiveDestination, ArchivedObject, ArchivedPart, ArchivedSource, CheckDepth, MissingDocuments,
+    ObjectRewrite, OldestLocalSegment, SegmentReference, SegmentUploadOptions, UsedPrefix,
+    outdated_names,
 };
-pub use format::leaf::{BorrowedBody, BorrowedLeaf, PendingLeaf, Slot, StoredLeaf};
+pub use format::leaf::{BodySlot, BorrowedBody, BorrowedLeaf, PendingLeaf, StoredLeaf};
 pub use position::LedgerPosition;
 pub use read::iter::LedgerIter;
 pub use read::reader::LedgerReader;
-pub use read::row::CachedRecord;
+pub use read::row_cache::CachedRecord;
 pub(crate) use tree::hashing::{encode_leaves, hash_leaves};
 pub use tree::tiles::LedgerTiles;
-pub use verify::{Fault, FaultKind, VerifyScope, VerifySummary, verify};
-pub use write::received::ReceivedBlock;
+pub use verify::{LedgerFault, LedgerFaultKind, VerifyScope, VerifySummary, verify};
+pub use write::import::ReceivedBlock;
 pub use write::seal::{PreparedBlock, SealedBlock};
 
-use format::footer::Wanted;
-use read::row;
-use store::Store;
-use write::seal::Sealer;
+use files::LedgerFiles;
+use format::footer::BlockTarget;
+use read::row_cache;
+use write::seal::BlockSealer;
 
 /// The largest useful frame. Reading one record decompresses a whole frame.
 const FRAME_BYTES_MAX: usize = 32 << 10;
@@ -120,9 +121,9 @@ impl LedgerOptions {
 #[derive(Debug)]
 pub struct Ledger {
     /// The files and their current view. Readers and iterators share them.
-    store: Arc<Store>,
+    files: Arc<LedgerFiles>,
     /// The state after the last sealed block. Lock it before the appender of `files`, never after it.
-    sealer: Mutex<Option<Box<Sealer>>>,
+    sealer: Mutex<Option<Box<BlockSealer>>>,
     /// Whether an early sync has failed. Locked during each sync.
     early_sync_failed: Mutex<bool>,
 }
@@ -139,27 +140,27 @@ impl Ledger {
         position: LedgerPosition,
     ) -> Ledger {
         options.frame_bytes = options.frame_bytes.clamp(1, FRAME_BYTES_MAX);
-        let store = Store::new(pool, cache, dir, collection, options, position);
+        let files = LedgerFiles::new(pool, cache, dir, collection, options, position);
         let sealer = Mutex::new(None);
         let early_sync_failed = Mutex::new(false);
-        Ledger { store: Arc::new(store), sealer, early_sync_failed }
+        Ledger { files: Arc::new(files), sealer, early_sync_failed }
     }
 
     /// Returns another handle for reading. It shares the files and their current view with this one.
-    pub fn for_reading(&self) -> Ledger {
+    pub fn read_handle(&self) -> Ledger {
         let sealer = Mutex::new(None);
         let early_sync_failed = Mutex::new(false);
-        Ledger { store: self.store.clone(), sealer, early_sync_failed }
+        Ledger { files: self.files.clone(), sealer, early_sync_failed }
     }
 
     /// The id of the collection, which is part of every leaf.
     pub fn collection(&self) -> [u8; 16] {
-        self.store.collection()
+        self.files.collection()
     }
 
     /// Sets the compression of new frames. Existing frames are unchanged.
     pub fn set_compression(&self, compression: Compression) {
-        self.store.set_compression(compression);
+        self.files.set_compression(compression);
     }
 
     /// Seals the next `count` leaves into a block. This only computes; [`Ledger::append`] writes
@@ -173,7 +174,7 @@ impl Ledger {
     ) -> Result<SealedBlock> {
         self.with_sealer(|sealer| {
             let block = self.prepare(sealer.end_seq(), leaves, count)?;
-            sealer.seal(&self.store, timestamp, block)
+            sealer.seal(&self.files, timestamp, block)
         })
     }
 
@@ -185,18 +186,18 @@ impl Ledger {
         leaves: &mut dyn Iterator<Item = PendingLeaf<'_>>,
         count: u64,
     ) -> Result<PreparedBlock> {
-        PreparedBlock::new(&self.store, first_seq, leaves, count)
+        PreparedBlock::new(&self.files, first_seq, leaves, count)
     }
 
     /// Like [`Ledger::seal`], for the next block if it is prepared.
     pub fn seal_prepared(&self, timestamp: i64, block: PreparedBlock) -> Result<SealedBlock> {
-        self.with_sealer(|sealer| sealer.seal(&self.store, timestamp, block))
+        self.with_sealer(|sealer| sealer.seal(&self.files, timestamp, block))
     }
 
-    fn with_sealer<T>(&self, act: impl FnOnce(&mut Sealer) -> Result<T>) -> Result<T> {
+    fn with_sealer<T>(&self, action: impl FnOnce(&mut BlockSealer) -> Result<T>) -> Result<T> {
         match &mut *self.sealer.lock() {
-            Some(sealer) => act(sealer),
-            empty => act(empty.insert(self.load_sealer()?)),
+            Some(sealer) => action(sealer),
+            empty => action(empty.insert(self.load_sealer()?)),
         }
     }
 
@@ -207,10 +208,10 @@ impl Ledger {
     }
 
     /// The state after the last appended block, read from the files.
-    fn load_sealer(&self) -> Result<Box<Sealer>> {
+    fn load_sealer(&self) -> Result<Box<BlockSealer>> {
         let load = || {
-            self.store.loaded()?;
-            Sealer::load(&self.store, &self.store.current().end)
+            self.files.loaded_view()?;
+            BlockSealer::load(&self.files, &self.files.current_view().end)
         };
         load().map(Box::new).map_err(|error| match error.code() {
             Code::Corrupt => error.note(
@@ -229,12 +230,12 @@ impl Ledger {
     /// [`Ledger::append`] for a caller that keeps the block to retry after a full disk. A failed
     /// append publishes nothing and can be repeated.
     pub fn append_ref(&self, block: &SealedBlock) -> Result<()> {
-        self.store.lock().append(&self.store, block)
+        self.files.lock_appender().append(&self.files, block)
     }
 
     /// Discards blocks that were sealed but not appended. The next seal continues at
     /// [`Ledger::position`].
-    pub fn unseal(&self) {
+    pub fn discard_sealed(&self) {
         *self.sealer.lock() = None;
     }
 
@@ -248,31 +249,31 @@ impl Ledger {
 
     /// The end of the appended blocks.
     pub fn position(&self) -> LedgerPosition {
-        self.store.current().end
+        self.files.current_view().end
     }
 
     /// The leaf at `seq`; `None` after the end, `corrupt` if its bytes are damaged.
     pub fn read(&self, seq: u64) -> Result<Option<StoredLeaf>> {
-        self.store.read(seq, true)
+        self.files.read(seq, true)
     }
 
-    /// The leaf at `seq` without its body ([`Slot::Skipped`]), unless the body contains the key. This
+    /// The leaf at `seq` without its body ([`BodySlot::Skipped`]), unless the body contains the key. This
     /// causes half as many cache misses.
     pub fn read_leaf(&self, seq: u64) -> Result<Option<StoredLeaf>> {
-        self.store.read(seq, false)
+        self.files.read(seq, false)
     }
 
     /// The cache key of the newest record of `key`. Get it before you read a record that you want to cache: an
     /// erasure or a purge changes all cache keys, so that no erased document can be found.
-    pub fn record_place(&self, key: &[u8]) -> CacheKey {
-        (self.store.rows_id(), filter::hash(key))
+    pub fn record_cache_key(&self, key: &[u8]) -> CacheKey {
+        (self.files.row_cache_id(), bloom_filter::hash(key))
     }
 
     /// The record that [`Ledger::cache_record`] has stored for `key`, if it is still cached.
-    pub fn cached_record(&self, place: CacheKey, key: &[u8]) -> Option<CachedRecord> {
-        let record = row::decode(self.store.cache().find(place)?, key)?;
+    pub fn cached_record(&self, cache_key: CacheKey, key: &[u8]) -> Option<CachedRecord> {
+        let record = row_cache::decode(self.files.cache().probe(cache_key)?, key)?;
         // Check in this order: an erasure invalidates the cache keys before it unhides the record.
-        if self.store.hidden.contains(record.leaf.seq) || self.store.rows_id() != place.0 {
+        if self.files.hidden.contains(record.leaf.seq) || self.files.row_cache_id() != cache_key.0 {
             return None;
         }
         Some(record)
@@ -281,52 +282,58 @@ impl Ledger {
     /// Caches a record, which must be the newest revision of its key among the leaves below `end_seq`. Records with
     /// large documents are not cached, and neither are records that are read once while the cache is full.
     /// `is_cached` means that `cache_key` has an earlier state of the key.
-    pub fn cache_record(&self, place: CacheKey, leaf: &StoredLeaf, end_seq: u64, is_cached: bool) {
-        if (is_cached || self.store.cache().is_wanted(place))
-            && let Some(row) = row::encode(leaf, end_seq)
+    pub fn cache_record(
+        &self,
+        cache_key: CacheKey,
+        leaf: &StoredLeaf,
+        end_seq: u64,
+        is_cached: bool,
+    ) {
+        if (is_cached || self.files.cache().should_admit(cache_key))
+            && let Some(row) = row_cache::encode(leaf, end_seq)
         {
-            self.store.cache().insert(place, row);
+            self.files.cache().insert(cache_key, row);
         }
     }
 
     /// A reader for many leaves in ascending order. It is cheaper than single reads.
     pub fn reader(&self) -> LedgerReader {
-        LedgerReader::new(self.store.clone())
+        LedgerReader::new(self.files.clone())
     }
 
     /// All leaves from `from_seq` up to the current end in sequence order, including header leaves.
     pub fn iter(&self, from_seq: u64, with_bodies: bool) -> LedgerIter {
-        LedgerIter::new(self.store.clone(), from_seq, with_bodies)
+        LedgerIter::new(self.files.clone(), from_seq, with_bodies)
     }
 
     /// The header and hash of block `id`.
     pub fn header(&self, id: u64) -> Result<Option<(BlockHeader, Hash)>> {
-        let block = self.store.block(Wanted::Block(id))?;
+        let block = self.files.block(BlockTarget::Block(id))?;
         Ok(block.map(|head| (head.header(), head.hash())))
     }
 
     /// The header and hash of the block that contains leaf `seq`, which may be its header leaf.
     pub fn header_of_seq(&self, seq: u64) -> Result<Option<(BlockHeader, Hash)>> {
-        let block = self.store.block(Wanted::Seq(seq))?;
+        let block = self.files.block(BlockTarget::Seq(seq))?;
         Ok(block.map(|head| (head.header(), head.hash())))
     }
 
     /// The hashes of the tree up to the current end, for proofs and tile servers.
     pub fn tiles(&self) -> LedgerTiles {
-        LedgerTiles { store: self.store.clone(), size: self.position().end_seq }
+        LedgerTiles { files: self.files.clone(), size: self.position().end_seq }
     }
 
     /// Length of all segments, stubs and tiles. Unreadable files count as empty.
     pub fn bytes_on_disk(&self) -> u64 {
-        let view = self.store.loaded().unwrap_or_else(|_| self.store.current());
+        let view = self.files.loaded_view().unwrap_or_else(|_| self.files.current_view());
         let tail = if view.tail.is_some() { view.end.offset } else { 0 };
         let finished: u64 = (0..view.finished.len())
-            .filter_map(|place| self.store.segment(&view, place).ok())
+            .filter_map(|index| self.files.segment(&view, index).ok())
             .map(|segment| segment.file_bytes())
             .sum();
         let levels = 0..tree::tiles::LEVELS_MAX;
         let tile_bytes =
-            |level| self.store.tree().tile_bytes(level, view.end.end_seq).ok().flatten();
+            |level| self.files.tree().tile_bytes(level, view.end.end_seq).ok().flatten();
         let tiles: u64 = levels.filter_map(tile_bytes).sum();
         tail + finished + tiles
     }
@@ -334,49 +341,50 @@ impl Ledger {
     /// From now on, the documents of these records are not returned any more. Nothing is removed yet. The header
     /// leaves of blocks may be among the positions, and other leaves must not.
     pub fn hide(&self, positions: &Positions) {
-        self.store.hidden.hide(positions);
+        self.files.hidden.hide(positions);
     }
 
     /// Whether the record at `seq` is hidden.
-    pub fn hides(&self, seq: u64) -> bool {
-        self.store.hidden.contains(seq)
+    pub fn is_hidden(&self, seq: u64) -> bool {
+        self.files.hidden.contains(seq)
     }
 
     /// The hidden records.
     pub fn hidden(&self) -> Positions {
-        self.store.hidden.all()
+        self.files.hidden.all()
     }
 
     /// Ends the hiding of records that were erased with [`Ledger::erase`], or that no block contains with a document.
-    pub fn show(&self, positions: &Positions) {
-        self.store.hidden.show(positions);
+    pub fn unhide(&self, positions: &Positions) {
+        self.files.hidden.unhide(positions);
     }
 
     /// A reader that also returns the documents of hidden records, as long as they exist. It is for their removal from
     /// indexes.
-    pub fn reader_of_hidden(&self) -> LedgerReader {
+    pub fn reader_with_hidden(&self) -> LedgerReader {
         let mut reader = self.reader();
-        reader.shows_hidden = true;
+        reader.includes_hidden = true;
         reader
     }
 
     /// Corrects the damaged file that `error` names: single wrong bytes in a segment, or in all segments if the error
     /// names the ledger's folder, and anything in tiles. Returns whether anything was corrected. Only for a writer.
-    pub fn mend(&self, error: &Error) -> Result<bool> {
+    pub fn correct_damage(&self, error: &Error) -> Result<bool> {
         let Some((path, _)) = error.place() else { return Ok(false) };
-        if path.starts_with(self.store.tiles_dir()) {
+        if path.starts_with(self.files.tiles_dir()) {
             return Ok(unless_corrupt(self.rebuild_tiles())?.is_some());
         }
-        let segments = match path == self.store.dir() {
+        let segments = match path == self.files.dir() {
             true => (1..=self.position().segment)
-                .map(|number| self.store.segment_path(number))
+                .map(|number| self.files.segment_path(number))
                 .collect(),
             false => vec![path.to_owned()],
         };
         let mut is_corrected = false;
         for segment in segments {
             // The file can be missing, or fail to open. This concerns only its collection.
-            let corrected = unless_corrupt(self.store.mend(&segment))?.unwrap_or_default();
+            let corrected =
+                unless_corrupt(self.files.correct_segment(&segment))?.unwrap_or_default();
             is_corrected |= !corrected.is_empty();
         }
         Ok(is_corrected)
@@ -384,12 +392,12 @@ impl Ledger {
 
     /// Frees memory that an idle ledger does not need: the index of the unfinished segment, the
     /// trailers, and the frontier of the tree. They are read again when needed.
-    pub fn release(&self) {
+    pub fn release_memory(&self) {
         let mut sealer = self.sealer.lock();
         if sealer.as_ref().is_some_and(|sealer| sealer.end_seq() == self.position().end_seq) {
             *sealer = None;
         }
-        let mut appender = self.store.lock();
-        self.store.forget_indexes(&mut appender);
+        let mut appender = self.files.lock_appender();
+        self.files.unload_indexes(&mut appender);
     }
 }

@@ -24,7 +24,7 @@ pub struct LedgerPosition {
     /// The number of blocks. This is the next block id.
     pub blocks: u64,
     /// Hash of the last block's header leaf; zeros if there is no block.
-    pub head: Hash,
+    pub head_hash: Hash,
     /// Uncompressed length of the last segment (encoded leaves and bodies). It determines when a
     /// new segment begins.
     pub segment_raw_bytes: u64,
@@ -40,14 +40,14 @@ pub struct LedgerPosition {
 
 fields! {
     LedgerPosition {
-        segment, offset, end_seq, blocks, head, segment_raw_bytes, records, keys, body_bytes,
+        segment, offset, end_seq, blocks, head_hash, segment_raw_bytes, records, keys, body_bytes,
         last_time_us
     }
 }
 
 impl LedgerPosition {
     /// Whether the numbers of a position that was read do not contradict each other.
-    pub fn is_possible(&self) -> bool {
+    pub fn is_consistent(&self) -> bool {
         self.segment <= SEGMENTS_MAX
             && u64::from(self.segment) <= self.blocks
             && self.blocks <= self.end_seq

@@ -10,27 +10,27 @@
 //! Verification may begin at any block. The tree of earlier leaves is then computed from the tiles and
 //! the last of these leaves, and the previous block's header must confirm its root.
 
-mod audit;
+mod chain;
 mod edge;
 mod tree;
 mod walk;
 
 use std::path::PathBuf;
 
-use super::inspect::{Inspection, inspect};
-use super::read::window::{STREAM_BYTES, Window};
-use super::store::Store;
+use super::files::LedgerFiles;
+use super::inspect::{BlockInspection, inspect};
+use super::read::buffered_file::{FileWindow, STREAM_BYTES};
 use super::{Ledger, StoredLeaf};
 use crate::error::Result;
 use crate::host::cancel::Cancel;
 use crate::host::parallel::Workers;
 use crate::proof::{Frontier, Hash};
-use audit::{Auditor, Start};
-use walk::{Job, Walker};
+use chain::{ChainChecker, VerifyStart};
+use walk::{BlockJob, BlockWalker};
 
-/// The kind of a [`Fault`].
+/// The kind of a [`LedgerFault`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FaultKind {
+pub enum LedgerFaultKind {
     /// Bytes differ from their expected value.
     Damaged,
     /// A file, a block or leaves are missing.
@@ -44,9 +44,9 @@ pub enum FaultKind {
 
 /// A fault and its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct LedgerFault {
     /// The kind of the fault.
-    pub kind: FaultKind,
+    pub kind: LedgerFaultKind,
     /// The file.
     pub path: PathBuf,
     /// The offset of the fault, or of the smallest checksummed piece around it.
@@ -56,7 +56,7 @@ pub struct Fault {
     /// The affected leaf, or the first of several, if any.
     pub seq: Option<u64>,
     /// A readable description.
-    pub what: String,
+    pub detail: String,
 }
 
 /// The part of a ledger to verify.
@@ -67,15 +67,15 @@ pub struct VerifyScope<'a> {
     /// The first block to read. If damage hides its position, all blocks are read.
     pub from_block: u64,
     /// Sizes for which the roots are needed, ascending.
-    pub sizes: &'a [u64],
+    pub root_sizes: &'a [u64],
     /// Checked before each block. The summary of a cancelled run says where to continue.
     pub cancel: &'a dyn Cancel,
 }
 
 impl<'a> VerifyScope<'a> {
     /// The whole ledger.
-    pub fn whole(workers: &'a Workers) -> Self {
-        VerifyScope { workers, from_block: 0, sizes: &[], cancel: &|| Ok(()) }
+    pub fn all_blocks(workers: &'a Workers) -> Self {
+        VerifyScope { workers, from_block: 0, root_sizes: &[], cancel: &|| Ok(()) }
     }
 }
 
@@ -96,7 +96,7 @@ pub struct VerifySummary {
     /// The root of all leaves; zeros if it cannot be computed because leaves are lost.
     pub root: Hash,
     /// The frontier of the tree of all leaves; `None` if leaves are lost.
-    pub edge: Option<Frontier>,
+    pub frontier: Option<Frontier>,
     /// The requested roots from `from_seq` on, if they could be computed.
     pub roots: Vec<(u64, Hash)>,
     /// The block at which to continue, if the run was stopped.
@@ -104,9 +104,9 @@ pub struct VerifySummary {
 }
 
 /// Receives the faults.
-type Report<'a> = &'a mut dyn FnMut(Fault);
+type FaultSink<'a> = &'a mut dyn FnMut(LedgerFault);
 /// Receives the readable leaves of a block, including its header leaf.
-type EachBlock<'a> = &'a mut dyn FnMut(&[StoredLeaf]) -> Result<()>;
+type BlockSink<'a> = &'a mut dyn FnMut(&[StoredLeaf]) -> Result<()>;
 
 /// Verifies `ledger` up to its current end. `on_block` is called with all readable leaves in order
 /// (with [`super::Slot::Skipped`] if only the body is lost), `on_fault` with every fault, and
@@ -117,25 +117,25 @@ type EachBlock<'a> = &'a mut dyn FnMut(&[StoredLeaf]) -> Result<()>;
 pub fn verify(
     ledger: &Ledger,
     scope: &VerifyScope<'_>,
-    each: EachBlock<'_>,
-    fault: &mut dyn FnMut(Fault),
+    on_block: BlockSink<'_>,
+    on_fault: &mut dyn FnMut(LedgerFault),
     progress: &dyn Fn(u64),
 ) -> Result<VerifySummary> {
-    let store: &Store = &ledger.store;
+    let files: &LedgerFiles = &ledger.files;
     if scope.from_block == 0 {
-        ledger.forget_chunks();
+        ledger.clear_chunk_cache();
     }
-    let end = walk::check_files(store, fault)?;
-    let start = Start::find(store, scope.from_block, fault)?;
-    let mut walker = Walker::new(store, end, start.segment, start.block);
-    let mut auditor = Auditor::new(store, end, start, scope.sizes, fault)?;
-    let collection = store.collection();
-    let is_whole = scope.workers.pipeline(
-        |job: Job| read_block(job, collection),
+    let end = walk::check_files(files, on_fault)?;
+    let start = VerifyStart::find(files, scope.from_block, on_fault)?;
+    let mut walker = BlockWalker::new(files, end, start.segment, start.block);
+    let mut checker = ChainChecker::new(files, end, start, scope.root_sizes, on_fault)?;
+    let collection = files.collection();
+    let is_complete = scope.workers.pipeline(
+        |job: BlockJob| read_block(job, collection),
         |mut blocks| -> Result<bool> {
             loop {
-                while blocks.has_room()
-                    && let Some(job) = walker.next(fault)?
+                while blocks.has_capacity()
+                    && let Some(job) = walker.next(on_fault)?
                 {
                     blocks.push(job);
                 }
@@ -143,23 +143,23 @@ pub fn verify(
                     return Ok(false);
                 }
                 let Some(block) = blocks.pop().transpose()? else { return Ok(true) };
-                auditor.take(&block.job, block.found, each, fault)?;
-                progress(auditor.leaves());
+                checker.check_block(&block.job, block.inspection, on_block, on_fault)?;
+                progress(checker.leaves());
             }
         },
     )?;
-    if is_whole { auditor.finish(walker.lost(), fault) } else { Ok(auditor.stop()) }
+    if is_complete { checker.finish(walker.lost_at(), on_fault) } else { Ok(checker.stop()) }
 }
 
 /// A block that was read and hashed.
 struct HashedBlock {
-    job: Job,
-    found: Inspection,
+    job: BlockJob,
+    inspection: BlockInspection,
 }
 
-fn read_block(job: Job, collection: [u8; 16]) -> Result<HashedBlock> {
-    let mut window = Window::new(job.file.clone(), job.path.clone(), STREAM_BYTES)?;
-    walk::missing_is_none(window.fetch_block(job.offset, &job.head))?;
-    let found = inspect(&mut window, job.offset, &job.head, collection);
-    Ok(HashedBlock { job, found })
+fn read_block(job: BlockJob, collection: [u8; 16]) -> Result<HashedBlock> {
+    let mut window = FileWindow::new(job.file.clone(), job.path.clone(), STREAM_BYTES)?;
+    walk::none_if_damaged(window.fetch_block(job.offset, &job.head))?;
+    let inspection = inspect(&mut window, job.offset, &job.head, collection);
+    Ok(HashedBlock { job, inspection })
 }

@@ -5,32 +5,32 @@
 
 use bytes::Bytes;
 
-use super::{TableSet, filter};
+use super::{TableSet, bloom_filter};
 use crate::error::Result;
 
 impl TableSet {
     /// For each of `keys`, whether it may be stored. False is always correct.
     pub fn may_contain_each(&self, keys: &[&[u8]]) -> Result<Vec<bool>> {
-        let mut found = vec![false; keys.len()];
+        let mut may_contain = vec![false; keys.len()];
         if keys.iter().min().is_none_or(|smallest| self.ends_before(smallest)) {
-            return Ok(found);
+            return Ok(may_contain);
         }
         let mut by_hash: Vec<(u64, usize)> =
-            keys.iter().map(|key| filter::hash(key)).zip(0..).collect();
+            keys.iter().map(|key| bloom_filter::hash(key)).zip(0..).collect();
         by_hash.sort_unstable();
         for memtable in self.memtables() {
-            for &(hash, at) in &by_hash {
-                found[at] = found[at] || memtable.may_contain(keys[at], hash);
+            for &(hash, index) in &by_hash {
+                may_contain[index] = may_contain[index] || memtable.may_contain(keys[index], hash);
             }
         }
         for number in 0..self.level_count() {
             let level = self.level(number);
             let mut pages: Vec<Option<(u32, Bytes)>> = vec![None; level.len()];
-            for &(hash, at) in &by_hash {
-                if found[at] {
+            for &(hash, index) in &by_hash {
+                if may_contain[index] {
                     continue;
                 }
-                let key = keys[at];
+                let key = keys[index];
                 // Tables of level 0 overlap. In deeper levels, only one table can contain the key.
                 let tables = match number {
                     0 => 0..level.len(),
@@ -40,13 +40,14 @@ impl TableSet {
                     }
                 };
                 for table in tables {
-                    if !found[at] && level[table].covers(key) {
-                        found[at] = level[table].may_contain_hash(hash, &mut pages[table])?;
+                    if !may_contain[index] && level[table].covers(key) {
+                        may_contain[index] =
+                            level[table].may_contain_hash(hash, &mut pages[table])?;
                     }
                 }
             }
         }
-        Ok(found)
+        Ok(may_contain)
     }
 
     /// Whether all stored keys are less than `key`.

@@ -16,12 +16,12 @@
 //! zero-padded), per restart the u32 offset of its entry, the u32 length of the prefix, and the u32
 //! count of restarts.
 
-use super::read::{get_slice, get_varint, u32_at};
-use super::{Boundary, EntryRef, Hit, Malformed, Parsed, TABLE_KEY_BYTES_MAX};
+use super::decode::{get_slice, get_varint, u32_at};
+use super::{EntryRef, MalformedTable, ParseResult, SeekBoundary, TABLE_KEY_BYTES_MAX, TableHit};
 use crate::disk::varint;
 
 /// Length of the data after the arrays.
-const TAIL_BYTES: usize = 8;
+const TRAILER_BYTES: usize = 8;
 /// Length of each restart in the arrays.
 const RESTART_BYTES: usize = 8;
 /// Number of entries per restart.
@@ -29,7 +29,7 @@ pub const RESTART_INTERVAL: usize = 16;
 
 /// Builds a block from sorted entries.
 #[derive(Debug, Default)]
-pub struct BlockBuilder {
+pub struct DataBlockBuilder {
     bytes: Vec<u8>,
     /// Offset of each restart.
     restarts: Vec<u32>,
@@ -42,10 +42,10 @@ pub struct BlockBuilder {
     has_repeats: bool,
 }
 
-impl BlockBuilder {
+impl DataBlockBuilder {
     /// A builder that writes repeats if `has_repeats` is true.
     pub fn new(has_repeats: bool) -> Self {
-        BlockBuilder { has_repeats, ..BlockBuilder::default() }
+        DataBlockBuilder { has_repeats, ..DataBlockBuilder::default() }
     }
 
     /// Appends `entry`. It must follow the previous one in table order.
@@ -57,7 +57,7 @@ impl BlockBuilder {
             self.since_restart = 0;
             self.last_seq = 0;
             self.last_key.clear();
-        } else if let Some(repeat) = self.repeat(entry) {
+        } else if let Some(repeat) = self.encode_repeat(entry) {
             varint::put(&mut self.bytes, repeat);
             self.last_seq = entry.seq;
             self.since_restart += 1;
@@ -79,7 +79,7 @@ impl BlockBuilder {
     }
 
     /// The encoding of `entry` as a repeat, if it can be one.
-    fn repeat(&self, entry: &EntryRef<'_>) -> Option<u64> {
+    fn encode_repeat(&self, entry: &EntryRef<'_>) -> Option<u64> {
         if !self.has_repeats || entry.rank != entry.seq || entry.key != self.last_key {
             return None;
         }
@@ -88,7 +88,7 @@ impl BlockBuilder {
 
     /// The length of the block if it were finished now.
     pub fn bytes_len(&self) -> usize {
-        self.bytes.len() + RESTART_BYTES * self.restarts.len() + TAIL_BYTES
+        self.bytes.len() + RESTART_BYTES * self.restarts.len() + TRAILER_BYTES
     }
 
     /// Whether the block has no entries.
@@ -97,35 +97,35 @@ impl BlockBuilder {
     }
 
     /// Passes the finished block to `consume` and starts a new one with the same buffers.
-    pub fn finish<T>(&mut self, take: impl FnOnce(&[u8]) -> T) -> T {
+    pub fn finish<T>(&mut self, consume: impl FnOnce(&[u8]) -> T) -> T {
         let first_end = self.restart_key_ends.first().copied().unwrap_or(0);
-        let common = shared_bytes(&self.restart_keys[..first_end], &self.last_key);
-        self.bytes.extend_from_slice(&self.restart_keys[..common]);
+        let common_bytes = shared_bytes(&self.restart_keys[..first_end], &self.last_key);
+        self.bytes.extend_from_slice(&self.restart_keys[..common_bytes]);
         let mut start = 0;
         for &end in &self.restart_key_ends {
-            let head = head(&self.restart_keys[start + common..end]);
+            let head = key_head(&self.restart_keys[start + common_bytes..end]);
             self.bytes.extend_from_slice(&head.to_le_bytes());
             start = end;
         }
         for restart in &self.restarts {
             self.bytes.extend_from_slice(&restart.to_le_bytes());
         }
-        self.bytes.extend_from_slice(&(common as u32).to_le_bytes());
+        self.bytes.extend_from_slice(&(common_bytes as u32).to_le_bytes());
         self.bytes.extend_from_slice(&(self.restarts.len() as u32).to_le_bytes());
-        let taken = take(&self.bytes);
+        let result = consume(&self.bytes);
         self.bytes.clear();
         self.restarts.clear();
         self.restart_keys.clear();
         self.restart_key_ends.clear();
-        taken
+        result
     }
 }
 
 /// The result of a lookup in a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lookup {
+pub enum BlockLookup {
     /// The newest matching entry.
-    Hit(Hit),
+    Hit(TableHit),
     /// A greater key follows, so no block contains a matching entry.
     Absent,
     /// The block ended before a greater key, so the next block may contain a match.
@@ -134,43 +134,48 @@ pub enum Lookup {
 
 /// A block that is read in place.
 #[derive(Clone, Copy, Debug)]
-pub struct Block<'a> {
+pub struct DataBlock<'a> {
     entries: &'a [u8],
     /// The common prefix of all keys.
     prefix: &'a [u8],
     /// For each restart, the four bytes of its key that follow `prefix`.
-    heads: &'a [u8],
+    key_heads: &'a [u8],
     restarts: &'a [u8],
 }
 
 /// The number of shared bytes of a repeat, which shares the whole previous key.
 const WHOLE_KEY: usize = usize::MAX;
 
-struct Raw<'a> {
+struct DeltaEntry<'a> {
     shared: usize,
     suffix: &'a [u8],
     rank: u64,
     seq: u64,
 }
 
-impl<'a> Block<'a> {
+impl<'a> DataBlock<'a> {
     /// Validates the arrays of a block.
     #[inline]
-    pub fn new(bytes: &'a [u8]) -> Parsed<Self> {
-        let wrong = Malformed("a block is too short for its restarts");
-        let tail = bytes.len().checked_sub(TAIL_BYTES).ok_or(wrong)?;
-        let prefix_bytes = u32_at(bytes, tail)? as usize;
-        let count = u32_at(bytes, tail + 4)? as usize;
-        let arrays = count
+    pub fn new(bytes: &'a [u8]) -> ParseResult<Self> {
+        let too_short = MalformedTable("a block is too short for its restarts");
+        let trailer_offset = bytes.len().checked_sub(TRAILER_BYTES).ok_or(too_short)?;
+        let prefix_bytes = u32_at(bytes, trailer_offset)? as usize;
+        let count = u32_at(bytes, trailer_offset + 4)? as usize;
+        let arrays_offset = count
             .checked_mul(RESTART_BYTES)
-            .and_then(|size| tail.checked_sub(size))
-            .ok_or(wrong)?;
-        let prefix = arrays.checked_sub(prefix_bytes).ok_or(wrong)?;
+            .and_then(|size| trailer_offset.checked_sub(size))
+            .ok_or(too_short)?;
+        let prefix = arrays_offset.checked_sub(prefix_bytes).ok_or(too_short)?;
         if count == 0 {
-            return Err(wrong);
+            return Err(too_short);
         }
-        let (heads, restarts) = bytes[arrays..tail].split_at(count * 4);
-        Ok(Block { entries: &bytes[..prefix], prefix: &bytes[prefix..arrays], heads, restarts })
+        let (key_heads, restarts) = bytes[arrays_offset..trailer_offset].split_at(count * 4);
+        Ok(DataBlock {
+            entries: &bytes[..prefix],
+            prefix: &bytes[prefix..arrays_offset],
+            key_heads,
+            restarts,
+        })
     }
 
     /// The number of restarts, at least one.
@@ -178,14 +183,14 @@ impl<'a> Block<'a> {
         self.restarts.len() / 4
     }
 
-    fn restart(&self, number: usize) -> Parsed<usize> {
+    fn restart_offset(&self, number: usize) -> ParseResult<usize> {
         Ok(u32_at(self.restarts, number * 4)? as usize)
     }
 
     /// The end of the interval of restart `number`.
-    fn interval_end(&self, number: usize) -> Parsed<usize> {
+    fn interval_end(&self, number: usize) -> ParseResult<usize> {
         if number + 1 < self.restart_count() {
-            self.restart(number + 1)
+            self.restart_offset(number + 1)
         } else {
             Ok(self.entries.len())
         }
@@ -193,38 +198,38 @@ impl<'a> Block<'a> {
 
     /// Decodes the entry at `*offset` and advances `*offset` past it.
     #[inline(always)]
-    fn decode(&self, at: &mut usize, last_seq: u64) -> Parsed<Raw<'a>> {
+    fn decode(&self, offset: &mut usize, last_seq: u64) -> ParseResult<DeltaEntry<'a>> {
         let bytes = self.entries;
-        let head = get_varint(bytes, at)?;
+        let head = get_varint(bytes, offset)?;
         if head & 1 != 0 {
             let seq = last_seq.checked_sub(head >> 1).filter(|seq| *seq < last_seq);
-            let seq = seq.ok_or(Malformed("a repeat is not below the previous entry"))?;
-            return Ok(Raw { shared: WHOLE_KEY, suffix: &[], rank: seq, seq });
+            let seq = seq.ok_or(MalformedTable("a repeat is not below the previous entry"))?;
+            return Ok(DeltaEntry { shared: WHOLE_KEY, suffix: &[], rank: seq, seq });
         }
-        let suffix_bytes = get_varint(bytes, at)?;
-        let rank = if head & 2 == 0 { Some(get_varint(bytes, at)?) } else { None };
-        let seq = last_seq.wrapping_add_signed(varint::unzigzag(get_varint(bytes, at)?));
-        let suffix = get_slice(bytes, at, suffix_bytes)?;
-        let shared = usize::try_from(head >> 2).map_err(|_| TOO_LONG)?;
-        Ok(Raw { shared, suffix, rank: rank.unwrap_or(seq), seq })
+        let suffix_bytes = get_varint(bytes, offset)?;
+        let rank = if head & 2 == 0 { Some(get_varint(bytes, offset)?) } else { None };
+        let seq = last_seq.wrapping_add_signed(varint::unzigzag(get_varint(bytes, offset)?));
+        let suffix = get_slice(bytes, offset, suffix_bytes)?;
+        let shared = usize::try_from(head >> 2).map_err(|_| SHARED_TOO_LONG)?;
+        Ok(DeltaEntry { shared, suffix, rank: rank.unwrap_or(seq), seq })
     }
 
     /// The number of restarts whose entry is before `boundary`.
-    pub(crate) fn restarts_before(&self, boundary: &Boundary<'_>) -> Parsed<usize> {
+    pub(crate) fn restarts_before(&self, boundary: &SeekBoundary<'_>) -> ParseResult<usize> {
         let Some(rest) = boundary.key.strip_prefix(self.prefix) else {
             return Ok(if boundary.key < self.prefix { 0 } else { self.restart_count() });
         };
-        let wanted = head(rest);
+        let target_head = key_head(rest);
         let (mut low, mut high) = (0, self.restart_count());
         while low < high {
             let middle = low + (high - low) / 2;
-            let found = u32_at(self.heads, middle * 4)?;
-            let before = found < wanted
-                || found == wanted && {
-                    let entry = self.decode(&mut self.restart(middle)?, 0)?;
-                    boundary.follows(entry.suffix, entry.rank)
+            let restart_head = u32_at(self.key_heads, middle * 4)?;
+            let is_before = restart_head < target_head
+                || restart_head == target_head && {
+                    let entry = self.decode(&mut self.restart_offset(middle)?, 0)?;
+                    boundary.is_after(entry.suffix, entry.rank)
                 };
-            if before {
+            if is_before {
                 low = middle + 1;
             } else {
                 high = middle;
@@ -236,28 +241,28 @@ impl<'a> Block<'a> {
     /// Appends the sequence numbers below `end_seq` of the entries in interval `number`, without
     /// reading their keys. Returns false and appends nothing if an entry has another rank than 1. Its
     /// key can have further entries.
-    pub(crate) fn take_seqs(
+    pub(crate) fn collect_seqs(
         &self,
         number: usize,
         end_seq: u64,
         seqs: &mut Vec<u64>,
-    ) -> Parsed<bool> {
-        let mut at = self.restart(number)?;
+    ) -> ParseResult<bool> {
+        let mut offset = self.restart_offset(number)?;
         let end = self.interval_end(number)?;
-        let before = seqs.len();
+        let len_before = seqs.len();
         let mut seq = 0;
-        while at < end {
-            let entry = self.decode(&mut at, seq)?;
+        while offset < end {
+            let entry = self.decode(&mut offset, seq)?;
             seq = entry.seq;
             if entry.rank != 1 {
-                seqs.truncate(before);
+                seqs.truncate(len_before);
                 return Ok(false);
             }
             if seq < end_seq {
                 seqs.push(seq);
             }
         }
-        if at == end { Ok(true) } else { Err(WRONG_END) }
+        if offset == end { Ok(true) } else { Err(BAD_INTERVAL_END) }
     }
 
     /// The first entry of `key` with a rank of at most `rank_max` and a sequence number below
@@ -267,58 +272,65 @@ impl<'a> Block<'a> {
     /// has in common with `key`. While the previous entry is smaller than `key`, an entry that
     /// shares more than `matched` bytes with it is smaller too, and an entry that shares fewer
     /// bytes is greater.
-    pub fn newest(&self, key: &[u8], rank_max: u64, end_seq: u64) -> Parsed<Lookup> {
-        let mut interval = self.restarts_before(&Boundary::at(key, rank_max))?.saturating_sub(1);
-        let mut at = self.restart(interval)?;
+    pub fn find_newest(&self, key: &[u8], rank_max: u64, end_seq: u64) -> ParseResult<BlockLookup> {
+        let mut interval =
+            self.restarts_before(&SeekBoundary::at(key, rank_max))?.saturating_sub(1);
+        let mut offset = self.restart_offset(interval)?;
         let mut end = self.interval_end(interval)?;
         let mut matched = 0;
         let mut seq = 0;
-        let mut restart = true;
+        let mut is_restart = true;
         // Whether the previous entry has `key`.
         let mut is_key = false;
-        while at < self.entries.len() {
-            if at >= end {
+        while offset < self.entries.len() {
+            if offset >= end {
                 interval += 1;
                 end = self.interval_end(interval)?;
                 matched = 0;
                 seq = 0;
-                restart = true;
+                is_restart = true;
             }
-            let entry = self.decode(&mut at, seq)?;
+            let entry = self.decode(&mut offset, seq)?;
             seq = entry.seq;
-            let shared = if restart { 0 } else { entry.shared };
-            restart = false;
+            let shared = if is_restart { 0 } else { entry.shared };
+            is_restart = false;
             if shared > matched {
                 is_key &= shared == WHOLE_KEY;
                 if is_key && entry.rank <= rank_max && seq < end_seq {
-                    return Ok(Lookup::Hit(Hit { rank: entry.rank, seq }));
+                    return Ok(BlockLookup::Hit(TableHit { rank: entry.rank, seq }));
                 }
                 continue;
             }
             if shared < matched {
-                return Ok(Lookup::Absent);
+                return Ok(BlockLookup::Absent);
             }
             let rest = &key[matched..];
-            let common = shared_bytes(entry.suffix, rest);
-            match (entry.suffix.get(common), rest.get(common)) {
+            let common_bytes = shared_bytes(entry.suffix, rest);
+            match (entry.suffix.get(common_bytes), rest.get(common_bytes)) {
                 (None, None) if entry.rank <= rank_max && seq < end_seq => {
-                    return Ok(Lookup::Hit(Hit { rank: entry.rank, seq }));
+                    return Ok(BlockLookup::Hit(TableHit { rank: entry.rank, seq }));
                 }
-                (Some(_), None) => return Ok(Lookup::Absent),
-                (Some(found), Some(wanted)) if found > wanted => return Ok(Lookup::Absent),
-                rests => (matched, is_key) = (matched + common, rests == (None, None)),
+                (Some(_), None) => return Ok(BlockLookup::Absent),
+                (Some(entry_byte), Some(key_byte)) if entry_byte > key_byte => {
+                    return Ok(BlockLookup::Absent);
+                }
+                next_bytes => {
+                    (matched, is_key) = (matched + common_bytes, next_bytes == (None, None))
+                }
             }
         }
-        Ok(Lookup::Exhausted)
+        Ok(BlockLookup::Exhausted)
     }
 }
 
-const TOO_LONG: Malformed = Malformed("an entry shares more bytes than the previous key has");
-const WRONG_END: Malformed = Malformed("an interval does not end at the next restart");
+const SHARED_TOO_LONG: MalformedTable =
+    MalformedTable("an entry shares more bytes than the previous key has");
+const BAD_INTERVAL_END: MalformedTable =
+    MalformedTable("an interval does not end at the next restart");
 
 /// The first four bytes, zero-padded, as a number that preserves the order.
 #[inline]
-fn head(suffix: &[u8]) -> u32 {
+fn key_head(suffix: &[u8]) -> u32 {
     if let Some(bytes) = suffix.first_chunk::<4>() {
         return u32::from_be_bytes(*bytes);
     }
@@ -350,74 +362,74 @@ pub(crate) fn shared_bytes(a: &[u8], b: &[u8]) -> usize {
 
 /// The entries of one restart interval with complete keys, for cursors.
 #[derive(Debug, Default)]
-pub struct Interval {
+pub struct RestartInterval {
     keys: Vec<u8>,
-    slots: Vec<Slot>,
+    entries: Vec<IntervalEntry>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Slot {
+struct IntervalEntry {
     key_start: usize,
     key_end: usize,
     rank: u64,
     seq: u64,
 }
 
-impl Interval {
+impl RestartInterval {
     /// Loads interval `number` of `block`, replacing the previous one.
-    pub fn load(&mut self, block: &Block<'_>, number: usize) -> Parsed<()> {
+    pub fn load(&mut self, block: &DataBlock<'_>, number: usize) -> ParseResult<()> {
         self.keys.clear();
-        self.slots.clear();
-        self.slots.reserve(RESTART_INTERVAL);
-        let mut at = block.restart(number)?;
+        self.entries.clear();
+        self.entries.reserve(RESTART_INTERVAL);
+        let mut offset = block.restart_offset(number)?;
         let end = block.interval_end(number)?;
         let mut key_start = 0;
         let mut key_end = 0;
         let mut seq = 0;
-        while at < end {
-            if self.slots.len() == RESTART_INTERVAL {
-                return Err(Malformed("an interval holds too many entries"));
+        while offset < end {
+            if self.entries.len() == RESTART_INTERVAL {
+                return Err(MalformedTable("an interval holds too many entries"));
             }
-            let entry = block.decode(&mut at, seq)?;
+            let entry = block.decode(&mut offset, seq)?;
             seq = entry.seq;
             if entry.shared == WHOLE_KEY {
-                self.slots.push(Slot { key_start, key_end, rank: entry.rank, seq });
+                self.entries.push(IntervalEntry { key_start, key_end, rank: entry.rank, seq });
                 continue;
             }
             if entry.shared > key_end - key_start {
-                return Err(TOO_LONG);
+                return Err(SHARED_TOO_LONG);
             }
             if entry.shared + entry.suffix.len() > TABLE_KEY_BYTES_MAX {
-                return Err(Malformed("a key exceeds the maximum length"));
+                return Err(MalformedTable("a key exceeds the maximum length"));
             }
             let start = self.keys.len();
             self.keys.extend_from_within(key_start..key_start + entry.shared);
             self.keys.extend_from_slice(entry.suffix);
             key_start = start;
             key_end = self.keys.len();
-            self.slots.push(Slot { key_start, key_end, rank: entry.rank, seq });
+            self.entries.push(IntervalEntry { key_start, key_end, rank: entry.rank, seq });
         }
-        if at != end || self.slots.is_empty() {
-            return Err(WRONG_END);
+        if offset != end || self.entries.is_empty() {
+            return Err(BAD_INTERVAL_END);
         }
         Ok(())
     }
 
     /// The number of entries.
     pub fn count(&self) -> usize {
-        self.slots.len()
+        self.entries.len()
     }
 
     /// Entry `number`.
     pub fn entry(&self, number: usize) -> Option<EntryRef<'_>> {
-        let slot = self.slots.get(number)?;
+        let slot = self.entries.get(number)?;
         let key = &self.keys[slot.key_start..slot.key_end];
         Some(EntryRef { key, rank: slot.rank, seq: slot.seq })
     }
 
     /// The number of entries before `boundary`.
-    pub(crate) fn before(&self, boundary: &Boundary<'_>) -> usize {
-        let key = |slot: &Slot| &self.keys[slot.key_start..slot.key_end];
-        self.slots.partition_point(|slot| boundary.follows(key(slot), slot.rank))
+    pub(crate) fn count_before(&self, boundary: &SeekBoundary<'_>) -> usize {
+        let key = |slot: &IntervalEntry| &self.keys[slot.key_start..slot.key_end];
+        self.entries.partition_point(|slot| boundary.is_after(key(slot), slot.rank))
     }
 }

@@ -7,7 +7,7 @@
 //!   ghosts:    keys     keys     keys     keys     keys        ── missed hits ──┘
 //! ```
 //!
-//! A *piece* is one cached value. Each [`Kind`] of pieces has a pool, and the cache learns how to divide its memory
+//! A *piece* is one cached value. Each [`CacheKind`] of pieces has a pool, and the cache learns how to divide its memory
 //! among them. Each pool has *ghosts*: the keys of the pieces that it would hold with more memory. A miss that finds
 //! a ghost is a *missed hit*. It earns its pool memory in proportion to the time that the miss costs. The other pools
 //! pay equal parts of it. The ghosts of all pools cover the same number of bytes. So the shares converge to the point
@@ -17,11 +17,11 @@
 //! `docs/internals/decisions/cache.md` has the measurements.
 
 mod columns;
-mod division;
 mod ghosts;
 mod key;
-mod pieces;
-mod recent;
+mod recent_keys;
+mod sharded_pool;
+mod shares;
 
 #[cfg(test)]
 #[cfg(not(explored))]
@@ -35,20 +35,20 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use self::columns::ColumnPool;
-use self::division::{Division, PerPool};
-use self::ghosts::Ghosts;
+use self::ghosts::GhostCache;
 use self::key::weight_of;
-pub use self::key::{CacheKey, ENTRY_OVERHEAD_BYTES, Kind, PlaceHasher};
-use self::pieces::PiecePool;
-pub use self::recent::RecentKeys;
-use crate::host::striped::StripedCounter;
+pub use self::key::{CacheKey, CacheKeyHasher, CacheKind, ENTRY_OVERHEAD_BYTES};
+pub use self::recent_keys::RecentKeys;
+use self::sharded_pool::ShardedPool;
+use self::shares::{BytesPerPool, PoolShares};
+use crate::host::striped_counter::StripedCounter;
 
 /// Lent memory changes in steps of this size, because each change locks all parts of the cache, and
 /// may evict as many bytes.
 const LENT_STEP_BYTES: u64 = 4 << 20;
 
 /// The index of the pool of columns. The others come before it.
-const COLUMNS: usize = Kind::Columns as usize;
+const COLUMN_POOL: usize = CacheKind::Columns as usize;
 
 /// The bytes that the ghosts of each pool cover in a cache of `capacity` bytes. More would underrate pools that lack
 /// only a little memory, and fewer would have too few hits.
@@ -58,13 +58,13 @@ fn ghost_bytes(capacity: u64) -> u64 {
 
 /// A concurrent cache of immutable blocks.
 pub struct BlockCache {
-    /// The pools of small pieces, indexed by `Kind`. Their own locks are taken after `budget`.
-    pools: [PiecePool; COLUMNS],
+    /// The pools of small pieces, indexed by `CacheKind`. Their own locks are taken after `budget`.
+    pools: [ShardedPool; COLUMN_POOL],
     /// The shares of the pools. A small piece locks this on a missed hit, and when its insert starts a rebalance.
-    budget: Mutex<Budget>,
+    budget: Mutex<CacheBudget>,
     /// The number for the next file id. Ids are never reused, so the pieces of a replaced file
     /// cannot be found again.
-    next_file: AtomicU64,
+    next_file_number: AtomicU64,
     /// The lookups that have found their piece, for the metrics.
     hits: StripedCounter,
     /// The calls of `get` that have found nothing. `probe` does not count its misses.
@@ -72,10 +72,10 @@ pub struct BlockCache {
     /// The admission filter: a full cache prefers pieces that were missed twice.
     recent_misses: RecentKeys,
     /// For each pool, the bytes that were inserted since its last rebalance.
-    inserted_bytes: [AtomicU64; COLUMNS],
+    inserted_bytes: [AtomicU64; COLUMN_POOL],
     /// The value of `inserted_bytes` at which the pools are measured. It is written under `budget`,
     /// and read without it.
-    step_bytes: AtomicU64,
+    rebalance_bytes: AtomicU64,
     /// Whether seven eighths of the capacity were in use at the last measurement. It is written
     /// under `budget`, and read without it.
     is_full: AtomicBool,
@@ -86,15 +86,15 @@ pub struct BlockCache {
 
 /// The capacity and its division. The pool of columns is here too, because its hits are too few to need shards.
 #[derive(Debug)]
-struct Budget {
+struct CacheBudget {
     /// The capacity without lent memory.
-    own_bytes: u64,
+    base_capacity: u64,
     /// The shares that the pools should have. `apply_shares` resizes the pools to them.
-    division: Division,
+    target: PoolShares,
     /// The shares that the pools have at the moment.
-    applied: PerPool,
+    applied_shares: BytesPerPool,
     /// The free memory that each pool has even when it is full: up to a piece per shard.
-    gaps: PerPool,
+    slack_bytes: BytesPerPool,
     /// The cached columns. They have no lock of their own.
     columns: ColumnPool,
 }
@@ -102,31 +102,38 @@ struct Budget {
 impl std::fmt::Debug for BlockCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let budget = self.budget.lock();
-        write!(f, "BlockCache({:?} of {:?} bytes)", self.used(&budget), budget.applied)
+        write!(f, "BlockCache({:?} of {:?} bytes)", self.used_bytes(&budget), budget.applied_shares)
     }
 }
 
 impl BlockCache {
     /// A cache of at most `capacity` bytes.
     pub fn new(capacity: u64) -> Self {
-        let cold = Arc::new(RecentKeys::new(capacity));
-        let pool =
-            |kind| PiecePool::new(kind, capacity, Ghosts::new(ghost_bytes(capacity)), cold.clone());
+        let evicted_cold = Arc::new(RecentKeys::new(capacity));
+        let pool = |kind| {
+            ShardedPool::new(
+                kind,
+                capacity,
+                GhostCache::new(ghost_bytes(capacity)),
+                evicted_cold.clone(),
+            )
+        };
         let cache = BlockCache {
-            pools: [Kind::Records, Kind::Frames, Kind::Tables, Kind::Tiles].map(pool),
-            budget: Mutex::new(Budget {
-                own_bytes: capacity,
-                division: Division::new(capacity),
-                applied: PerPool::default(),
-                gaps: PerPool::default(),
+            pools: [CacheKind::Records, CacheKind::Frames, CacheKind::Tables, CacheKind::Tiles]
+                .map(pool),
+            budget: Mutex::new(CacheBudget {
+                base_capacity: capacity,
+                target: PoolShares::new(capacity),
+                applied_shares: BytesPerPool::default(),
+                slack_bytes: BytesPerPool::default(),
                 columns: ColumnPool::default(),
             }),
-            next_file: AtomicU64::new(1),
+            next_file_number: AtomicU64::new(1),
             hits: StripedCounter::default(),
             misses: StripedCounter::default(),
             recent_misses: RecentKeys::new(capacity),
             inserted_bytes: Default::default(),
-            step_bytes: AtomicU64::new(0),
+            rebalance_bytes: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
             lent_bytes: AtomicU64::new(0),
         };
@@ -136,36 +143,36 @@ impl BlockCache {
 
     /// A process-wide unique id for a file with pieces of this kind. File numbers on disk are only unique within a
     /// collection.
-    pub fn new_file_id(&self, kind: Kind) -> u64 {
-        kind.file_id(self.next_file.fetch_add(1, Relaxed))
+    pub fn new_file_id(&self, kind: CacheKind) -> u64 {
+        kind.file_id(self.next_file_number.fetch_add(1, Relaxed))
     }
 
     /// The block at `key`, if cached.
     pub fn get(&self, key: CacheKey) -> Option<Bytes> {
-        let found = self.look_up(key);
-        let counter = if found.is_some() { &self.hits } else { &self.misses };
-        counter.count();
-        found
+        let cached = self.look_up(key);
+        let counter = if cached.is_some() { &self.hits } else { &self.misses };
+        counter.increment();
+        cached
     }
 
     /// The block at `key`, if cached. A miss is not counted, because the caller then tries another
     /// way.
-    pub fn find(&self, key: CacheKey) -> Option<Bytes> {
-        let found = self.look_up(key)?;
-        self.hits.count();
-        Some(found)
+    pub fn probe(&self, key: CacheKey) -> Option<Bytes> {
+        let cached = self.look_up(key)?;
+        self.hits.increment();
+        Some(cached)
     }
 
     #[inline(always)]
     fn look_up(&self, key: CacheKey) -> Option<Bytes> {
-        let Some(pool) = self.pools.get(Kind::of(key) as usize) else {
+        let Some(pool) = self.pools.get(CacheKind::from_key(key) as usize) else {
             return self.look_up_column(key);
         };
-        let found = pool.get(key);
-        if found.is_none() {
+        let cached = pool.get(key);
+        if cached.is_none() {
             self.learn_from_miss(pool, key);
         }
-        found
+        cached
     }
 
     #[inline(never)]
@@ -174,134 +181,135 @@ impl BlockCache {
     }
 
     #[inline(never)]
-    fn learn_from_miss(&self, pool: &PiecePool, key: CacheKey) {
-        let missed_ns = pool.ghosts().missed_ns(key);
+    fn learn_from_miss(&self, pool: &ShardedPool, key: CacheKey) {
+        let missed_ns = pool.ghosts().ghost_hit_ns(key);
         if missed_ns > 0 {
             let mut budget = self.budget.lock();
-            budget.division.reward(Kind::of(key) as usize, missed_ns);
-            self.apply(&mut budget);
+            budget.target.reward(CacheKind::from_key(key) as usize, missed_ns);
+            self.apply_shares(&mut budget);
         }
     }
 
     /// Whether the cache can take another block without evicting one.
-    pub fn has_room(&self) -> bool {
+    pub fn has_free_space(&self) -> bool {
         !self.is_full.load(Relaxed)
     }
 
     /// Records a miss of `key`. Returns whether `key` was also among the last `recent_count` misses. If so, a full
     /// cache should admit it.
-    pub fn is_missed_again(&self, key: CacheKey, misses: u32) -> bool {
-        self.recent_misses.note(key, misses)
+    pub fn record_repeated_miss(&self, key: CacheKey, recent_count: u32) -> bool {
+        self.recent_misses.record(key, recent_count)
     }
 
     /// Whether the piece at `key`, which was just missed, should be cached. A full cache takes a piece
     /// that was also missed recently, and one in eight of the others. So pieces that are needed once
     /// rarely replace others, and all that are needed often enter it.
-    pub fn is_wanted(&self, key: CacheKey) -> bool {
-        if self.has_room() || self.is_missed_again(key, u32::MAX) {
+    pub fn should_admit(&self, key: CacheKey) -> bool {
+        if self.has_free_space() || self.record_repeated_miss(key, u32::MAX) {
             return true;
         }
         // The multiplication spreads the numbers evenly, also if a reader gets every second one.
-        self.recent_misses.events().wrapping_mul(0x9e37_79b9) < u32::MAX / 8
+        self.recent_misses.event_count().wrapping_mul(0x9e37_79b9) < u32::MAX / 8
     }
 
     /// Stores `block` under `key`. Readers of columns offer each piece that they have missed, because their pool
     /// decides itself what it takes.
     pub fn insert(&self, key: CacheKey, block: Bytes) {
-        let index = Kind::of(key) as usize;
+        let index = CacheKind::from_key(key) as usize;
         let weight = weight_of(&block);
         let Some(pool) = self.pools.get(index) else { return self.insert_column(key, block) };
         let inserted_bytes = self.inserted_bytes[index].fetch_add(weight, Relaxed) + weight;
-        if inserted_bytes >= self.step_bytes.load(Relaxed) || pool.is_large(weight) {
+        if inserted_bytes >= self.rebalance_bytes.load(Relaxed) || pool.is_large(weight) {
             self.inserted_bytes[index].store(0, Relaxed);
-            self.make_room(key, weight);
+            self.rebalance_for(key, weight);
         }
         pool.insert(key, block);
     }
 
     /// Tries to grow the pool of `key` before a piece of this weight is inserted.
     #[inline(never)]
-    fn make_room(&self, key: CacheKey, weight: u64) {
-        let kind = Kind::of(key);
+    fn rebalance_for(&self, key: CacheKey, weight: u64) {
+        let kind = CacheKind::from_key(key);
         let mut budget = self.budget.lock();
         let pool = &self.pools[kind as usize];
         let needed = weight * pool.shards();
         // Large pieces are too rare for the sampled ghosts, so each repeated miss counts as a missed hit. A piece
         // that would need most of the cache earns nothing.
-        let misses = (ghost_bytes(budget.own_bytes) / weight).clamp(16, u32::MAX.into()) as u32;
+        let recent_count =
+            (ghost_bytes(budget.base_capacity) / weight).clamp(16, u32::MAX.into()) as u32;
         if pool.is_large(weight)
-            && needed < budget.division.capacity() / 4 * 3
-            && self.is_missed_again(key, misses)
+            && needed < budget.target.capacity() / 4 * 3
+            && self.record_repeated_miss(key, recent_count)
         {
-            budget.division.reward(kind as usize, kind.miss_ns(weight));
+            budget.target.reward(kind as usize, kind.miss_cost_ns(weight));
         }
-        budget.gaps[kind as usize] = needed;
+        budget.slack_bytes[kind as usize] = needed;
         // Shards do not fill evenly, so a pool needs spare memory in order to evict nothing.
-        let spare = budget.applied[kind as usize] / 4 + 2 * needed;
-        self.fill_up(&mut budget, kind as usize, spare);
+        let spare = budget.applied_shares[kind as usize] / 4 + 2 * needed;
+        self.grant_free_memory(&mut budget, kind as usize, spare);
     }
 
     #[inline(never)]
     fn insert_column(&self, key: CacheKey, piece: Bytes) {
         let mut budget = self.budget.lock();
-        let missed_ns = budget.columns.missed_ns(key);
-        budget.division.reward(COLUMNS, missed_ns);
-        budget.gaps[COLUMNS] = weight_of(&piece);
-        self.fill_up(&mut budget, COLUMNS, weight_of(&piece));
-        let share = budget.applied[COLUMNS];
+        let missed_ns = budget.columns.ghost_hit_ns(key);
+        budget.target.reward(COLUMN_POOL, missed_ns);
+        budget.slack_bytes[COLUMN_POOL] = weight_of(&piece);
+        self.grant_free_memory(&mut budget, COLUMN_POOL, weight_of(&piece));
+        let share = budget.applied_shares[COLUMN_POOL];
         budget.columns.insert(key, piece, share);
     }
 
     /// Measures the pools, and gives one of them up to `free_bytes_target` free bytes from the free memory of the
     /// others.
-    fn fill_up(&self, budget: &mut Budget, pool: usize, wanted: u64) {
-        let mut used = self.used(budget);
-        for (used, gap) in used.iter_mut().zip(budget.gaps) {
-            *used += gap.min(*used);
+    fn grant_free_memory(&self, budget: &mut CacheBudget, pool: usize, free_bytes_target: u64) {
+        let mut used = self.used_bytes(budget);
+        for (used, slack) in used.iter_mut().zip(budget.slack_bytes) {
+            *used += slack.min(*used);
         }
-        budget.division.fill_up(pool, wanted, &used);
-        self.apply(budget);
-        self.check_fill(budget, &used);
+        budget.target.grant_free_memory(pool, free_bytes_target, &used);
+        self.apply_shares(budget);
+        self.update_is_full(budget, &used);
     }
 
-    fn check_fill(&self, budget: &Budget, used: &PerPool) {
-        let is_full = used.iter().sum::<u64>() >= budget.division.capacity() / 8 * 7;
+    fn update_is_full(&self, budget: &CacheBudget, used: &BytesPerPool) {
+        let is_full = used.iter().sum::<u64>() >= budget.target.capacity() / 8 * 7;
         self.is_full.store(is_full, Relaxed);
     }
 
     /// Gives the pools their shares. Those that shrink come first, so that the sum never exceeds the capacity.
-    fn apply(&self, budget: &mut Budget) {
-        let before = budget.applied;
-        let shares = budget.division.shares();
-        let shrinking = (0..shares.len()).filter(|pool| shares[*pool] < before[*pool]);
-        let growing = (0..shares.len()).filter(|pool| shares[*pool] > before[*pool]);
+    fn apply_shares(&self, budget: &mut CacheBudget) {
+        let old_shares = budget.applied_shares;
+        let shares = budget.target.shares();
+        let shrinking = (0..shares.len()).filter(|pool| shares[*pool] < old_shares[*pool]);
+        let growing = (0..shares.len()).filter(|pool| shares[*pool] > old_shares[*pool]);
         for index in shrinking.chain(growing) {
             match self.pools.get(index) {
                 Some(pool) => pool.set_capacity(shares[index]),
                 None => budget.columns.shrink_to(shares[index]),
             }
         }
-        budget.applied = shares;
+        budget.applied_shares = shares;
     }
 
     /// Removes all pieces of these files.
-    pub fn forget(&self, files: &[u64]) {
-        self.pools.iter().for_each(|pool| pool.forget(files));
-        self.budget.lock().columns.forget(files);
+    pub fn evict_files(&self, files: &[u64]) {
+        self.pools.iter().for_each(|pool| pool.evict_files(files));
+        self.budget.lock().columns.evict_files(files);
     }
 
     /// Changes the capacity in bytes, without lent memory. Excess entries are evicted immediately.
     pub fn set_capacity(&self, capacity: u64) {
         let mut budget = self.budget.lock();
-        budget.own_bytes = capacity;
-        budget.columns.cover(ghost_bytes(capacity));
-        self.pools.iter().for_each(|pool| pool.ghosts().cover(ghost_bytes(capacity)));
+        budget.base_capacity = capacity;
+        budget.columns.set_ghost_coverage(ghost_bytes(capacity));
+        self.pools.iter().for_each(|pool| pool.ghosts().set_coverage(ghost_bytes(capacity)));
         self.resize(&mut budget);
     }
 
     /// Adds `bytes` to the capacity, instead of those that were lent before. If they are fewer, excess
     /// entries are evicted immediately.
-    pub fn lend(&self, bytes: u64) {
+    pub fn set_lent_bytes(&self, bytes: u64) {
         let bytes = bytes / LENT_STEP_BYTES * LENT_STEP_BYTES;
         if self.lent_bytes.load(Relaxed) == bytes {
             return;
@@ -314,23 +322,23 @@ impl BlockCache {
     /// Applies a change of the capacity. Lent memory counts only up to half of `base_capacity`, which is the
     /// memory of all memtables in the same budget. So a reduced capacity takes effect at once, although
     /// memtables keep their earlier budget until the next opening.
-    fn resize(&self, budget: &mut Budget) {
-        let lent_bytes = self.lent_bytes.load(Relaxed).min(budget.own_bytes / 2);
-        let used = self.used(budget);
-        budget.division.resize(budget.own_bytes + lent_bytes, &used);
-        self.step_bytes.store(budget.division.step(), Relaxed);
-        self.apply(budget);
-        self.check_fill(budget, &used);
+    fn resize(&self, budget: &mut CacheBudget) {
+        let lent_bytes = self.lent_bytes.load(Relaxed).min(budget.base_capacity / 2);
+        let used = self.used_bytes(budget);
+        budget.target.resize(budget.base_capacity + lent_bytes, &used);
+        self.rebalance_bytes.store(budget.target.step_bytes(), Relaxed);
+        self.apply_shares(budget);
+        self.update_is_full(budget, &used);
     }
 
-    fn used(&self, budget: &Budget) -> PerPool {
-        let used = |pool| self.pools.get(pool).map_or(budget.columns.bytes(), PiecePool::bytes);
+    fn used_bytes(&self, budget: &CacheBudget) -> BytesPerPool {
+        let used = |pool| self.pools.get(pool).map_or(budget.columns.bytes(), ShardedPool::bytes);
         std::array::from_fn(used)
     }
 
     /// The memory in use, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.used(&self.budget.lock()).iter().sum()
+        self.used_bytes(&self.budget.lock()).iter().sum()
     }
 
     /// Hits and misses since the start.

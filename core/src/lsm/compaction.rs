@@ -15,7 +15,7 @@
 //!   selected only if no other job on its levels touches this range. So two jobs never write
 //!   overlapping tables.
 
-mod choice;
+mod picker;
 
 use crate::host::cancel::Cancel;
 use crate::sorting::ColdSort;
@@ -23,19 +23,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 #[cfg(test)]
-pub(super) use choice::comparisons;
-pub use choice::pick;
+pub(super) use picker::comparisons;
+pub use picker::pick;
 
 use super::LEVEL_COUNT_MAX;
-use super::cursor::{Cursor, Direction, RunCursor};
+use super::cursor::{MergeInput, RunCursor, ScanDirection};
 use super::files::TableFiles;
 use super::flush::write_tables;
 use super::footer::TableMeta;
-use super::merge::Merge;
-use super::reader::{Keep, Table};
+use super::merge::MergingIterator;
+use super::reader::{Table, TableReadMode};
 use super::writer::TableOptions;
 use crate::error::Result;
-use crate::limits::{SLOWED_BYTES_PER_S, SLOWED_MS_MAX};
+use crate::limits::{THROTTLE_DELAY_MS_MAX, THROTTLED_BYTES_PER_S};
 
 /// The default length of a data block, for estimates.
 const BLOCK_BYTES: u64 = 4096;
@@ -91,25 +91,26 @@ impl CompactionOptions {
     }
 
     /// Whether writes are slowed or stopped at this number of level-0 tables.
-    pub fn pressure(&self, level0_tables: usize) -> Pressure {
+    pub fn write_stall(&self, level0_tables: usize) -> WriteStall {
         match level0_tables {
-            count if count >= self.level0_stop_tables => Pressure::Stop,
-            count if count >= self.level0_slow_tables => Pressure::Slow,
-            _ => Pressure::None,
+            count if count >= self.level0_stop_tables => WriteStall::Stop,
+            count if count >= self.level0_slow_tables => WriteStall::Slow,
+            _ => WriteStall::None,
         }
     }
 
     /// The delay of a write of `bytes`. It is zero below `level0_slow_tables` and increases with
     /// each further table.
-    pub fn pause(&self, level0_tables: usize, bytes: u64) -> Duration {
-        let late_tables = (level0_tables + 1).saturating_sub(self.level0_slow_tables) as u64;
-        let us = bytes.saturating_mul(late_tables).saturating_mul(1_000_000) / SLOWED_BYTES_PER_S;
-        Duration::from_micros(us.min(SLOWED_MS_MAX * 1000))
+    pub fn write_delay(&self, level0_tables: usize, bytes: u64) -> Duration {
+        let excess_tables = (level0_tables + 1).saturating_sub(self.level0_slow_tables) as u64;
+        let delay_us =
+            bytes.saturating_mul(excess_tables).saturating_mul(1_000_000) / THROTTLED_BYTES_PER_S;
+        Duration::from_micros(delay_us.min(THROTTLE_DELAY_MS_MAX * 1000))
     }
 
     fn level_bytes_max(&self, level: usize) -> u64 {
-        let below = level.saturating_sub(1) as u32;
-        self.level1_bytes.saturating_mul(self.level_ratio.saturating_pow(below)).max(1)
+        let exponent = level.saturating_sub(1) as u32;
+        self.level1_bytes.saturating_mul(self.level_ratio.saturating_pow(exponent)).max(1)
     }
 
     /// The first level after level 0 that has space for `bytes`. The last level has no limit.
@@ -122,7 +123,7 @@ impl CompactionOptions {
 
 /// The effect on writes when compaction is late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Pressure {
+pub enum WriteStall {
     /// No effect.
     None,
     /// Writes are slowed.
@@ -133,7 +134,7 @@ pub enum Pressure {
 
 /// One compaction. It replaces the inputs by tables on `level_to`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Job {
+pub struct CompactionJob {
     /// The level of the inputs, or the upper one of two levels.
     pub level_from: u8,
     /// The level below it, or the same level if small tables are merged with each other.
@@ -141,18 +142,18 @@ pub struct Job {
     /// Numbers of the input tables on both levels, in ascending order.
     pub inputs: Vec<u32>,
     /// All inputs are on `level_from` and only change their level. No file is read or written.
-    pub trivial_move: bool,
+    pub is_trivial_move: bool,
 }
 
-impl Job {
+impl CompactionJob {
     /// Whether table `number` is an input.
-    pub fn takes(&self, number: u32) -> bool {
+    pub fn has_input(&self, number: u32) -> bool {
         self.inputs.binary_search(&number).is_ok()
     }
 }
 
 /// The approximate memory for reading `table` in a merge: its index and one data block.
-pub(super) fn reading_bytes(table: &TableMeta) -> u64 {
+pub(super) fn read_memory_bytes(table: &TableMeta) -> u64 {
     let key_bytes = table.first_key.len().max(table.last_key.len()) as u64;
     let index_bytes = table.file_bytes / BLOCK_BYTES * (INDEX_ENTRY_BYTES + key_bytes);
     index_bytes.min(table.file_bytes) + BLOCK_BYTES
@@ -161,10 +162,10 @@ pub(super) fn reading_bytes(table: &TableMeta) -> u64 {
 /// Merges `inputs`, the tables of `job`, into new tables on its lower level. The outputs are durable
 /// when this function returns. It returns `unavailable` soon after `cancel` is set.
 pub fn run(
-    job: &Job,
+    job: &CompactionJob,
     inputs: &[Arc<Table>],
     files: &TableFiles,
-    take_number: &mut dyn FnMut() -> u32,
+    allocate_number: &mut dyn FnMut() -> u32,
     options: &TableOptions,
     cancel: &dyn Cancel,
 ) -> Result<Vec<TableMeta>> {
@@ -175,19 +176,19 @@ pub fn run(
         // order.
         options.table_bytes_max = u64::MAX;
     }
-    let entries = merged(inputs, Keep::Once)?;
-    write_tables(files, take_number, job.level_to, entries, &options, cancel)
+    let entries = merge_tables(inputs, TableReadMode::NoFillCache)?;
+    write_tables(files, allocate_number, job.level_to, entries, &options, cancel)
 }
 
 /// All entries of `inputs` in order. Memory is limited to the index and one block per run of disjoint
 /// tables.
-pub(super) fn merged(inputs: &[Arc<Table>], keep: Keep) -> Result<Merge> {
-    let direction = Direction::Forward;
+pub(super) fn merge_tables(inputs: &[Arc<Table>], mode: TableReadMode) -> Result<MergingIterator> {
+    let direction = ScanDirection::Forward;
     let sources = disjoint_runs(inputs)
         .into_iter()
-        .map(|run| Ok(Cursor::Tables(RunCursor::new(Arc::new(run), None, direction, keep)?)))
+        .map(|run| Ok(MergeInput::Tables(RunCursor::new(Arc::new(run), None, direction, mode)?)))
         .collect::<Result<Vec<_>>>()?;
-    Ok(Merge::new(sources, direction))
+    Ok(MergingIterator::new(sources, direction))
 }
 
 /// Divides the tables into as few runs as possible. Each run is sorted and disjoint.
@@ -196,10 +197,10 @@ fn disjoint_runs(tables: &[Arc<Table>]) -> Vec<Vec<Arc<Table>>> {
     sorted.cold_sort_by(|a, b| a.meta().first_key.cmp(&b.meta().first_key));
     let mut runs: Vec<Vec<Arc<Table>>> = Vec::new();
     for table in sorted {
-        let follows = |run: &&mut Vec<Arc<Table>>| {
+        let can_extend = |run: &&mut Vec<Arc<Table>>| {
             run.last().is_some_and(|last| last.meta().last_key < table.meta().first_key)
         };
-        match runs.iter_mut().find(follows) {
+        match runs.iter_mut().find(can_extend) {
             Some(run) => run.push(table),
             None => runs.push(vec![table]),
         }

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::block::{Block, Interval};
-use super::index::{Index, Place};
+use super::block::{DataBlock, RestartInterval};
+use super::index::{BlockHandle, IndexBlock};
 use super::memtable::ChunkCursor;
-use super::reader::{Keep, Table};
-use super::{Boundary, EntryRef, Malformed, MemTable};
+use super::reader::{Table, TableReadMode};
+use super::{EntryRef, MalformedTable, MemTable, SeekBoundary};
 use crate::error::Result;
 
 /// Entries copied from a memtable at a time. The number starts at the minimum and doubles up to the
@@ -22,7 +22,7 @@ const BATCH_ENTRIES_MAX: usize = 512;
 
 /// The direction of a cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Direction {
+pub enum ScanDirection {
     /// In table order.
     Forward,
     /// In reverse table order: keys descending, ranks ascending.
@@ -31,20 +31,20 @@ pub enum Direction {
 
 /// The boundary at which a scan between `lower` and `upper` starts; `None` for the first or last
 /// entry.
-pub(crate) fn start<'a>(
+pub(crate) fn start_boundary<'a>(
     lower: Bound<&'a [u8]>,
     upper: Bound<&'a [u8]>,
-    direction: Direction,
-) -> Option<Boundary<'a>> {
+    direction: ScanDirection,
+) -> Option<SeekBoundary<'a>> {
     match direction {
-        Direction::Forward => match lower {
-            Bound::Included(key) => Some(Boundary::before(key)),
-            Bound::Excluded(key) => Some(Boundary::after(key)),
+        ScanDirection::Forward => match lower {
+            Bound::Included(key) => Some(SeekBoundary::before(key)),
+            Bound::Excluded(key) => Some(SeekBoundary::after(key)),
             Bound::Unbounded => None,
         },
-        Direction::Reverse => match upper {
-            Bound::Included(key) => Some(Boundary::after(key)),
-            Bound::Excluded(key) => Some(Boundary::before(key)),
+        ScanDirection::Reverse => match upper {
+            Bound::Included(key) => Some(SeekBoundary::after(key)),
+            Bound::Excluded(key) => Some(SeekBoundary::before(key)),
             Bound::Unbounded => None,
         },
     }
@@ -52,55 +52,57 @@ pub(crate) fn start<'a>(
 
 /// An input of a merge.
 #[derive(Debug)]
-pub(crate) enum Cursor {
-    Memory(MemoryCursor),
+pub(crate) enum MergeInput {
+    SkipList(SkipListCursor),
     Chunk(ChunkCursor),
     Tables(RunCursor),
 }
 
-impl Cursor {
+impl MergeInput {
     #[inline]
     pub(crate) fn entry(&self) -> Option<EntryRef<'_>> {
         match self {
-            Cursor::Memory(cursor) => cursor.entry(),
-            Cursor::Chunk(cursor) => cursor.entry(),
-            Cursor::Tables(cursor) => cursor.entry(),
+            MergeInput::SkipList(cursor) => cursor.entry(),
+            MergeInput::Chunk(cursor) => cursor.entry(),
+            MergeInput::Tables(cursor) => cursor.entry(),
         }
     }
 
     #[inline]
-    pub(crate) fn step(&mut self) -> Result<()> {
+    pub(crate) fn advance(&mut self) -> Result<()> {
         match self {
-            Cursor::Memory(cursor) => {
-                cursor.step();
+            MergeInput::SkipList(cursor) => {
+                cursor.advance();
                 Ok(())
             }
-            Cursor::Chunk(cursor) => {
-                cursor.step();
+            MergeInput::Chunk(cursor) => {
+                cursor.advance();
                 Ok(())
             }
-            Cursor::Tables(cursor) => cursor.step(),
+            MergeInput::Tables(cursor) => cursor.advance(),
         }
     }
 
     /// The cursor of a table, if it is at the last entry of an interval.
-    pub(crate) fn at_edge(&self) -> Option<&TableCursor> {
+    pub(crate) fn at_interval_end(&self) -> Option<&TableCursor> {
         match self {
-            Cursor::Memory(_) | Cursor::Chunk(_) => None,
-            Cursor::Tables(cursor) => cursor.cursor.as_ref().filter(|cursor| cursor.is_at_edge()),
+            MergeInput::SkipList(_) | MergeInput::Chunk(_) => None,
+            MergeInput::Tables(cursor) => {
+                cursor.cursor.as_ref().filter(|cursor| cursor.is_at_interval_end())
+            }
         }
     }
 
-    /// Moves forward over up to `count` intervals, see [`TableCursor::take_seqs`].
-    pub(crate) fn take_seqs(
+    /// Moves forward over up to `count` intervals, see [`TableCursor::collect_seqs`].
+    pub(crate) fn collect_seqs(
         &mut self,
         count: usize,
         end_seq: u64,
         seqs: &mut Vec<u64>,
     ) -> Result<()> {
         match self {
-            Cursor::Tables(RunCursor { cursor: Some(cursor), .. }) => {
-                cursor.take_seqs(count, end_seq, seqs)
+            MergeInput::Tables(RunCursor { cursor: Some(cursor), .. }) => {
+                cursor.collect_seqs(count, end_seq, seqs)
             }
             _ => Ok(()),
         }
@@ -109,10 +111,10 @@ impl Cursor {
     /// If the cursor is at the first entry of an interval of a table: the number of entries that
     /// follow in this interval, and the last of them.
     #[inline]
-    pub(crate) fn ahead(&self) -> Option<(usize, EntryRef<'_>)> {
+    pub(crate) fn interval_lookahead(&self) -> Option<(usize, EntryRef<'_>)> {
         match self {
-            Cursor::Memory(_) | Cursor::Chunk(_) => None,
-            Cursor::Tables(cursor) => cursor.cursor.as_ref()?.ahead(),
+            MergeInput::SkipList(_) | MergeInput::Chunk(_) => None,
+            MergeInput::Tables(cursor) => cursor.cursor.as_ref()?.interval_lookahead(),
         }
     }
 }
@@ -130,62 +132,63 @@ struct CopiedEntry {
 /// A cursor over the skip list of a memtable. It copies entries in batches, so that nothing is
 /// pinned between them.
 #[derive(Debug)]
-pub(crate) struct MemoryCursor {
+pub(crate) struct SkipListCursor {
     table: Arc<MemTable>,
-    direction: Direction,
+    direction: ScanDirection,
     keys: Vec<u8>,
     /// The copied entries. Their keys are concatenated in `keys`.
-    slots: Vec<CopiedEntry>,
-    at: usize,
+    batch: Vec<CopiedEntry>,
+    position: usize,
     batch_entries: usize,
 }
 
-impl MemoryCursor {
+impl SkipListCursor {
     pub(crate) fn new(
         table: Arc<MemTable>,
-        boundary: Option<Boundary<'_>>,
-        direction: Direction,
+        boundary: Option<SeekBoundary<'_>>,
+        direction: ScanDirection,
     ) -> Self {
         let keys = Vec::new();
-        let slots = Vec::new();
+        let batch = Vec::new();
         let batch_entries = BATCH_ENTRIES_MIN;
-        let mut cursor = MemoryCursor { table, direction, keys, slots, at: 0, batch_entries };
+        let mut cursor =
+            SkipListCursor { table, direction, keys, batch, position: 0, batch_entries };
         cursor.fill(boundary);
         cursor
     }
 
     fn entry(&self) -> Option<EntryRef<'_>> {
-        let &CopiedEntry { key_start, key_end, rank, seq } = self.slots.get(self.at)?;
+        let &CopiedEntry { key_start, key_end, rank, seq } = self.batch.get(self.position)?;
         Some(EntryRef { key: &self.keys[key_start..key_end], rank, seq })
     }
 
-    fn step(&mut self) {
-        self.at += 1;
-        if self.at < self.slots.len() {
+    fn advance(&mut self) {
+        self.position += 1;
+        if self.position < self.batch.len() {
             return;
         }
-        let Some(&CopiedEntry { key_start, key_end, rank, .. }) = self.slots.last() else { return };
+        let Some(&CopiedEntry { key_start, key_end, rank, .. }) = self.batch.last() else { return };
         let key = self.keys[key_start..key_end].to_vec();
         // The next batch starts after this entry in the direction of the cursor.
         let boundary = match (self.direction, rank.checked_sub(1)) {
-            (Direction::Reverse, _) => Boundary::at(&key, rank),
-            (Direction::Forward, Some(below)) => Boundary::at(&key, below),
-            (Direction::Forward, None) => Boundary::after(&key),
+            (ScanDirection::Reverse, _) => SeekBoundary::at(&key, rank),
+            (ScanDirection::Forward, Some(lower_rank)) => SeekBoundary::at(&key, lower_rank),
+            (ScanDirection::Forward, None) => SeekBoundary::after(&key),
         };
         self.batch_entries = (self.batch_entries * 2).min(BATCH_ENTRIES_MAX);
         self.fill(Some(boundary));
     }
 
-    fn fill(&mut self, boundary: Option<Boundary<'_>>) {
+    fn fill(&mut self, boundary: Option<SeekBoundary<'_>>) {
         self.keys.clear();
-        self.slots.clear();
-        self.at = 0;
+        self.batch.clear();
+        self.position = 0;
         let keys = &mut self.keys;
-        let slots = &mut self.slots;
+        let batch = &mut self.batch;
         self.table.visit(boundary, self.direction, self.batch_entries, |key, rank, seq| {
             let key_start = keys.len();
             key.append_to(keys);
-            slots.push(CopiedEntry { key_start, key_end: keys.len(), rank, seq });
+            batch.push(CopiedEntry { key_start, key_end: keys.len(), rank, seq });
         });
     }
 }
@@ -195,38 +198,38 @@ impl MemoryCursor {
 pub(crate) struct RunCursor {
     tables: Arc<Vec<Arc<Table>>>,
     /// Index of the current table; `usize::MAX` before the first one in reverse.
-    number: usize,
+    table_index: usize,
     cursor: Option<TableCursor>,
-    direction: Direction,
-    keep: Keep,
+    direction: ScanDirection,
+    mode: TableReadMode,
 }
 
 impl RunCursor {
     pub(crate) fn new(
         tables: Arc<Vec<Arc<Table>>>,
-        boundary: Option<Boundary<'_>>,
-        direction: Direction,
-        keep: Keep,
+        boundary: Option<SeekBoundary<'_>>,
+        direction: ScanDirection,
+        mode: TableReadMode,
     ) -> Result<Self> {
         let ends_before = |table: &Arc<Table>| {
-            boundary.is_some_and(|boundary| boundary.follows(&table.meta().last_key, 0))
+            boundary.is_some_and(|boundary| boundary.is_after(&table.meta().last_key, 0))
         };
         let first = match (boundary, direction) {
-            (None, Direction::Reverse) => tables.len(),
+            (None, ScanDirection::Reverse) => tables.len(),
             _ => tables.partition_point(ends_before),
         };
         // If all tables are before the boundary, a forward cursor is at its end, and a reverse
         // cursor starts with the last table.
-        let number = match direction {
-            Direction::Forward => first,
-            Direction::Reverse => first.min(tables.len().wrapping_sub(1)),
+        let table_index = match direction {
+            ScanDirection::Forward => first,
+            ScanDirection::Reverse => first.min(tables.len().wrapping_sub(1)),
         };
-        let cursor = match tables.get(number) {
-            Some(table) => Some(TableCursor::new(table.clone(), boundary, direction, keep)?),
+        let cursor = match tables.get(table_index) {
+            Some(table) => Some(TableCursor::new(table.clone(), boundary, direction, mode)?),
             None => None,
         };
-        let mut run = RunCursor { tables, number, cursor, direction, keep };
-        run.skip_ended()?;
+        let mut run = RunCursor { tables, table_index, cursor, direction, mode };
+        run.skip_exhausted()?;
         Ok(run)
     }
 
@@ -236,27 +239,27 @@ impl RunCursor {
     }
 
     #[inline]
-    fn step(&mut self) -> Result<()> {
+    fn advance(&mut self) -> Result<()> {
         if let Some(cursor) = &mut self.cursor {
-            cursor.step()?;
-            self.skip_ended()?;
+            cursor.advance()?;
+            self.skip_exhausted()?;
         }
         Ok(())
     }
 
     /// If the current table has no more entries, moves to the next table that has one.
-    fn skip_ended(&mut self) -> Result<()> {
+    fn skip_exhausted(&mut self) -> Result<()> {
         while self.cursor.as_ref().is_some_and(|cursor| cursor.entry().is_none()) {
-            if self.keep == Keep::Nothing {
-                self.tables[self.number].delete();
+            if self.mode == TableReadMode::DeleteAfterRead {
+                self.tables[self.table_index].delete();
             }
-            self.number = match self.direction {
-                Direction::Forward => self.number + 1,
-                Direction::Reverse => self.number.wrapping_sub(1),
+            self.table_index = match self.direction {
+                ScanDirection::Forward => self.table_index + 1,
+                ScanDirection::Reverse => self.table_index.wrapping_sub(1),
             };
-            self.cursor = match self.tables.get(self.number) {
+            self.cursor = match self.tables.get(self.table_index) {
                 Some(table) => {
-                    Some(TableCursor::new(table.clone(), None, self.direction, self.keep)?)
+                    Some(TableCursor::new(table.clone(), None, self.direction, self.mode)?)
                 }
                 None => None,
             };
@@ -270,48 +273,48 @@ impl RunCursor {
 pub(crate) struct TableCursor {
     table: Arc<Table>,
     index: Bytes,
-    direction: Direction,
-    keep: Keep,
+    direction: ScanDirection,
+    mode: TableReadMode,
     /// The current data block.
-    number: usize,
-    place: Place,
+    block_index: usize,
+    handle: BlockHandle,
     block: Bytes,
     /// The current interval of that block.
-    restart: usize,
-    interval: Interval,
+    restart_index: usize,
+    interval: RestartInterval,
     /// The current entry of that interval; the number of entries at the end.
-    slot: usize,
-    ended: bool,
+    entry_index: usize,
+    is_exhausted: bool,
 }
 
 impl TableCursor {
     /// Starts at the first entry at or after `boundary`, or in reverse at the last entry before it.
     fn new(
         table: Arc<Table>,
-        boundary: Option<Boundary<'_>>,
-        direction: Direction,
-        keep: Keep,
+        boundary: Option<SeekBoundary<'_>>,
+        direction: ScanDirection,
+        mode: TableReadMode,
     ) -> Result<Self> {
-        let index = table.index(keep)?;
+        let index = table.index(mode)?;
         let mut cursor = TableCursor {
             table,
             index,
             direction,
-            keep,
-            number: 0,
-            place: Place { offset: 0, bytes: 0 },
+            mode,
+            block_index: 0,
+            handle: BlockHandle { offset: 0, bytes: 0 },
             block: Bytes::new(),
-            restart: 0,
-            interval: Interval::default(),
-            slot: 0,
-            ended: false,
+            restart_index: 0,
+            interval: RestartInterval::default(),
+            entry_index: 0,
+            is_exhausted: false,
         };
         match boundary {
-            None if direction == Direction::Forward => {
+            None if direction == ScanDirection::Forward => {
                 cursor.load_block(0)?;
                 cursor.load_interval(0)?;
             }
-            None => cursor.go_to_last()?,
+            None => cursor.seek_to_last()?,
             Some(boundary) => cursor.seek(&boundary)?,
         }
         Ok(cursor)
@@ -319,31 +322,31 @@ impl TableCursor {
 
     #[inline]
     fn entry(&self) -> Option<EntryRef<'_>> {
-        if self.ended { None } else { self.interval.entry(self.slot) }
+        if self.is_exhausted { None } else { self.interval.entry(self.entry_index) }
     }
 
-    fn is_at_edge(&self) -> bool {
-        !self.ended && self.slot + 1 == self.interval.count()
+    fn is_at_interval_end(&self) -> bool {
+        !self.is_exhausted && self.entry_index + 1 == self.interval.count()
     }
 
     /// The number of intervals of the current block that follow the current one and end before
     /// `boundary`. The last interval is not counted, because the block does not show where it ends.
-    pub(crate) fn intervals_before(&self, boundary: Option<&Boundary<'_>>) -> Result<usize> {
-        let begun = self.with_block(|block| match boundary {
+    pub(crate) fn intervals_before(&self, boundary: Option<&SeekBoundary<'_>>) -> Result<usize> {
+        let restart_count = self.with_block(|block| match boundary {
             Some(boundary) => block.restarts_before(boundary),
             None => Ok(block.restart_count()),
         })?;
-        Ok(begun.saturating_sub(self.restart + 2))
+        Ok(restart_count.saturating_sub(self.restart_index + 2))
     }
 
     /// Appends the sequence numbers below `end_seq` of the next `count` intervals, and moves to the
     /// first entry after them. Stops earlier at an interval with revisions. `count` is at least 1 and
     /// at most the result of [`TableCursor::intervals_before`].
-    fn take_seqs(&mut self, count: usize, end_seq: u64, seqs: &mut Vec<u64>) -> Result<()> {
-        let mut next = self.restart + 1;
-        let end = self.restart + 1 + count;
+    fn collect_seqs(&mut self, count: usize, end_seq: u64, seqs: &mut Vec<u64>) -> Result<()> {
+        let mut next = self.restart_index + 1;
+        let end = self.restart_index + 1 + count;
         self.with_block(|block| {
-            while next < end && block.take_seqs(next, end_seq, seqs)? {
+            while next < end && block.collect_seqs(next, end_seq, seqs)? {
                 next += 1;
             }
             Ok(())
@@ -351,123 +354,132 @@ impl TableCursor {
         self.load_interval(next)
     }
 
-    fn ahead(&self) -> Option<(usize, EntryRef<'_>)> {
+    fn interval_lookahead(&self) -> Option<(usize, EntryRef<'_>)> {
         let steps = self.interval.count().checked_sub(1)?;
         let (first, last) = match self.direction {
-            Direction::Forward => (0, steps),
-            Direction::Reverse => (steps, 0),
+            ScanDirection::Forward => (0, steps),
+            ScanDirection::Reverse => (steps, 0),
         };
-        let is_first = !self.ended && self.slot == first;
+        let is_first = !self.is_exhausted && self.entry_index == first;
         is_first.then_some(steps).zip(self.interval.entry(last))
     }
 
-    fn step(&mut self) -> Result<()> {
+    fn advance(&mut self) -> Result<()> {
         match self.direction {
-            Direction::Forward if self.slot + 1 < self.interval.count() => {
-                self.slot += 1;
+            ScanDirection::Forward if self.entry_index + 1 < self.interval.count() => {
+                self.entry_index += 1;
                 Ok(())
             }
-            Direction::Forward => self.next_interval(),
-            Direction::Reverse if self.slot > 0 => {
-                self.slot -= 1;
+            ScanDirection::Forward => self.next_interval(),
+            ScanDirection::Reverse if self.entry_index > 0 => {
+                self.entry_index -= 1;
                 Ok(())
             }
-            Direction::Reverse => self.previous_interval(),
+            ScanDirection::Reverse => self.previous_interval(),
         }
     }
 
-    fn seek(&mut self, boundary: &Boundary<'_>) -> Result<()> {
+    fn seek(&mut self, boundary: &SeekBoundary<'_>) -> Result<()> {
         let number = self.with_index(|index| index.seek(boundary))?;
         if number == self.with_index(|index| Ok(index.count()))? {
             return match self.direction {
-                Direction::Forward => {
-                    self.ended = true;
+                ScanDirection::Forward => {
+                    self.is_exhausted = true;
                     Ok(())
                 }
-                Direction::Reverse => self.go_to_last(),
+                ScanDirection::Reverse => self.seek_to_last(),
             };
         }
         self.load_block(number)?;
         let restarts = self.with_block(|block| block.restarts_before(boundary))?;
         // The boundary is in the interval of the last restart before it, or at its end.
         self.load_interval(restarts.saturating_sub(1))?;
-        let before = self.interval.before(boundary);
+        let entries_before = self.interval.count_before(boundary);
         match self.direction {
-            Direction::Forward if before == self.interval.count() => self.next_interval(),
-            Direction::Forward => {
-                self.slot = before;
+            ScanDirection::Forward if entries_before == self.interval.count() => {
+                self.next_interval()
+            }
+            ScanDirection::Forward => {
+                self.entry_index = entries_before;
                 Ok(())
             }
-            Direction::Reverse if before == 0 => self.previous_interval(),
-            Direction::Reverse => {
-                self.slot = before - 1;
+            ScanDirection::Reverse if entries_before == 0 => self.previous_interval(),
+            ScanDirection::Reverse => {
+                self.entry_index = entries_before - 1;
                 Ok(())
             }
         }
     }
 
-    fn go_to_last(&mut self) -> Result<()> {
+    fn seek_to_last(&mut self) -> Result<()> {
         let last = self.with_index(|index| Ok(index.count() - 1))?;
         self.load_block(last)?;
         let restarts = self.with_block(|block| Ok(block.restart_count()))?;
         self.load_interval(restarts - 1)?;
-        self.slot = self.interval.count() - 1;
+        self.entry_index = self.interval.count() - 1;
         Ok(())
     }
 
     fn next_interval(&mut self) -> Result<()> {
-        if self.restart + 1 < self.with_block(|block| Ok(block.restart_count()))? {
-            return self.load_interval(self.restart + 1);
+        if self.restart_index + 1 < self.with_block(|block| Ok(block.restart_count()))? {
+            return self.load_interval(self.restart_index + 1);
         }
-        if self.number + 1 < self.with_index(|index| Ok(index.count()))? {
-            self.load_block(self.number + 1)?;
+        if self.block_index + 1 < self.with_index(|index| Ok(index.count()))? {
+            self.load_block(self.block_index + 1)?;
             return self.load_interval(0);
         }
-        self.ended = true;
+        self.is_exhausted = true;
         Ok(())
     }
 
     fn previous_interval(&mut self) -> Result<()> {
-        if self.restart > 0 {
-            self.load_interval(self.restart - 1)?;
-        } else if self.number > 0 {
-            self.load_block(self.number - 1)?;
+        if self.restart_index > 0 {
+            self.load_interval(self.restart_index - 1)?;
+        } else if self.block_index > 0 {
+            self.load_block(self.block_index - 1)?;
             let restarts = self.with_block(|block| Ok(block.restart_count()))?;
             self.load_interval(restarts - 1)?;
         } else {
-            self.ended = true;
+            self.is_exhausted = true;
             return Ok(());
         }
-        self.slot = self.interval.count() - 1;
+        self.entry_index = self.interval.count() - 1;
         Ok(())
     }
 
     fn load_block(&mut self, number: usize) -> Result<()> {
-        self.place = self.with_index(|index| Ok(index.entry(number)?.place))?;
-        self.block = self.table.read(self.place, self.keep)?;
-        self.number = number;
+        self.handle = self.with_index(|index| Ok(index.entry(number)?.handle))?;
+        self.block = self.table.read(self.handle, self.mode)?;
+        self.block_index = number;
         Ok(())
     }
 
     /// Loads an interval, which has at least one entry, and moves to its first entry.
     fn load_interval(&mut self, restart: usize) -> Result<()> {
-        let loaded = Block::new(&self.block).and_then(|block| self.interval.load(&block, restart));
-        loaded.map_err(|error| error.at(&self.table.path(), self.place.offset))?;
-        self.restart = restart;
-        self.slot = 0;
+        let loaded =
+            DataBlock::new(&self.block).and_then(|block| self.interval.load(&block, restart));
+        loaded.map_err(|error| error.into_error(&self.table.path(), self.handle.offset))?;
+        self.restart_index = restart;
+        self.entry_index = 0;
         Ok(())
     }
 
-    fn with_index<T>(&self, read: impl FnOnce(&Index<'_>) -> Result<T, Malformed>) -> Result<T> {
-        Index::new(&self.index).and_then(|index| read(&index)).or_else(|error| {
+    fn with_index<T>(
+        &self,
+        read: impl FnOnce(&IndexBlock<'_>) -> Result<T, MalformedTable>,
+    ) -> Result<T> {
+        IndexBlock::new(&self.index).and_then(|index| read(&index)).or_else(|error| {
             let offset = self.table.footer()?.index_offset;
-            Err(error.at(&self.table.path(), offset))
+            Err(error.into_error(&self.table.path(), offset))
         })
     }
 
-    fn with_block<T>(&self, read: impl FnOnce(&Block<'_>) -> Result<T, Malformed>) -> Result<T> {
-        Block::new(&self.block)
+    fn with_block<T>(
+        &self,
+        read: impl FnOnce(&DataBlock<'_>) -> Result<T, MalformedTable>,
+    ) -> Result<T> {
+        DataBlock::new(&self.block)
             .and_then(|block| read(&block))
-            .map_err(|error| error.at(&self.table.path(), self.place.offset))
+            .map_err(|error| error.into_error(&self.table.path(), self.handle.offset))
     }
 }

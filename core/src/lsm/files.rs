@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::block::BlockBuilder;
+use super::block::DataBlockBuilder;
 use crate::disk::DirEntry;
-use crate::disk::found::remove_found;
 use crate::disk::header::{FileHeader, FileKind};
+use crate::disk::if_exists::remove_if_exists;
 use crate::disk::pool::FilePool;
 use crate::error::{Result, Storage};
 
@@ -56,12 +56,12 @@ impl TableFiles {
     }
 
     /// A builder for the blocks of these tables.
-    pub(super) fn block_builder(&self) -> BlockBuilder {
-        BlockBuilder::new(self.has_repeats)
+    pub(super) fn block_builder(&self) -> DataBlockBuilder {
+        DataBlockBuilder::new(self.has_repeats)
     }
 
     /// The number of a table file of any index. Numbers are unique within a collection.
-    pub fn index_number(path: &Path) -> Option<u32> {
+    pub fn parse_index_number(path: &Path) -> Option<u32> {
         let stem = path.file_name()?.to_str()?.strip_suffix(".idx")?;
         let (_, digits) = stem.rsplit_once('_').filter(|(_, digits)| digits.len() >= 6)?;
         digits.parse().ok()
@@ -83,7 +83,7 @@ impl TableFiles {
     }
 
     /// The number in a file name; `None` if the file is not one of these.
-    pub fn number(&self, name: &str) -> Option<u32> {
+    pub fn parse_number(&self, name: &str) -> Option<u32> {
         let middle = name.strip_prefix(&self.stem)?.strip_prefix('_')?;
         let digits = middle.strip_suffix(self.extension)?.strip_suffix('.')?;
         let number = digits.parse().ok()?;
@@ -100,7 +100,7 @@ impl TableFiles {
     /// removed files.
     pub fn remove_unlisted(&self, live: &BTreeSet<u32>, entries: &[DirEntry]) -> Result<Vec<u32>> {
         let vfs = self.pool.vfs();
-        let numbers = entries.iter().filter_map(|entry| self.number(&entry.name));
+        let numbers = entries.iter().filter_map(|entry| self.parse_number(&entry.name));
         let unlisted: Vec<u32> = numbers.filter(|number| !live.contains(number)).collect();
         if !unlisted.is_empty() {
             // The manifest that omits them may have been renamed without a sync.
@@ -118,11 +118,11 @@ impl TableFiles {
     pub(crate) fn delete(&self, number: u32) -> Result<()> {
         let path = self.path(number);
         self.pool.forget(&path);
-        remove_found(&**self.pool.vfs(), &path)
+        remove_if_exists(&**self.pool.vfs(), &path)
     }
 
     /// Removes one file. Errors are ignored, because the next open removes unlisted files.
-    pub(crate) fn remove(&self, number: u32) {
+    pub(crate) fn delete_best_effort(&self, number: u32) {
         let path = self.path(number);
         self.pool.forget(&path);
         let _ = self.pool.vfs().unlink(&path);

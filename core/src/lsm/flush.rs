@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use super::files::TableFiles;
 use super::footer::TableMeta;
-use super::merge::Entries;
+use super::merge::SortedEntries;
 use super::writer::{TableOptions, TableWriter};
 use crate::disk::pool::FilePool;
 use crate::error::{Result, Storage};
 use crate::host::bugs::bug;
 
 /// Number of entries written between two checks of the cancel flag.
-const CANCEL_ENTRIES: u64 = 1024;
+const CANCEL_CHECK_ENTRIES: u64 = 1024;
 
 /// Writes `entries` as primary tables on `level`, numbered from `number`. The next free number is
 /// `number` plus the number of returned tables.
@@ -25,48 +25,48 @@ pub fn write_table(
     owner: [u8; 16],
     number: u32,
     level: u8,
-    entries: impl Entries,
+    entries: impl SortedEntries,
     options: &TableOptions,
 ) -> Result<Vec<TableMeta>> {
     let files = TableFiles::primary(pool.clone(), dir, owner);
     let mut next = number;
-    let mut take_number = || {
+    let mut allocate_number = || {
         next += 1;
         next - 1
     };
-    write_tables(&files, &mut take_number, level, entries, options, &CancelFlag::default())
+    write_tables(&files, &mut allocate_number, level, entries, options, &CancelFlag::default())
 }
 
 /// Writes `entries` as tables on `level`, with numbers from `allocate_number`. Returns `closed`
 /// soon after `cancel` is requested.
 pub fn write_tables(
     files: &TableFiles,
-    take_number: &mut dyn FnMut() -> u32,
+    allocate_number: &mut dyn FnMut() -> u32,
     level: u8,
-    entries: impl Entries,
+    entries: impl SortedEntries,
     options: &TableOptions,
     cancel: &dyn Cancel,
 ) -> Result<Vec<TableMeta>> {
     let mut numbers = Vec::new();
-    let mut take_number = || {
-        let number = take_number();
+    let mut allocate_number = || {
+        let number = allocate_number();
         numbers.push(number);
         number
     };
-    let written = write_all(files, &mut take_number, level, entries, options, cancel);
-    if written.is_err() {
+    let result = write_all(files, &mut allocate_number, level, entries, options, cancel);
+    if result.is_err() {
         for &number in &numbers {
-            files.remove(number);
+            files.delete_best_effort(number);
         }
     }
-    written
+    result
 }
 
 fn write_all(
     files: &TableFiles,
-    take_number: &mut dyn FnMut() -> u32,
+    allocate_number: &mut dyn FnMut() -> u32,
     level: u8,
-    mut entries: impl Entries,
+    mut entries: impl SortedEntries,
     options: &TableOptions,
     cancel: &dyn Cancel,
 ) -> Result<Vec<TableMeta>> {
@@ -74,7 +74,7 @@ fn write_all(
     let mut writer: Option<TableWriter<'_>> = None;
     let mut count = 0u64;
     while let Some(entry) = entries.next_entry()? {
-        if count.is_multiple_of(CANCEL_ENTRIES) {
+        if count.is_multiple_of(CANCEL_CHECK_ENTRIES) {
             cancel.check()?;
         }
         count += 1;
@@ -84,11 +84,11 @@ fn write_all(
         if let Some(full) = writer.take_if(|writer| writer.is_full_before(entry.key)) {
             tables.push(full.finish()?);
         }
-        let open = match &mut writer {
-            Some(open) => open,
-            None => writer.insert(TableWriter::create(files, take_number(), level, options)?),
+        let current = match &mut writer {
+            Some(current) => current,
+            None => writer.insert(TableWriter::create(files, allocate_number(), level, options)?),
         };
-        open.add(&entry)?;
+        current.add(&entry)?;
     }
     if let Some(last) = writer {
         tables.push(last.finish()?);

@@ -4,9 +4,9 @@
 
 use std::path::Path;
 
+use super::decode::{u32_at, u64_at};
 use super::frame::checksum;
-use super::read::{u32_at, u64_at};
-use super::{Malformed, Parsed};
+use super::{MalformedTable, ParseResult};
 use crate::disk::fields::Field;
 use crate::error::{Error, Result};
 
@@ -39,7 +39,7 @@ pub struct TableMeta {
 
 /// The footer of a table file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Footer {
+pub struct TableFooter {
     /// Offset of the index frame, which follows the filter.
     pub index_offset: u64,
     /// Length of the index frame. The footer follows it.
@@ -64,7 +64,7 @@ pub struct Footer {
     pub contents_checksum: u32,
 }
 
-impl Footer {
+impl TableFooter {
     /// The offset of the footer.
     pub fn offset(&self) -> u64 {
         self.file_bytes - FOOTER_BYTES as u64
@@ -78,9 +78,9 @@ impl Footer {
         (self.filter_offset, self.filter_blocks, 0u32).put(&mut bytes);
         (self.entries, self.min_seq, self.max_seq).put(&mut bytes);
         (self.file_bytes, self.keys, self.contents_checksum).put(&mut bytes);
-        let sum = checksum(seed, self.offset(), &bytes);
-        sum.put(&mut bytes);
-        (bytes, sum)
+        let crc = checksum(seed, self.offset(), &bytes);
+        crc.put(&mut bytes);
+        (bytes, crc)
     }
 
     /// Decodes the footer of a file of `file_bytes`. Its checksum must be `expected`, which comes
@@ -93,29 +93,30 @@ impl Footer {
         path: &Path,
     ) -> Result<Self> {
         let offset = file_bytes.saturating_sub(FOOTER_BYTES as u64);
-        let wrong = |at: u64, what: &str| Error::corrupt(path, offset + at, what);
-        let found = u32_at(bytes, 84).map_err(|error| error.at(path, offset))?;
+        let corrupt =
+            |field_offset: u64, detail: &str| Error::corrupt(path, offset + field_offset, detail);
+        let stored_crc = u32_at(bytes, 84).map_err(|error| error.into_error(path, offset))?;
         if &bytes[..8] != MAGIC {
-            return Err(wrong(0, "the file does not end as a table: wrong magic"));
+            return Err(corrupt(0, "the file does not end as a table: wrong magic"));
         }
-        if checksum(seed, offset, &bytes[..84]) != found {
-            return Err(wrong(84, "the table footer does not match its checksum"));
+        if checksum(seed, offset, &bytes[..84]) != stored_crc {
+            return Err(corrupt(84, "the table footer does not match its checksum"));
         }
-        if found != expected {
-            return Err(wrong(84, "the table is not the one in the manifest"));
+        if stored_crc != expected {
+            return Err(corrupt(84, "the table is not the one in the manifest"));
         }
-        let footer = Self::parse(bytes).map_err(|error| error.at(path, offset))?;
+        let footer = Self::parse(bytes).map_err(|error| error.into_error(path, offset))?;
         if footer.file_bytes != file_bytes || !footer.is_contiguous() {
-            return Err(wrong(8, "the parts of the table do not fill the file"));
+            return Err(corrupt(8, "the parts of the table do not fill the file"));
         }
         Ok(footer)
     }
 
-    fn parse(bytes: &[u8; FOOTER_BYTES]) -> Parsed<Self> {
+    fn parse(bytes: &[u8; FOOTER_BYTES]) -> ParseResult<Self> {
         if u32_at(bytes, 36)? != 0 {
-            return Err(Malformed("a reserved field of the table footer is used"));
+            return Err(MalformedTable("a reserved field of the table footer is used"));
         }
-        Ok(Footer {
+        Ok(TableFooter {
             index_offset: u64_at(bytes, 8)?,
             index_bytes: u32_at(bytes, 16)?,
             data_blocks: u32_at(bytes, 20)?,
@@ -132,7 +133,8 @@ impl Footer {
 
     /// Whether filter, index and footer follow each other without gaps, and none is empty.
     fn is_contiguous(&self) -> bool {
-        let filter_end = self.filter_page_offset(super::filter::page_count(self.filter_blocks));
+        let filter_end =
+            self.filter_page_offset(super::bloom_filter::page_count(self.filter_blocks));
         let index_end = self.index_offset.checked_add(u64::from(self.index_bytes));
         self.filter_blocks > 0
             && self.data_blocks > 0
@@ -144,10 +146,10 @@ impl Footer {
     /// The offset of filter page `page`. For the number of pages, this is the end of the filter.
     #[inline]
     pub(crate) fn filter_page_offset(&self, page: u32) -> Option<u64> {
-        let trailers = u64::from(page) * super::frame::TRAILER_BYTES as u64;
-        let whole = u64::from(page) * super::filter::PAGE_BYTES as u64;
-        let blocks = u64::from(self.filter_blocks) * super::filter::BLOCK_BYTES as u64;
-        self.filter_offset.checked_add(whole.min(blocks) + trailers)
+        let trailer_bytes = u64::from(page) * super::frame::TRAILER_BYTES as u64;
+        let full_page_bytes = u64::from(page) * super::bloom_filter::PAGE_BYTES as u64;
+        let filter_bytes = u64::from(self.filter_blocks) * super::bloom_filter::BLOCK_BYTES as u64;
+        self.filter_offset.checked_add(full_page_bytes.min(filter_bytes) + trailer_bytes)
     }
 }
 
@@ -172,7 +174,7 @@ mod tests {
             let sum = if seal { checksum(1, offset, &footer[..84]) } else { 0 };
             footer[84..].copy_from_slice(&sum.to_le_bytes());
             let path = Path::new("t.sst");
-            prop_assert!(Footer::decode(&footer, 1, file_bytes, sum, path).is_err());
+            prop_assert!(TableFooter::decode(&footer, 1, file_bytes, sum, path).is_err());
         }
     }
 }

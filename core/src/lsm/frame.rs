@@ -19,14 +19,14 @@ const EXPANSION_MAX: usize = 255;
 
 /// The checksum of `bytes` at `offset` in the file whose header checksum is `seed`.
 pub(crate) fn checksum(seed: u32, offset: u64, bytes: &[u8]) -> u32 {
-    let mut place = [0; 12];
-    place[..4].copy_from_slice(&seed.to_le_bytes());
-    place[4..].copy_from_slice(&offset.to_le_bytes());
-    crc32c::crc32c_append(crc32c::crc32c(&place), bytes)
+    let mut prefix = [0; 12];
+    prefix[..4].copy_from_slice(&seed.to_le_bytes());
+    prefix[4..].copy_from_slice(&offset.to_le_bytes());
+    crc32c::crc32c_append(crc32c::crc32c(&prefix), bytes)
 }
 
 /// Appends `raw` as a frame for the file offset `offset`. Returns the length of the frame.
-pub(crate) fn seal(
+pub(crate) fn encode(
     raw: &[u8],
     compression: Compression,
     seed: u32,
@@ -37,31 +37,31 @@ pub(crate) fn seal(
     let codec = compression.compress(raw, out);
     out.push(codec as u8);
     out.extend_from_slice(&(raw.len() as u32).to_le_bytes());
-    let sum = checksum(seed, offset, &out[start..]);
-    out.extend_from_slice(&sum.to_le_bytes());
+    let crc = checksum(seed, offset, &out[start..]);
+    out.extend_from_slice(&crc.to_le_bytes());
     out.len() - start
 }
 
 /// Decodes the frame `stored`, which was read at `offset` of `path`.
-pub(crate) fn open(mut stored: Vec<u8>, seed: u32, offset: u64, path: &Path) -> Result<Bytes> {
-    let wrong = |what: &str| Error::corrupt(path, offset, what);
+pub(crate) fn decode(mut stored: Vec<u8>, seed: u32, offset: u64, path: &Path) -> Result<Bytes> {
+    let corrupt = |detail: &str| Error::corrupt(path, offset, detail);
     let Some(end) = stored.len().checked_sub(TRAILER_BYTES) else {
-        return Err(wrong("a table frame is shorter than its trailer"));
+        return Err(corrupt("a table frame is shorter than its trailer"));
     };
-    let sum = u32::from_le_bytes(stored[end + 5..].try_into().expect("four bytes"));
-    if checksum(seed, offset, &stored[..end + 5]) != sum {
-        return Err(wrong("a table frame does not match its checksum"));
+    let crc = u32::from_le_bytes(stored[end + 5..].try_into().expect("four bytes"));
+    if checksum(seed, offset, &stored[..end + 5]) != crc {
+        return Err(corrupt("a table frame does not match its checksum"));
     }
     let raw_bytes = u32::from_le_bytes(stored[end + 1..end + 5].try_into().expect("four bytes"));
     let raw_bytes = raw_bytes as usize;
     let codec = Compression::from_number(stored[end])
-        .ok_or_else(|| wrong("a table frame names an unknown codec"))?;
+        .ok_or_else(|| corrupt("a table frame names an unknown codec"))?;
     stored.truncate(end);
     match codec {
         Compression::None if raw_bytes == end => Ok(Bytes::from(stored)),
-        Compression::None => Err(wrong("a table frame does not have its stated length")),
+        Compression::None => Err(corrupt("a table frame does not have its stated length")),
         _ if raw_bytes > end.saturating_mul(EXPANSION_MAX) => {
-            Err(wrong("a table frame has an invalid length"))
+            Err(corrupt("a table frame has an invalid length"))
         }
         codec => Ok(Bytes::from(codec.decompress(&stored, raw_bytes, path, offset)?)),
     }

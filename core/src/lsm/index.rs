@@ -10,15 +10,15 @@
 //! u32 length of the first key, u32 length of the last key, u32 count of blocks.
 
 use super::block::shared_bytes;
-use super::read::{get_slice, get_varint, u32_at, u64_at};
-use super::{Boundary, Malformed, Parsed};
+use super::decode::{get_slice, get_varint, u32_at, u64_at};
+use super::{MalformedTable, ParseResult, SeekBoundary};
 use crate::disk::varint;
 
-const TAIL_BYTES: usize = 12;
+const TRAILER_BYTES: usize = 12;
 
 /// The position of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct BlockHandle {
     /// Offset in the file.
     pub offset: u64,
     /// Length including the trailer.
@@ -32,22 +32,22 @@ struct IndexedBlock {
     separator_end: usize,
     /// The rank of the separator.
     rank: u64,
-    handle: Place,
+    handle: BlockHandle,
 }
 
 /// Collects separators and encodes the index.
 #[derive(Debug, Default)]
-pub struct IndexBuilder {
+pub struct IndexBlockBuilder {
     separators: Vec<u8>,
     blocks: Vec<IndexedBlock>,
 }
 
-impl IndexBuilder {
+impl IndexBlockBuilder {
     /// Appends a block with its separator.
-    pub fn add(&mut self, separator: &[u8], rank: u64, place: Place) {
+    pub fn add(&mut self, separator: &[u8], rank: u64, handle: BlockHandle) {
         self.separators.extend_from_slice(separator);
         let separator_end = self.separators.len();
-        self.blocks.push(IndexedBlock { separator_end, rank, handle: place });
+        self.blocks.push(IndexedBlock { separator_end, rank, handle });
     }
 
     /// The number of blocks.
@@ -57,28 +57,28 @@ impl IndexBuilder {
 
     /// The approximate length of the index if it were finished now.
     pub fn bytes_len(&self) -> usize {
-        self.separators.len() + self.blocks.len() * 24 + TAIL_BYTES
+        self.separators.len() + self.blocks.len() * 24 + TRAILER_BYTES
     }
 
     /// Encodes the index of a table from `first_key` to `last_key`.
     pub fn finish(&self, first_key: &[u8], last_key: &[u8]) -> Vec<u8> {
-        let common = shared_bytes(first_key, last_key);
+        let prefix_len = shared_bytes(first_key, last_key);
         let mut out = Vec::with_capacity(self.bytes_len() + first_key.len() + last_key.len());
         out.extend_from_slice(first_key);
         out.extend_from_slice(last_key);
         let mut heads = Vec::new();
         let mut offsets = Vec::new();
         let mut start = 0;
-        for &IndexedBlock { separator_end: end, rank, handle: place } in &self.blocks {
-            let suffix = &self.separators[start + common..end];
+        for &IndexedBlock { separator_end: end, rank, handle } in &self.blocks {
+            let suffix = &self.separators[start + prefix_len..end];
             start = end;
-            heads.extend_from_slice(&head(suffix).to_le_bytes());
+            heads.extend_from_slice(&key_head(suffix).to_le_bytes());
             offsets.extend_from_slice(&(out.len() as u32).to_le_bytes());
             varint::put(&mut out, suffix.len() as u64);
             out.extend_from_slice(suffix);
             varint::put(&mut out, rank);
-            varint::put(&mut out, place.offset);
-            varint::put(&mut out, u64::from(place.bytes));
+            varint::put(&mut out, handle.offset);
+            varint::put(&mut out, u64::from(handle.bytes));
         }
         out.extend_from_slice(&heads);
         out.extend_from_slice(&offsets);
@@ -90,7 +90,7 @@ impl IndexBuilder {
 }
 
 /// The first eight bytes, zero-padded, as a number that preserves the order.
-pub(crate) fn head(suffix: &[u8]) -> u64 {
+pub(crate) fn key_head(suffix: &[u8]) -> u64 {
     if let Some(bytes) = suffix.first_chunk::<8>() {
         return u64::from_be_bytes(*bytes);
     }
@@ -101,51 +101,56 @@ pub(crate) fn head(suffix: &[u8]) -> u64 {
 
 /// An index that is read in place.
 #[derive(Clone, Copy, Debug)]
-pub struct Index<'a> {
+pub struct IndexBlock<'a> {
     bytes: &'a [u8],
     first_key: &'a [u8],
     last_key: &'a [u8],
-    common: usize,
-    heads: &'a [u8],
+    prefix_len: usize,
+    key_heads: &'a [u8],
     offsets: &'a [u8],
     count: usize,
 }
 
 /// One entry of an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct IndexEntry<'a> {
+pub struct IndexBlockEntry<'a> {
     /// The separator without the common prefix.
     pub suffix: &'a [u8],
     /// The rank of the separator.
     pub rank: u64,
     /// The position of the block.
-    pub place: Place,
+    pub handle: BlockHandle,
 }
 
-impl<'a> Index<'a> {
+impl<'a> IndexBlock<'a> {
     /// Validates the arrays of an index.
     #[inline]
-    pub fn new(bytes: &'a [u8]) -> Parsed<Self> {
-        let wrong = Malformed("the index is shorter than its stated length");
-        let tail = bytes.len().checked_sub(TAIL_BYTES).ok_or(wrong)?;
-        let first_bytes = u32_at(bytes, tail)? as usize;
-        let last_bytes = u32_at(bytes, tail + 4)? as usize;
-        let count = u32_at(bytes, tail + 8)? as usize;
-        let offsets = count.checked_mul(4).and_then(|size| tail.checked_sub(size)).ok_or(wrong)?;
-        let heads = count.checked_mul(8).and_then(|size| offsets.checked_sub(size)).ok_or(wrong)?;
-        let keys = first_bytes.checked_add(last_bytes).filter(|end| *end <= heads).ok_or(wrong)?;
+    pub fn new(bytes: &'a [u8]) -> ParseResult<Self> {
+        let too_short = MalformedTable("the index is shorter than its stated length");
+        let trailer_offset = bytes.len().checked_sub(TRAILER_BYTES).ok_or(too_short)?;
+        let first_bytes = u32_at(bytes, trailer_offset)? as usize;
+        let last_bytes = u32_at(bytes, trailer_offset + 4)? as usize;
+        let count = u32_at(bytes, trailer_offset + 8)? as usize;
+        let offsets = count
+            .checked_mul(4)
+            .and_then(|size| trailer_offset.checked_sub(size))
+            .ok_or(too_short)?;
+        let heads =
+            count.checked_mul(8).and_then(|size| offsets.checked_sub(size)).ok_or(too_short)?;
+        let keys_end =
+            first_bytes.checked_add(last_bytes).filter(|end| *end <= heads).ok_or(too_short)?;
         if count == 0 {
-            return Err(Malformed("the index contains no block"));
+            return Err(MalformedTable("the index contains no block"));
         }
         let first_key = &bytes[..first_bytes];
-        let last_key = &bytes[first_bytes..keys];
-        Ok(Index {
+        let last_key = &bytes[first_bytes..keys_end];
+        Ok(IndexBlock {
             bytes: &bytes[..heads],
             first_key,
             last_key,
-            common: shared_bytes(first_key, last_key),
-            heads: &bytes[heads..offsets],
-            offsets: &bytes[offsets..tail],
+            prefix_len: shared_bytes(first_key, last_key),
+            key_heads: &bytes[heads..offsets],
+            offsets: &bytes[offsets..trailer_offset],
             count,
         })
     }
@@ -166,48 +171,48 @@ impl<'a> Index<'a> {
     }
 
     /// The length of the common prefix of all separators.
-    pub fn common(&self) -> usize {
-        self.common
+    pub fn prefix_len(&self) -> usize {
+        self.prefix_len
     }
 
     /// Entry `number`.
     #[inline]
-    pub fn entry(&self, number: usize) -> Parsed<IndexEntry<'a>> {
-        let mut at = u32_at(self.offsets, number.saturating_mul(4))? as usize;
-        let suffix_bytes = get_varint(self.bytes, &mut at)?;
-        let suffix = get_slice(self.bytes, &mut at, suffix_bytes)?;
-        let rank = get_varint(self.bytes, &mut at)?;
-        let offset = get_varint(self.bytes, &mut at)?;
-        let bytes = u32::try_from(get_varint(self.bytes, &mut at)?)
-            .map_err(|_| Malformed("a block exceeds the maximum length"))?;
-        Ok(IndexEntry { suffix, rank, place: Place { offset, bytes } })
+    pub fn entry(&self, number: usize) -> ParseResult<IndexBlockEntry<'a>> {
+        let mut position = u32_at(self.offsets, number.saturating_mul(4))? as usize;
+        let suffix_bytes = get_varint(self.bytes, &mut position)?;
+        let suffix = get_slice(self.bytes, &mut position, suffix_bytes)?;
+        let rank = get_varint(self.bytes, &mut position)?;
+        let offset = get_varint(self.bytes, &mut position)?;
+        let bytes = u32::try_from(get_varint(self.bytes, &mut position)?)
+            .map_err(|_| MalformedTable("a block exceeds the maximum length"))?;
+        Ok(IndexBlockEntry { suffix, rank, handle: BlockHandle { offset, bytes } })
     }
 
     /// The first eight bytes of separator `number`, as stored in the array.
-    pub(crate) fn head(&self, number: usize) -> Parsed<u64> {
-        u64_at(self.heads, number.saturating_mul(8))
+    pub(crate) fn key_head(&self, number: usize) -> ParseResult<u64> {
+        u64_at(self.key_heads, number.saturating_mul(8))
     }
 
     /// The first block whose separator is not before `boundary`; `count` if all are. The boundary
     /// is in this block, or at the start of the next one.
     #[inline]
-    pub(crate) fn seek(&self, boundary: &Boundary<'_>) -> Parsed<usize> {
-        let prefix = &self.first_key[..self.common];
+    pub(crate) fn seek(&self, boundary: &SeekBoundary<'_>) -> ParseResult<usize> {
+        let prefix = &self.first_key[..self.prefix_len];
         let Some(rest) = boundary.key.strip_prefix(prefix) else {
             return Ok(if boundary.key < prefix { 0 } else { self.count });
         };
-        let rest = Boundary { key: rest, ..*boundary };
-        let wanted = head(rest.key);
+        let rest = SeekBoundary { key: rest, ..*boundary };
+        let target_head = key_head(rest.key);
         let (mut low, mut high) = (0, self.count);
         while low < high {
             let middle = low + (high - low) / 2;
-            let found = self.head(middle)?;
-            let before = found < wanted
-                || found == wanted && {
+            let separator_head = self.key_head(middle)?;
+            let is_before = separator_head < target_head
+                || separator_head == target_head && {
                     let entry = self.entry(middle)?;
-                    rest.follows(entry.suffix, entry.rank)
+                    rest.is_after(entry.suffix, entry.rank)
                 };
-            if before {
+            if is_before {
                 low = middle + 1;
             } else {
                 high = middle;
@@ -219,15 +224,15 @@ impl<'a> Index<'a> {
 
 /// Computes a short key that is at least `last` and less than `next`. `last` must be less than
 /// `next`.
-pub(crate) fn separator(last: &[u8], next: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn shortest_separator(last: &[u8], next: &[u8], out: &mut Vec<u8>) {
     out.clear();
-    let common = shared_bytes(last, next);
-    match (last.get(common), next.get(common)) {
-        (Some(_), Some(_)) if next.len() > common + 1 => {
-            out.extend_from_slice(&next[..=common]);
+    let prefix_len = shared_bytes(last, next);
+    match (last.get(prefix_len), next.get(prefix_len)) {
+        (Some(_), Some(_)) if next.len() > prefix_len + 1 => {
+            out.extend_from_slice(&next[..=prefix_len]);
         }
         (Some(low), Some(high)) if high - low > 1 => {
-            out.extend_from_slice(&last[..common]);
+            out.extend_from_slice(&last[..prefix_len]);
             out.push(low + 1);
         }
         _ => out.extend_from_slice(last),
@@ -250,7 +255,7 @@ mod tests {
         ];
         for (last, next, expected) in cases {
             let mut out = Vec::new();
-            separator(last, next, &mut out);
+            shortest_separator(last, next, &mut out);
             assert_eq!(out, expected);
             assert!(last <= out.as_slice() && out.as_slice() < next);
         }
@@ -258,20 +263,24 @@ mod tests {
 
     #[test]
     fn seek_finds_the_block_of_every_key() {
-        let mut builder = IndexBuilder::default();
+        let mut builder = IndexBlockBuilder::default();
         let key = |number: u32| format!("user:{:06}", number).into_bytes();
         for number in 0..500u32 {
-            builder.add(&key(number * 10 + 9), 0, Place { offset: u64::from(number), bytes: 1 });
+            builder.add(
+                &key(number * 10 + 9),
+                0,
+                BlockHandle { offset: u64::from(number), bytes: 1 },
+            );
         }
         let bytes = builder.finish(&key(0), &key(4999));
-        let index = Index::new(&bytes).unwrap();
+        let index = IndexBlock::new(&bytes).unwrap();
         for number in 0..5000u32 {
-            let block = index.seek(&Boundary::before(&key(number))).unwrap();
+            let block = index.seek(&SeekBoundary::before(&key(number))).unwrap();
             assert_eq!(block as u32, number / 10);
-            assert_eq!(index.entry(block).unwrap().place.offset, u64::from(number / 10));
+            assert_eq!(index.entry(block).unwrap().handle.offset, u64::from(number / 10));
         }
-        assert_eq!(index.seek(&Boundary::after(&key(4999))).unwrap(), 500);
-        assert_eq!(index.seek(&Boundary::before(b"a")).unwrap(), 0);
-        assert_eq!(index.seek(&Boundary::before(b"z")).unwrap(), 500);
+        assert_eq!(index.seek(&SeekBoundary::after(&key(4999))).unwrap(), 500);
+        assert_eq!(index.seek(&SeekBoundary::before(b"a")).unwrap(), 0);
+        assert_eq!(index.seek(&SeekBoundary::before(b"z")).unwrap(), 500);
     }
 }

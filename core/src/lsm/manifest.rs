@@ -15,17 +15,17 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use super::decode::get_varint;
 use super::footer::TableMeta;
 use super::frame::checksum;
-use super::read::get_varint;
 use super::writer::header_seed;
-use super::{LEVEL_COUNT_MAX, Malformed, Parsed};
+use super::{LEVEL_COUNT_MAX, MalformedTable, ParseResult};
 use crate::disk::fields::{Field, fields};
-use crate::disk::found::found;
 use crate::disk::header::{FileHeader, FileKind, HEADER_BYTES};
+use crate::disk::if_exists::if_exists;
 use crate::disk::pool::FilePool;
-use crate::disk::replace::{Replacement, Synced};
-use crate::disk::{Access, Vfs, varint};
+use crate::disk::replace::{FileReplacement, ReplaceSync};
+use crate::disk::{FileAccess, Vfs, varint};
 use crate::error::{Result, Storage};
 use crate::host::bugs::bug;
 use crate::proof::{ErasureLeaf, Erasures, Positions};
@@ -38,7 +38,7 @@ const FEATURE_INDEXES: u32 = 1;
 /// Incompatible feature flag of a manifest with erasures.
 const FEATURE_ERASURES: u32 = 2;
 /// Incompatible feature flag of a manifest with indexes whose paths lead through arrays.
-const FEATURE_ELEMENTS: u32 = 4;
+const FEATURE_ARRAY_ELEMENTS: u32 = 4;
 /// Incompatible feature flag of a manifest in which these indexes also have the values of fields with dots in their
 /// names.
 const FEATURE_DOTTED_NAMES: u32 = 8;
@@ -47,7 +47,7 @@ const FEATURE_ALL_WORDS: u32 = 16;
 
 /// The list of live tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Manifest {
+pub struct TableManifest {
     /// All entries with lower sequence numbers are in the tables.
     pub watermark_seq: u64,
     /// The next free file number, for primary tables and index tables together.
@@ -76,21 +76,21 @@ pub struct IndexTables {
     pub has_all_words: bool,
 }
 
-impl Manifest {
+impl TableManifest {
     /// The tables of the index `id`; empty if the manifest has none.
     pub fn index(&self, id: u32) -> IndexTables {
-        let found = self.indexes.iter().find(|index| index.id == id);
-        found.cloned().unwrap_or(IndexTables { id, ..IndexTables::default() })
+        let existing = self.indexes.iter().find(|index| index.id == id);
+        existing.cloned().unwrap_or(IndexTables { id, ..IndexTables::default() })
     }
 
     /// The entry of the index `id`, for changes. It is created if missing.
     pub fn index_entry(&mut self, id: u32) -> &mut IndexTables {
-        let found = self.indexes.iter().position(|index| index.id == id);
-        let at = found.unwrap_or_else(|| {
+        let existing = self.indexes.iter().position(|index| index.id == id);
+        let position = existing.unwrap_or_else(|| {
             self.indexes.push(IndexTables { id, ..IndexTables::default() });
             self.indexes.len() - 1
         });
-        &mut self.indexes[at]
+        &mut self.indexes[position]
     }
 
     /// All tables: those of the collection and those of its indexes.
@@ -102,13 +102,13 @@ impl Manifest {
     pub fn load(pool: &Arc<FilePool>, dir: &Path, owner: [u8; 16]) -> Result<Option<Self>> {
         let path = dir.join(MANIFEST_NAME);
         // Pooled handles cannot be used, because the file is replaced under its name.
-        let file = found(pool.vfs().open(&path, Access::Read)).during("open", &path)?;
+        let file = if_exists(pool.vfs().open(&path, FileAccess::Read)).during("open", &path)?;
         let Some(file) = file else { return Ok(None) };
         let header = header(owner);
-        let features = header.read_with(
+        let features = header.read_with_features(
             FEATURE_INDEXES
                 | FEATURE_ERASURES
-                | FEATURE_ELEMENTS
+                | FEATURE_ARRAY_ELEMENTS
                 | FEATURE_DOTTED_NAMES
                 | FEATURE_ALL_WORDS,
             &*file,
@@ -118,17 +118,17 @@ impl Manifest {
         let body_bytes = usize::try_from(size.saturating_sub(HEADER_BYTES as u64)).ok();
         let mut body = vec![0; body_bytes.unwrap_or(0)];
         file.read_exact_at(&mut body, HEADER_BYTES as u64).during("read", &path)?;
-        let seed = header_seed(&header.encode_with(features));
+        let seed = header_seed(&header.encode_with_features(features));
         Self::decode(&body, seed, features)
             .map(Some)
-            .map_err(|what| what.at(&path, HEADER_BYTES as u64))
+            .map_err(|error| error.into_error(&path, HEADER_BYTES as u64))
     }
 
     /// Replaces the manifest in `dir`. The table files that it names must be durable.
     pub fn store(&self, vfs: &Arc<dyn Vfs>, dir: &Path, owner: [u8; 16]) -> Result<()> {
-        let synced = if bug!("skip_dir_sync") { Synced::Content } else { Synced::All };
-        Replacement::of(&dir.join(MANIFEST_NAME))
-            .synced(synced)
+        let synced = if bug!("skip_dir_sync") { ReplaceSync::Content } else { ReplaceSync::All };
+        FileReplacement::new(&dir.join(MANIFEST_NAME))
+            .sync(synced)
             .write(&**vfs, &self.to_bytes(owner))
     }
 
@@ -140,9 +140,9 @@ impl Manifest {
             | if self.ids_with_all_values().is_empty() {
                 0
             } else {
-                FEATURE_ELEMENTS | FEATURE_DOTTED_NAMES
+                FEATURE_ARRAY_ELEMENTS | FEATURE_DOTTED_NAMES
             };
-        let header = header(owner).encode_with(features);
+        let header = header(owner).encode_with_features(features);
         let mut bytes = header.to_vec();
         self.encode(header_seed(&header), &mut bytes);
         bytes
@@ -174,19 +174,19 @@ impl Manifest {
         checksum(seed, HEADER_BYTES as u64, &out[start..]).put(out);
     }
 
-    fn decode(body: &[u8], seed: u32, features: u32) -> Parsed<Self> {
-        let cut_off = Malformed("the manifest is cut off");
-        let (mut rest, sum) = body.split_last_chunk().ok_or(cut_off)?;
-        if checksum(seed, HEADER_BYTES as u64, rest) != u32::from_le_bytes(*sum) {
-            return Err(Malformed("the manifest does not match its checksum"));
+    fn decode(body: &[u8], seed: u32, features: u32) -> ParseResult<Self> {
+        let truncated = MalformedTable("the manifest is cut off");
+        let (mut rest, crc) = body.split_last_chunk().ok_or(truncated)?;
+        if checksum(seed, HEADER_BYTES as u64, rest) != u32::from_le_bytes(*crc) {
+            return Err(MalformedTable("the manifest does not match its checksum"));
         }
-        let invalid = Malformed("the manifest contains invalid tables");
+        let invalid = MalformedTable("the manifest contains invalid tables");
         let (watermark_seq, next_number, tables) = Field::take(&mut rest).ok_or(invalid)?;
         let mut indexes: Vec<IndexTables> = match features & FEATURE_INDEXES {
             0 => Vec::new(),
             _ => Field::take(&mut rest).ok_or(invalid)?,
         };
-        if features & FEATURE_ELEMENTS != 0 {
+        if features & FEATURE_ARRAY_ELEMENTS != 0 {
             for id in <Vec<u32>>::take(&mut rest).ok_or(invalid)? {
                 indexes.iter_mut().find(|index| index.id == id).ok_or(invalid)?.has_all_values =
                     features & FEATURE_DOTTED_NAMES != 0;
@@ -198,21 +198,21 @@ impl Manifest {
                     true;
             }
         }
-        let mut at = 0;
+        let mut position = 0;
         let erasures = Arc::new(match features & FEATURE_ERASURES {
             0 => Erasures::default(),
-            _ => parse_erasures(rest, &mut at)?,
+            _ => parse_erasures(rest, &mut position)?,
         });
-        let manifest = Manifest { watermark_seq, next_number, tables, indexes, erasures };
+        let manifest = TableManifest { watermark_seq, next_number, tables, indexes, erasures };
         let mut numbers = std::collections::BTreeSet::new();
-        let possible = manifest.all_tables().all(|table| {
+        let is_consistent = manifest.all_tables().all(|table| {
             table.number < next_number
                 && usize::from(table.level) < LEVEL_COUNT_MAX
                 && table.first_key <= table.last_key
                 && table.min_seq <= table.max_seq
                 && numbers.insert(table.number)
         });
-        if at == rest.len() && possible { Ok(manifest) } else { Err(invalid) }
+        if position == rest.len() && is_consistent { Ok(manifest) } else { Err(invalid) }
     }
 }
 
@@ -242,46 +242,46 @@ fn encode_erasures(erasures: &Erasures, out: &mut Vec<u8>) {
     varint::put(out, erasures.records);
     varint::put(out, erasures.keys);
     varint::put(out, erasures.leaves.len() as u64);
-    let mut before = 0;
+    let mut previous = 0;
     for ErasureLeaf { seq, first, last } in &erasures.leaves {
-        put_all(out, [seq - before, seq - last, last - first]);
-        before = *seq;
+        put_varints(out, [seq - previous, seq - last, last - first]);
+        previous = *seq;
     }
     varint::put(out, erasures.positions.runs().len() as u64);
-    let mut before = 0;
+    let mut previous = 0;
     for (first, last) in erasures.positions.runs() {
-        put_all(out, [first - before, last - first]);
-        before = *last;
+        put_varints(out, [first - previous, last - first]);
+        previous = *last;
     }
 }
 
-fn put_all<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) {
+fn put_varints<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) {
     numbers.into_iter().for_each(|number| varint::put(out, number));
 }
 
-fn parse_erasures(body: &[u8], at: &mut usize) -> Parsed<Erasures> {
-    let invalid = Malformed("the manifest contains invalid erasures");
-    let records = get_varint(body, at)?;
-    let keys = get_varint(body, at)?;
-    let count = get_varint(body, at)? as usize;
+fn parse_erasures(body: &[u8], position: &mut usize) -> ParseResult<Erasures> {
+    let invalid = MalformedTable("the manifest contains invalid erasures");
+    let records = get_varint(body, position)?;
+    let keys = get_varint(body, position)?;
+    let count = get_varint(body, position)? as usize;
     // Each leaf needs three bytes, and each run two.
     let mut leaves = Vec::with_capacity(count.min(body.len()));
-    let mut before = 0u64;
+    let mut previous = 0u64;
     for _ in 0..count {
-        let seq = before.checked_add(get_varint(body, at)?).ok_or(invalid)?;
-        let last = seq.checked_sub(get_varint(body, at)?).ok_or(invalid)?;
-        let first = last.checked_sub(get_varint(body, at)?).ok_or(invalid)?;
+        let seq = previous.checked_add(get_varint(body, position)?).ok_or(invalid)?;
+        let last = seq.checked_sub(get_varint(body, position)?).ok_or(invalid)?;
+        let first = last.checked_sub(get_varint(body, position)?).ok_or(invalid)?;
         leaves.push(ErasureLeaf { seq, first, last });
-        before = seq;
+        previous = seq;
     }
-    let count = get_varint(body, at)? as usize;
+    let count = get_varint(body, position)? as usize;
     let mut runs = Vec::with_capacity(count.min(body.len()));
-    let mut before = 0u64;
+    let mut previous = 0u64;
     for _ in 0..count {
-        let first = before.checked_add(get_varint(body, at)?).ok_or(invalid)?;
-        let last = first.checked_add(get_varint(body, at)?).ok_or(invalid)?;
+        let first = previous.checked_add(get_varint(body, position)?).ok_or(invalid)?;
+        let last = first.checked_add(get_varint(body, position)?).ok_or(invalid)?;
         runs.push((first, last));
-        before = last;
+        previous = last;
     }
     let positions = Positions::from_runs(runs.iter().copied());
     match positions.runs() == runs {

@@ -19,11 +19,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use crossbeam_skiplist::SkipMap;
 
-use self::chunk::Chunk;
-use self::run::Run;
-use super::cursor::{Cursor, Direction, MemoryCursor};
-use super::presence::{FIRST_KEYS, Presence};
-use super::{Boundary, Hit, Merge, filter};
+use self::chunk::SortedChunk;
+use self::run::ChunkRun;
+use super::cursor::{MergeInput, ScanDirection, SkipListCursor};
+use super::memtable_filter::{FILTER_KEYS_MIN, MemTableFilter};
+use super::{MergingIterator, SeekBoundary, TableHit, bloom_filter};
 use crate::host::sync::ArcSwap;
 
 pub(crate) use self::run::ChunkCursor;
@@ -43,7 +43,7 @@ const CHUNK_ENTRIES_MIN: usize = 32;
 
 /// The first sixteen bytes of a key, zero-padded, as two numbers that are ordered like the bytes.
 #[inline]
-fn head_of(key: &[u8]) -> [u64; 2] {
+fn key_head(key: &[u8]) -> [u64; 2] {
     let bytes = match key.first_chunk() {
         Some(bytes) => *bytes,
         None => {
@@ -52,8 +52,8 @@ fn head_of(key: &[u8]) -> [u64; 2] {
             bytes
         }
     };
-    let whole = u128::from_be_bytes(bytes);
-    [(whole >> 64) as u64, whole as u64]
+    let number = u128::from_be_bytes(bytes);
+    [(number >> 64) as u64, number as u64]
 }
 
 /// Appends a key to `out`, given its head, the length of the head, and the rest.
@@ -78,10 +78,10 @@ pub(crate) struct MemKey {
 impl MemKey {
     fn new(key: &[u8], rank: u64) -> Self {
         let (start, tail) = key.split_at(key.len().min(HEAD_BYTES));
-        MemKey { head: head_of(key), rank, head_bytes: start.len() as u8, tail: tail.into() }
+        MemKey { head: key_head(key), rank, head_bytes: start.len() as u8, tail: tail.into() }
     }
 
-    fn has_key_of(&self, other: &MemKey) -> bool {
+    fn has_same_key(&self, other: &MemKey) -> bool {
         self.head == other.head && self.head_bytes == other.head_bytes && self.tail == other.tail
     }
 
@@ -115,11 +115,11 @@ pub struct MemTable {
     /// The entries of single inserts and small batches. The skip list needs no lock.
     entries: SkipMap<MemKey, u64>,
     /// The entries of large batches, oldest run first. Only the writer replaces the list.
-    runs: ArcSwap<Vec<Arc<Run>>>,
+    runs: ArcSwap<Vec<Arc<ChunkRun>>>,
     /// Number of entries in the runs.
-    chunked: AtomicUsize,
+    run_entry_count: AtomicUsize,
     /// A Bloom filter over the keys of both `entries` and `runs`.
-    presence: Presence,
+    bloom: MemTableFilter,
     /// The estimated memory, including the filter. Only the writer adds to it.
     bytes: AtomicU64,
 }
@@ -135,7 +135,7 @@ impl MemTable {
         let tail_bytes = key.len().saturating_sub(HEAD_BYTES) as u64;
         let tail_cost = if tail_bytes == 0 { 0 } else { tail_bytes + TAIL_OVERHEAD_BYTES };
         self.entries.insert(MemKey::new(key, rank), seq);
-        let filter_bytes = self.note_presence(key);
+        let filter_bytes = self.add_to_filter(key);
         self.bytes.fetch_add(NODE_BYTES + tail_cost + filter_bytes, Relaxed);
     }
 
@@ -149,42 +149,42 @@ impl MemTable {
         if count < CHUNK_ENTRIES_MIN {
             return entries.for_each(|(key, rank, seq)| self.insert(key, rank, seq));
         }
-        let has_filter = !self.presence.is_unknown();
+        let has_filter = !self.bloom.is_unbuilt();
         let mut filter_bytes = 0;
         let mut hashes = Vec::with_capacity(if has_filter { count } else { 0 });
-        let mut fresh = Chunk::with_capacity(count);
+        let mut chunk = SortedChunk::with_capacity(count);
         for (key, rank, seq) in entries {
-            if !fresh.has_space_for(key.len()) {
-                filter_bytes += self.presence.add_all(&std::mem::take(&mut hashes), self.len());
-                self.add_chunk(std::mem::take(&mut fresh));
+            if !chunk.has_space_for(key.len()) {
+                filter_bytes += self.bloom.add_all(&std::mem::take(&mut hashes), self.len());
+                self.add_chunk(std::mem::take(&mut chunk));
             }
-            fresh.push(key, rank, seq);
+            chunk.push(key, rank, seq);
             if has_filter {
-                hashes.push(filter::hash(key));
+                hashes.push(bloom_filter::hash(key));
             }
         }
         // Readers check the filter first, so it gets the keys before the chunk is visible.
-        filter_bytes += self.presence.add_all(&hashes, self.len());
-        self.add_chunk(fresh);
-        if !has_filter && self.len() >= FIRST_KEYS {
-            filter_bytes = self.begin_presence();
+        filter_bytes += self.bloom.add_all(&hashes, self.len());
+        self.add_chunk(chunk);
+        if !has_filter && self.len() >= FILTER_KEYS_MIN {
+            filter_bytes = self.build_filter();
         }
         self.bytes.fetch_add(filter_bytes, Relaxed);
     }
 
     /// Sorts a chunk and publishes it, joined with older runs of similar size.
-    fn add_chunk(&self, mut fresh: Chunk) {
-        if fresh.len() == 0 {
+    fn add_chunk(&self, mut chunk: SortedChunk) {
+        if chunk.len() == 0 {
             return;
         }
-        fresh.sort();
-        fresh.shrink_to_fit();
-        self.bytes.fetch_add(fresh.bytes(), Relaxed);
-        self.chunked.fetch_add(fresh.len(), Relaxed);
-        let mut newest = Run::of(fresh);
+        chunk.sort();
+        chunk.shrink_to_fit();
+        self.bytes.fetch_add(chunk.bytes(), Relaxed);
+        self.run_entry_count.fetch_add(chunk.len(), Relaxed);
+        let mut newest = ChunkRun::from_chunk(chunk);
         let mut runs = self.runs.load().to_vec();
-        while let Some(older) = runs.pop_if(|older| older.is_due_with(&newest)) {
-            newest = Run::join(&older, &newest);
+        while let Some(older) = runs.pop_if(|older| older.should_join(&newest)) {
+            newest = ChunkRun::join(&older, &newest);
         }
         runs.push(Arc::new(newest));
         self.runs.store(Arc::new(runs));
@@ -192,51 +192,51 @@ impl MemTable {
 
     /// Adds an inserted key to the Bloom filter. The filter is created when the table has enough keys, and then
     /// includes all earlier ones. Returns the additional memory.
-    fn note_presence(&self, key: &[u8]) -> u64 {
+    fn add_to_filter(&self, key: &[u8]) -> u64 {
         let count = self.len();
         match count {
-            0..FIRST_KEYS => 0,
-            _ if self.presence.is_unknown() => self.begin_presence(),
-            _ => self.presence.add_all(&[filter::hash(key)], count),
+            0..FILTER_KEYS_MIN => 0,
+            _ if self.bloom.is_unbuilt() => self.build_filter(),
+            _ => self.bloom.add_all(&[bloom_filter::hash(key)], count),
         }
     }
 
     /// Creates the Bloom filter from all keys. Returns its memory.
-    fn begin_presence(&self) -> u64 {
+    fn build_filter(&self) -> u64 {
         let runs = self.runs.load();
-        let alone = self.entries.iter().map(|entry| key_bytes(entry.key()));
-        self.presence.begin(alone.chain(runs.iter().flat_map(|run| run.keys())))
+        let in_skip_list = self.entries.iter().map(|entry| key_bytes(entry.key()));
+        self.bloom.build(in_skip_list.chain(runs.iter().flat_map(|run| run.keys())))
     }
 
     /// Whether `key` may exist. `hash` is its hash in filters. False is always correct.
     pub(super) fn may_contain(&self, key: &[u8], hash: u64) -> bool {
-        match self.presence.is_unknown() {
-            true => self.newest(key, u64::MAX).is_some(),
-            false => self.presence.may_contain_hash(hash),
+        match self.bloom.is_unbuilt() {
+            true => self.get_newest(key, u64::MAX).is_some(),
+            false => self.bloom.may_contain_hash(hash),
         }
     }
 
     /// The newest entry of `key` below `end_seq`.
-    pub fn newest(&self, key: &[u8], end_seq: u64) -> Option<Hit> {
-        if !self.presence.may_contain(key) {
+    pub fn get_newest(&self, key: &[u8], end_seq: u64) -> Option<TableHit> {
+        if !self.bloom.may_contain(key) {
             return None;
         }
         let runs = self.runs.load();
         // Ranks of a key increase with time, so the first hit is the newest one in all runs.
-        let in_runs = runs.iter().rev().find_map(|run| run.newest(key, end_seq));
-        let alone = self.newest_alone(key, end_seq);
-        alone.into_iter().chain(in_runs).max_by_key(|hit| hit.rank)
+        let in_runs = runs.iter().rev().find_map(|run| run.get_newest(key, end_seq));
+        let in_skip_list = self.newest_in_skip_list(key, end_seq);
+        in_skip_list.into_iter().chain(in_runs).max_by_key(|hit| hit.rank)
     }
 
-    /// [`MemTable::newest`] in the skip list.
-    fn newest_alone(&self, key: &[u8], end_seq: u64) -> Option<Hit> {
-        let wanted = MemKey::new(key, u64::MAX);
-        let mut entry = self.entries.lower_bound(Bound::Included(&wanted))?;
-        while entry.key().has_key_of(&wanted) {
+    /// [`MemTable::get_newest`] in the skip list.
+    fn newest_in_skip_list(&self, key: &[u8], end_seq: u64) -> Option<TableHit> {
+        let seek_key = MemKey::new(key, u64::MAX);
+        let mut entry = self.entries.lower_bound(Bound::Included(&seek_key))?;
+        while entry.key().has_same_key(&seek_key) {
             let rank = entry.key().rank;
             let seq = *entry.value();
             if seq < end_seq {
-                return Some(Hit { rank, seq });
+                return Some(TableHit { rank, seq });
             }
             entry = entry.next()?;
         }
@@ -244,15 +244,15 @@ impl MemTable {
     }
 
     /// The entry of `key` with `rank`, if its sequence number is below `end_seq`.
-    pub fn exact(&self, key: &[u8], rank: u64, end_seq: u64) -> Option<Hit> {
-        if !self.presence.may_contain(key) {
+    pub fn get_exact(&self, key: &[u8], rank: u64, end_seq: u64) -> Option<TableHit> {
+        if !self.bloom.may_contain(key) {
             return None;
         }
         if let Some(entry) = self.entries.get(&MemKey::new(key, rank)) {
             let seq = *entry.value();
-            return (seq < end_seq).then_some(Hit { rank, seq });
+            return (seq < end_seq).then_some(TableHit { rank, seq });
         }
-        self.runs.load().iter().rev().find_map(|run| run.exact(key, rank, end_seq))
+        self.runs.load().iter().rev().find_map(|run| run.get_exact(key, rank, end_seq))
     }
 
     /// The approximate memory in use.
@@ -262,7 +262,7 @@ impl MemTable {
 
     /// The number of entries.
     pub fn len(&self) -> usize {
-        self.entries.len() + self.chunked.load(Relaxed)
+        self.entries.len() + self.run_entry_count.load(Relaxed)
     }
 
     /// Whether there are no entries.
@@ -273,60 +273,60 @@ impl MemTable {
     /// The smallest key.
     pub fn first_key(&self) -> Option<Vec<u8>> {
         let runs = self.runs.load();
-        let alone = self.entries.front().map(|entry| key_bytes(entry.key()));
-        alone.into_iter().chain(runs.iter().filter_map(|run| run.keys().next())).min()
+        let in_skip_list = self.entries.front().map(|entry| key_bytes(entry.key()));
+        in_skip_list.into_iter().chain(runs.iter().filter_map(|run| run.keys().next())).min()
     }
 
     /// The greatest key.
     pub fn last_key(&self) -> Option<Vec<u8>> {
         let runs = self.runs.load();
-        let alone = self.entries.back().map(|entry| key_bytes(entry.key()));
-        alone.into_iter().chain(runs.iter().filter_map(|run| run.keys().next_back())).max()
+        let in_skip_list = self.entries.back().map(|entry| key_bytes(entry.key()));
+        in_skip_list.into_iter().chain(runs.iter().filter_map(|run| run.keys().next_back())).max()
     }
 
     /// The approximate number of entries with keys from `lower` to `upper`. In the skip list they
     /// are counted up to a limit; beyond it, the estimate is a quarter of its entries.
-    pub fn estimate(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> u64 {
-        let edge = |bound: Bound<&[u8]>, low: bool| match bound {
+    pub fn estimate_entries(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> u64 {
+        let key_bound = |bound: Bound<&[u8]>, is_lower: bool| match bound {
             Bound::Included(key) => {
-                Bound::Included(MemKey::new(key, if low { u64::MAX } else { 0 }))
+                Bound::Included(MemKey::new(key, if is_lower { u64::MAX } else { 0 }))
             }
             Bound::Excluded(key) => {
-                Bound::Excluded(MemKey::new(key, if low { 0 } else { u64::MAX }))
+                Bound::Excluded(MemKey::new(key, if is_lower { 0 } else { u64::MAX }))
             }
             Bound::Unbounded => Bound::Unbounded,
         };
-        let range = (edge(lower, true), edge(upper, false));
+        let range = (key_bound(lower, true), key_bound(upper, false));
         let counted = self.entries.range(range).take(ESTIMATE_ENTRIES_MAX).count();
-        let alone = match counted < ESTIMATE_ENTRIES_MAX {
+        let in_skip_list = match counted < ESTIMATE_ENTRIES_MAX {
             true => counted,
             false => (self.entries.len() / 4).max(counted),
         };
         let in_runs = self.runs.load().iter().map(|run| run.count(lower, upper)).sum();
-        usize::saturating_add(alone, in_runs) as u64
+        usize::saturating_add(in_skip_list, in_runs) as u64
     }
 
     /// All entries in order, for a flush.
-    pub fn entries(self: &Arc<Self>) -> Merge {
+    pub fn entries(self: &Arc<Self>) -> MergingIterator {
         let mut sources = Vec::new();
-        self.add_cursors(None, Direction::Forward, &mut sources);
-        Merge::new(sources, Direction::Forward)
+        self.add_cursors(None, ScanDirection::Forward, &mut sources);
+        MergingIterator::new(sources, ScanDirection::Forward)
     }
 
     /// Adds cursors over all entries to `sources`. They start at `boundary` or at the first or last
     /// entry.
     pub(crate) fn add_cursors(
         self: &Arc<Self>,
-        boundary: Option<Boundary<'_>>,
-        direction: Direction,
-        sources: &mut Vec<Cursor>,
+        boundary: Option<SeekBoundary<'_>>,
+        direction: ScanDirection,
+        sources: &mut Vec<MergeInput>,
     ) {
         if !self.entries.is_empty() {
-            let cursor = MemoryCursor::new(self.clone(), boundary, direction);
-            sources.push(Cursor::Memory(cursor));
+            let cursor = SkipListCursor::new(self.clone(), boundary, direction);
+            sources.push(MergeInput::SkipList(cursor));
         }
         for run in self.runs.load().iter() {
-            sources.push(Cursor::Chunk(ChunkCursor::new(run.clone(), boundary, direction)));
+            sources.push(MergeInput::Chunk(ChunkCursor::new(run.clone(), boundary, direction)));
         }
     }
 
@@ -334,34 +334,34 @@ impl MemTable {
     /// `boundary` or at the first or last entry.
     pub(crate) fn visit(
         &self,
-        boundary: Option<Boundary<'_>>,
-        direction: Direction,
+        boundary: Option<SeekBoundary<'_>>,
+        direction: ScanDirection,
         count: usize,
-        mut show: impl FnMut(&MemKey, u64, u64),
+        mut on_entry: impl FnMut(&MemKey, u64, u64),
     ) {
         let key =
             boundary.map(|boundary| (MemKey::new(boundary.key, boundary.rank), boundary.after));
-        let mut show_all = |entries: &mut dyn Iterator<Item = _>| {
+        let mut visit_all = |entries: &mut dyn Iterator<Item = _>| {
             for entry in entries.take(count) {
                 let entry: crossbeam_skiplist::map::Entry<'_, MemKey, u64> = entry;
-                show(entry.key(), entry.key().rank, *entry.value());
+                on_entry(entry.key(), entry.key().rank, *entry.value());
             }
         };
         match (direction, &key) {
-            (Direction::Forward, Some((key, true))) => {
-                show_all(&mut self.entries.range((Bound::Excluded(key), Bound::Unbounded)));
+            (ScanDirection::Forward, Some((key, true))) => {
+                visit_all(&mut self.entries.range((Bound::Excluded(key), Bound::Unbounded)));
             }
-            (Direction::Forward, Some((key, false))) => {
-                show_all(&mut self.entries.range((Bound::Included(key), Bound::Unbounded)));
+            (ScanDirection::Forward, Some((key, false))) => {
+                visit_all(&mut self.entries.range((Bound::Included(key), Bound::Unbounded)));
             }
-            (Direction::Forward, None) => show_all(&mut self.entries.iter()),
-            (Direction::Reverse, Some((key, true))) => {
-                show_all(&mut self.entries.range((Bound::Unbounded, Bound::Included(key))).rev());
+            (ScanDirection::Forward, None) => visit_all(&mut self.entries.iter()),
+            (ScanDirection::Reverse, Some((key, true))) => {
+                visit_all(&mut self.entries.range((Bound::Unbounded, Bound::Included(key))).rev());
             }
-            (Direction::Reverse, Some((key, false))) => {
-                show_all(&mut self.entries.range((Bound::Unbounded, Bound::Excluded(key))).rev());
+            (ScanDirection::Reverse, Some((key, false))) => {
+                visit_all(&mut self.entries.range((Bound::Unbounded, Bound::Excluded(key))).rev());
             }
-            (Direction::Reverse, None) => show_all(&mut self.entries.iter().rev()),
+            (ScanDirection::Reverse, None) => visit_all(&mut self.entries.iter().rev()),
         }
     }
 }

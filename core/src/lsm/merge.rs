@@ -6,31 +6,31 @@
 use std::cmp::Ordering;
 
 use super::block::RESTART_INTERVAL;
-use super::cursor::{Cursor, Direction};
-use super::{Boundary, Entry, EntryRef};
+use super::cursor::{MergeInput, ScanDirection};
+use super::{EntryRef, SeekBoundary, TableEntry};
 use crate::error::Result;
 
 /// Sorted entries, returned one at a time. Each is borrowed until the next call.
-pub trait Entries {
+pub trait SortedEntries {
     /// The next entry, or `None` at the end.
     fn next_entry(&mut self) -> Result<Option<EntryRef<'_>>>;
 }
 
 /// Adapts an iterator of sorted, owned entries.
 #[derive(Debug)]
-pub struct Sorted<I> {
+pub struct SortedIter<I> {
     entries: I,
-    current: Option<Entry>,
+    current: Option<TableEntry>,
 }
 
-impl<I: Iterator<Item = Result<Entry>>> Sorted<I> {
+impl<I: Iterator<Item = Result<TableEntry>>> SortedIter<I> {
     /// The entries of the iterator `entries`.
     pub fn new(entries: impl IntoIterator<IntoIter = I>) -> Self {
-        Sorted { entries: entries.into_iter(), current: None }
+        SortedIter { entries: entries.into_iter(), current: None }
     }
 }
 
-impl<I: Iterator<Item = Result<Entry>>> Entries for Sorted<I> {
+impl<I: Iterator<Item = Result<TableEntry>>> SortedEntries for SortedIter<I> {
     fn next_entry(&mut self) -> Result<Option<EntryRef<'_>>> {
         self.current = self.entries.next().transpose()?;
         Ok(self.current.as_ref().map(|entry| EntryRef {
@@ -43,20 +43,21 @@ impl<I: Iterator<Item = Result<Entry>>> Entries for Sorted<I> {
 
 /// A merge of several sources in one direction.
 #[derive(Debug)]
-pub struct Merge {
-    sources: Vec<Cursor>,
+pub struct MergingIterator {
+    sources: Vec<MergeInput>,
     /// Sources that have an entry, as a binary heap. The first one is read next.
     heap: Vec<usize>,
     /// The top of the heap is known to stay on top for this many steps, so they need no comparison.
-    lead: usize,
-    direction: Direction,
-    started: bool,
+    steps_without_sift: usize,
+    direction: ScanDirection,
+    has_started: bool,
 }
 
-impl Merge {
-    pub(crate) fn new(sources: Vec<Cursor>, direction: Direction) -> Self {
+impl MergingIterator {
+    pub(crate) fn new(sources: Vec<MergeInput>, direction: ScanDirection) -> Self {
         let heap = (0..sources.len()).filter(|&source| sources[source].entry().is_some()).collect();
-        let mut merge = Merge { sources, heap, lead: 0, direction, started: false };
+        let mut merge =
+            MergingIterator { sources, heap, steps_without_sift: 0, direction, has_started: false };
         for position in (0..merge.heap.len() / 2).rev() {
             merge.sift_down(position);
         }
@@ -70,54 +71,54 @@ impl Merge {
     }
 
     /// Moves to the next entry.
-    pub(crate) fn step(&mut self) -> Result<()> {
+    pub(crate) fn advance(&mut self) -> Result<()> {
         let Some(&source) = self.heap.first() else { return Ok(()) };
-        self.sources[source].step()?;
-        if self.lead > 0 {
-            self.lead -= 1;
+        self.sources[source].advance()?;
+        if self.steps_without_sift > 0 {
+            self.steps_without_sift -= 1;
             return Ok(());
         }
         if self.sources[source].entry().is_none() {
             self.heap.swap_remove(0);
         }
         self.sift_down(0);
-        self.lead = self.find_lead();
+        self.steps_without_sift = self.count_steps_without_sift();
         Ok(())
     }
 
-    /// [`Merge::step`] for a forward scan that needs only the sequence numbers of the newest entries
+    /// [`MergingIterator::advance`] for a forward scan that needs only the sequence numbers of the newest entries
     /// before `end_bound`. If whole intervals of a table follow that precede all other sources, appends up
     /// to `seqs_max` sequence numbers below `end_seq` of them, and moves to the entry after them.
-    pub(crate) fn step_over(
+    pub(crate) fn advance_collecting(
         &mut self,
-        far: Option<&Boundary<'_>>,
+        end_bound: Option<&SeekBoundary<'_>>,
         end_seq: u64,
-        room: usize,
+        seqs_max: usize,
         seqs: &mut Vec<u64>,
     ) -> Result<()> {
-        let intervals = match self.lead == 0 && room >= RESTART_INTERVAL {
-            true => self.intervals_ahead(far)?.min(room / RESTART_INTERVAL),
+        let intervals = match self.steps_without_sift == 0 && seqs_max >= RESTART_INTERVAL {
+            true => self.intervals_ahead(end_bound)?.min(seqs_max / RESTART_INTERVAL),
             false => 0,
         };
         match self.heap.first() {
             Some(&source) if intervals > 0 => {
-                self.sources[source].take_seqs(intervals, end_seq, seqs)?;
+                self.sources[source].collect_seqs(intervals, end_seq, seqs)?;
                 self.sift_down(0);
-                self.lead = self.find_lead();
+                self.steps_without_sift = self.count_steps_without_sift();
                 Ok(())
             }
-            _ => self.step(),
+            _ => self.advance(),
         }
     }
 
     /// Counts the intervals that follow in the first source and precede `end_bound` and all other sources.
-    fn intervals_ahead(&self, far: Option<&Boundary<'_>>) -> Result<usize> {
+    fn intervals_ahead(&self, end_bound: Option<&SeekBoundary<'_>>) -> Result<usize> {
         let Some(&first) = self.heap.first() else { return Ok(0) };
-        let Some(table) = self.sources[first].at_edge() else { return Ok(0) };
-        let mut intervals = table.intervals_before(far)?;
+        let Some(table) = self.sources[first].at_interval_end() else { return Ok(0) };
+        let mut intervals = table.intervals_before(end_bound)?;
         for &source in self.heap[1..].iter().take(2) {
             if let Some(entry) = self.sources[source].entry().filter(|_| intervals > 0) {
-                let boundary = Boundary::at(entry.key, entry.rank);
+                let boundary = SeekBoundary::at(entry.key, entry.rank);
                 intervals = intervals.min(table.intervals_before(Some(&boundary))?);
             }
         }
@@ -125,28 +126,28 @@ impl Merge {
     }
 
     /// Counts the decoded entries of the first source, if all of them precede all other sources.
-    fn find_lead(&self) -> usize {
+    fn count_steps_without_sift(&self) -> usize {
         let Some(&first) = self.heap.first() else { return 0 };
-        let Some((steps, last)) = self.sources[first].ahead() else { return 0 };
-        let is_behind = |source: &usize| {
+        let Some((steps, last)) = self.sources[first].interval_lookahead() else { return 0 };
+        let comes_later = |source: &usize| {
             let entry = self.sources[*source].entry();
             entry.is_none_or(|entry| match self.direction {
-                Direction::Forward => last.order(&entry).is_lt(),
-                Direction::Reverse => last.order(&entry).is_gt(),
+                ScanDirection::Forward => last.table_order(&entry).is_lt(),
+                ScanDirection::Reverse => last.table_order(&entry).is_gt(),
             })
         };
         // One of the two children of the first source is the next one.
-        if self.heap[1..].iter().take(2).all(is_behind) { steps } else { 0 }
+        if self.heap[1..].iter().take(2).all(comes_later) { steps } else { 0 }
     }
 
     fn precedes(&self, a: usize, b: usize) -> bool {
         let (Some(left), Some(right)) = (self.sources[a].entry(), self.sources[b].entry()) else {
             return false;
         };
-        match (left.order(&right), self.direction) {
+        match (left.table_order(&right), self.direction) {
             (Ordering::Equal, _) => a < b,
-            (order, Direction::Forward) => order.is_lt(),
-            (order, Direction::Reverse) => order.is_gt(),
+            (order, ScanDirection::Forward) => order.is_lt(),
+            (order, ScanDirection::Reverse) => order.is_gt(),
         }
     }
 
@@ -169,12 +170,12 @@ impl Merge {
     }
 }
 
-impl Entries for Merge {
+impl SortedEntries for MergingIterator {
     fn next_entry(&mut self) -> Result<Option<EntryRef<'_>>> {
-        if self.started {
-            self.step()?;
+        if self.has_started {
+            self.advance()?;
         }
-        self.started = true;
+        self.has_started = true;
         Ok(self.entry())
     }
 }

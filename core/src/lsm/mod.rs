@@ -38,24 +38,24 @@
 
 mod batch_lookup;
 pub mod block;
+pub mod bloom_filter;
 pub mod cache;
 pub mod compaction;
 pub mod cursor;
+mod decode;
+mod external_sort;
 pub mod files;
-pub mod filter;
 pub mod flush;
 pub mod footer;
 mod frame;
 pub mod index;
 pub mod manifest;
 pub mod memtable;
+mod memtable_filter;
 pub mod merge;
-mod presence;
-mod read;
 pub mod reader;
 mod scan;
 pub mod set;
-mod sorter;
 mod verify;
 pub mod writer;
 
@@ -64,18 +64,18 @@ pub mod writer;
 mod tests;
 
 pub use cache::BlockCache;
-pub use compaction::{CompactionOptions, Job, Pressure, pick};
+pub use compaction::{CompactionJob, CompactionOptions, WriteStall, pick};
+pub use external_sort::TableSorter;
 pub use files::TableFiles;
 pub use flush::{write_table, write_tables};
 pub use footer::TableMeta;
-pub use manifest::Manifest;
+pub use manifest::TableManifest;
 pub use memtable::MemTable;
-pub use merge::{Entries, Merge, Sorted};
+pub use merge::{MergingIterator, SortedEntries, SortedIter};
 pub use reader::Table;
-pub use scan::{NewestOnly, Scan};
+pub use scan::{NewestOnlyScan, TableSetScan};
 pub use set::TableSet;
-pub use sorter::Sorter;
-pub use writer::{Omitted, TableOptions};
+pub use writer::{ErasureFilter, TableOptions};
 
 use std::cmp::Ordering;
 
@@ -87,7 +87,7 @@ pub const LEVEL_COUNT_MAX: usize = 7;
 
 /// The result of a lookup: the rank and the sequence number of the matching entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hit {
+pub struct TableHit {
     /// The revision in a primary table, the sequence number in an index table.
     pub rank: u64,
     /// The sequence number, with which the ledger finds the record.
@@ -107,14 +107,14 @@ pub struct EntryRef<'a> {
 
 impl EntryRef<'_> {
     /// The order of tables: key ascending, then rank descending.
-    pub fn order(&self, other: &EntryRef<'_>) -> Ordering {
+    pub fn table_order(&self, other: &EntryRef<'_>) -> Ordering {
         self.key.cmp(other.key).then(other.rank.cmp(&self.rank))
     }
 }
 
 /// One owned entry, as returned by a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct TableEntry {
     /// The key.
     pub key: Vec<u8>,
     /// The rank of the entry among those of its key.
@@ -125,31 +125,31 @@ pub struct Entry {
 
 /// A boundary in table order: before (`key`, `rank`), or after all ranks of `key`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Boundary<'a> {
+pub(crate) struct SeekBoundary<'a> {
     key: &'a [u8],
     rank: u64,
     after: bool,
 }
 
-impl<'a> Boundary<'a> {
+impl<'a> SeekBoundary<'a> {
     /// Before the entry (`key`, `rank`).
     pub(crate) fn at(key: &'a [u8], rank: u64) -> Self {
-        Boundary { key, rank, after: false }
+        SeekBoundary { key, rank, after: false }
     }
 
     /// Before every entry of `key`.
     pub(crate) fn before(key: &'a [u8]) -> Self {
-        Boundary::at(key, u64::MAX)
+        SeekBoundary::at(key, u64::MAX)
     }
 
     /// After every entry of `key`.
     pub(crate) fn after(key: &'a [u8]) -> Self {
-        Boundary { key, rank: 0, after: true }
+        SeekBoundary { key, rank: 0, after: true }
     }
 
     /// Whether the entry (`key`, `rank`) is before this boundary.
     #[inline]
-    pub(crate) fn follows(&self, key: &[u8], rank: u64) -> bool {
+    pub(crate) fn is_after(&self, key: &[u8], rank: u64) -> bool {
         match key.cmp(self.key) {
             Ordering::Less => true,
             Ordering::Greater => false,
@@ -160,13 +160,13 @@ impl<'a> Boundary<'a> {
 
 /// Invalid bytes. The caller adds the file and the offset to make an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Malformed(pub &'static str);
+pub struct MalformedTable(pub &'static str);
 
-impl Malformed {
-    pub(crate) fn at(self, path: &std::path::Path, offset: u64) -> crate::Error {
+impl MalformedTable {
+    pub(crate) fn into_error(self, path: &std::path::Path, offset: u64) -> crate::Error {
         crate::Error::corrupt(path, offset, self.0)
     }
 }
 
 /// The result of parsing bytes in memory.
-pub type Parsed<T> = Result<T, Malformed>;
+pub type ParseResult<T> = Result<T, MalformedTable>;

@@ -10,30 +10,30 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
-use super::block::{Block, Lookup};
-use super::cache::{BlockCache, Kind};
+use super::block::{BlockLookup, DataBlock};
+use super::bloom_filter::{self, FilterProbe};
+use super::cache::{BlockCache, CacheKind};
 use super::files::TableFiles;
-use super::filter::{self, Probe};
-use super::footer::{FOOTER_BYTES, Footer, TableMeta};
-use super::index::{Index, Place};
+use super::footer::{FOOTER_BYTES, TableFooter, TableMeta};
+use super::index::{BlockHandle, IndexBlock};
 use super::writer::header_seed;
-use super::{Boundary, Hit, Malformed, frame};
-use crate::disk::{Access, VfsFile};
+use super::{MalformedTable, SeekBoundary, TableHit, frame};
+use crate::disk::{FileAccess, VfsFile};
 use crate::error::{Error, Result, Storage};
 
-const ENDS_EARLY: &str = "the table ends early";
+const TRUNCATED_MESSAGE: &str = "the table ends early";
 
 /// What a read of a table does to the block cache and to the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Keep {
+pub enum TableReadMode {
     /// For lookups and scans: the piece enters the block cache, because it will probably be needed
     /// again.
-    Cached,
+    FillCache,
     /// For compaction and verification: the cache stays as it is. They read each piece once and must
     /// not evict frequently used ones.
-    Once,
+    NoFillCache,
     /// For merges of tables that nothing else uses: a cursor also deletes each file that it has read.
-    Nothing,
+    DeleteAfterRead,
 }
 
 /// An immutable table file.
@@ -48,10 +48,10 @@ pub struct Table {
     /// The id of this table in the block cache. It is not the number of the file.
     file_id: u64,
     /// Set by the first reader that has verified it.
-    footer: OnceLock<Footer>,
+    footer: OnceLock<TableFooter>,
     /// Set when no manifest names the table any more. Only `drop` reads it, and then deletes the
     /// file.
-    obsolete: AtomicBool,
+    is_obsolete: AtomicBool,
 }
 
 impl Table {
@@ -61,9 +61,9 @@ impl Table {
             files: files.clone(),
             cache: cache.clone(),
             meta,
-            file_id: cache.new_file_id(Kind::Tables),
+            file_id: cache.new_file_id(CacheKind::Tables),
             footer: OnceLock::new(),
-            obsolete: AtomicBool::new(false),
+            is_obsolete: AtomicBool::new(false),
         })
     }
 
@@ -80,17 +80,17 @@ impl Table {
 
     /// Deletes the file now. No cursor may read the table any more.
     pub(crate) fn delete(&self) {
-        self.files.remove(self.meta.number);
+        self.files.delete_best_effort(self.meta.number);
     }
 
     /// Deletes the file when the last reference is dropped. Only for a table that no manifest names
     /// any more.
     pub fn mark_obsolete(&self) {
-        self.obsolete.store(true, Ordering::Release);
+        self.is_obsolete.store(true, Ordering::Release);
     }
 
     /// The newest entry of `key` below `end_seq`.
-    pub fn newest(&self, key: &[u8], end_seq: u64) -> Result<Option<Hit>> {
+    pub fn get_newest(&self, key: &[u8], end_seq: u64) -> Result<Option<TableHit>> {
         self.lookup(key, u64::MAX, end_seq, false)
     }
 
@@ -109,40 +109,43 @@ impl Table {
         key: &[u8],
         rank_max: u64,
         end_seq: u64,
-        is_last: bool,
-    ) -> Result<Option<Hit>> {
+        is_last_candidate: bool,
+    ) -> Result<Option<TableHit>> {
         if self.meta.min_seq >= end_seq || !self.covers(key) {
             return Ok(None);
         }
         let footer = self.footer()?;
-        let may_contain = || self.may_contain_hash(filter::hash(key), &mut None);
-        if !is_last && !may_contain()? {
+        let may_contain = || self.may_contain_hash(bloom_filter::hash(key), &mut None);
+        if !is_last_candidate && !may_contain()? {
             return Ok(None);
         }
-        let bytes = self.index(Keep::Cached)?;
-        let at_index = |error: Malformed| error.at(&self.path(), footer.index_offset);
-        let index = Index::new(&bytes).map_err(at_index)?;
-        let first = index.seek(&Boundary::at(key, rank_max)).map_err(at_index)?;
+        let bytes = self.index(TableReadMode::FillCache)?;
+        let index_error =
+            |error: MalformedTable| error.into_error(&self.path(), footer.index_offset);
+        let index = IndexBlock::new(&bytes).map_err(index_error)?;
+        let first = index.seek(&SeekBoundary::at(key, rank_max)).map_err(index_error)?;
         for number in first..index.count() {
-            let entry = index.entry(number).map_err(at_index)?;
-            let cached = self.cache.get((self.file_id, entry.place.offset));
-            if is_last && cached.is_none() && !may_contain()? {
+            let entry = index.entry(number).map_err(index_error)?;
+            let cached = self.cache.get((self.file_id, entry.handle.offset));
+            if is_last_candidate && cached.is_none() && !may_contain()? {
                 return Ok(None);
             }
             let bytes = match cached {
                 Some(bytes) => bytes,
-                None => self.read_disk(entry.place, Keep::Cached)?,
+                None => self.read_disk(entry.handle, TableReadMode::FillCache)?,
             };
-            let found = Block::new(&bytes)
-                .and_then(|block| block.newest(key, rank_max, end_seq))
-                .map_err(|error| error.at(&self.path(), entry.place.offset))?;
-            match found {
-                Lookup::Hit(hit) => return Ok(Some(hit)),
-                Lookup::Absent => return Ok(None),
+            let result = DataBlock::new(&bytes)
+                .and_then(|block| block.find_newest(key, rank_max, end_seq))
+                .map_err(|error| error.into_error(&self.path(), entry.handle.offset))?;
+            match result {
+                BlockLookup::Hit(hit) => return Ok(Some(hit)),
+                BlockLookup::Absent => return Ok(None),
                 // The next block can only contain more ranks of the key if this block ends with the
                 // key.
-                Lookup::Exhausted if key[index.common()..] != *entry.suffix => return Ok(None),
-                Lookup::Exhausted => {}
+                BlockLookup::Exhausted if key[index.prefix_len()..] != *entry.suffix => {
+                    return Ok(None);
+                }
+                BlockLookup::Exhausted => {}
             }
         }
         Ok(None)
@@ -150,21 +153,22 @@ impl Table {
 
     /// The approximate number of entries with keys from `lower` to `upper`, from the number of data
     /// blocks in the range.
-    pub(crate) fn estimate(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> Result<u64> {
+    pub(crate) fn estimate_entries(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> Result<u64> {
         let footer = self.footer()?;
-        let bytes = self.index(Keep::Cached)?;
-        let at_index = |error: Malformed| error.at(&self.path(), footer.index_offset);
-        let index = Index::new(&bytes).map_err(at_index)?;
-        let seek = |boundary: Boundary<'_>| index.seek(&boundary).map_err(at_index);
+        let bytes = self.index(TableReadMode::FillCache)?;
+        let index_error =
+            |error: MalformedTable| error.into_error(&self.path(), footer.index_offset);
+        let index = IndexBlock::new(&bytes).map_err(index_error)?;
+        let seek = |boundary: SeekBoundary<'_>| index.seek(&boundary).map_err(index_error);
         let first = match lower {
             Bound::Unbounded => 0,
-            Bound::Included(key) => seek(Boundary::before(key))?,
-            Bound::Excluded(key) => seek(Boundary::after(key))?,
+            Bound::Included(key) => seek(SeekBoundary::before(key))?,
+            Bound::Excluded(key) => seek(SeekBoundary::after(key))?,
         };
         let last = match upper {
             Bound::Unbounded => index.count(),
-            Bound::Included(key) => seek(Boundary::after(key))?,
-            Bound::Excluded(key) => seek(Boundary::before(key))?,
+            Bound::Included(key) => seek(SeekBoundary::after(key))?,
+            Bound::Excluded(key) => seek(SeekBoundary::before(key))?,
         };
         let per_block = self.meta.entries / (index.count().max(1) as u64);
         Ok((last.saturating_sub(first) as u64 * per_block).max(per_block / 4).max(1))
@@ -188,30 +192,35 @@ impl Table {
         last_page: &mut Option<(u32, Bytes)>,
     ) -> Result<bool> {
         let footer = self.footer()?;
-        let probe = Probe::new(hash, footer.filter_blocks);
-        let place = self.filter_place(footer, probe.page)?;
+        let probe = FilterProbe::new(hash, footer.filter_blocks);
+        let handle = self.filter_page_handle(footer, probe.page)?;
         let page = match last_page.take() {
             Some((number, page)) if number == probe.page => page,
-            _ => self.read(place, Keep::Cached)?,
+            _ => self.read(handle, TableReadMode::FillCache)?,
         };
-        let found = probe.test(&page);
+        let may_contain = probe.may_contain(&page);
         *last_page = Some((probe.page, page));
-        let short = Malformed("the length of a filter page does not match the footer");
-        found.ok_or_else(|| short.at(&self.path(), place.offset))
+        let too_short = MalformedTable("the length of a filter page does not match the footer");
+        may_contain.ok_or_else(|| too_short.into_error(&self.path(), handle.offset))
     }
 
     /// The position of filter page `page`.
-    pub(crate) fn filter_place(&self, footer: &Footer, page: u32) -> Result<Place> {
-        let bytes = filter::page_bytes(page, footer.filter_blocks) + frame::TRAILER_BYTES;
+    pub(crate) fn filter_page_handle(
+        &self,
+        footer: &TableFooter,
+        page: u32,
+    ) -> Result<BlockHandle> {
+        let bytes = bloom_filter::page_bytes(page, footer.filter_blocks) + frame::TRAILER_BYTES;
         let offset = footer.filter_page_offset(page).ok_or_else(|| {
-            Malformed("the filter ends past the file").at(&self.path(), footer.filter_offset)
+            MalformedTable("the filter ends past the file")
+                .into_error(&self.path(), footer.filter_offset)
         })?;
-        Ok(Place { offset, bytes: bytes as u32 })
+        Ok(BlockHandle { offset, bytes: bytes as u32 })
     }
 
     /// The footer. Header and footer are read and verified on the first call.
     #[inline]
-    pub(crate) fn footer(&self) -> Result<&Footer> {
+    pub(crate) fn footer(&self) -> Result<&TableFooter> {
         if let Some(footer) = self.footer.get() {
             return Ok(footer);
         }
@@ -220,102 +229,110 @@ impl Table {
     }
 
     /// Reads the footer from disk.
-    pub(crate) fn read_footer(&self) -> Result<Footer> {
-        self.load_footer().inspect_err(|error| self.files.pool().damages().note(error))
+    pub(crate) fn read_footer(&self) -> Result<TableFooter> {
+        self.load_footer().inspect_err(|error| self.files.pool().damages().report(error))
     }
 
-    fn load_footer(&self) -> Result<Footer> {
+    fn load_footer(&self) -> Result<TableFooter> {
         let path = self.path();
         let file = self.open(&path)?;
         let header = self.files.header(self.meta.number);
         header.read(&*file, &path)?;
         let file_bytes = file.size().during("size", &path)?;
         if file_bytes != self.meta.file_bytes || file_bytes < FOOTER_BYTES as u64 {
-            let what = format!("the table has {file_bytes} bytes, not {}", self.meta.file_bytes);
-            return Err(Error::corrupt(&path, file_bytes.min(self.meta.file_bytes), what));
+            let detail = format!("the table has {file_bytes} bytes, not {}", self.meta.file_bytes);
+            return Err(Error::corrupt(&path, file_bytes.min(self.meta.file_bytes), detail));
         }
         let offset = file_bytes - FOOTER_BYTES as u64;
         let mut bytes = [0; FOOTER_BYTES];
-        file.read_exact_at(&mut bytes, offset).reading(&path, offset, ENDS_EARLY)?;
-        let sum = self.meta.checksum;
-        let footer = Footer::decode(&bytes, self.seed(), file_bytes, sum, &path)?;
-        let found = (footer.entries, footer.min_seq, footer.max_seq);
-        if found != (self.meta.entries, self.meta.min_seq, self.meta.max_seq) {
-            let what = "the entries in the table differ from the manifest";
-            return Err(Error::corrupt(&path, offset + 40, what));
+        file.read_exact_at(&mut bytes, offset).reading(&path, offset, TRUNCATED_MESSAGE)?;
+        let crc = self.meta.checksum;
+        let footer = TableFooter::decode(&bytes, self.checksum_seed(), file_bytes, crc, &path)?;
+        let stored = (footer.entries, footer.min_seq, footer.max_seq);
+        if stored != (self.meta.entries, self.meta.min_seq, self.meta.max_seq) {
+            let detail = "the entries in the table differ from the manifest";
+            return Err(Error::corrupt(&path, offset + 40, detail));
         }
         Ok(footer)
     }
 
     /// The bytes of the index.
-    pub(crate) fn index(&self, keep: Keep) -> Result<Bytes> {
+    pub(crate) fn index(&self, mode: TableReadMode) -> Result<Bytes> {
         let footer = self.footer()?;
-        self.read(Place { offset: footer.index_offset, bytes: footer.index_bytes }, keep)
+        self.read(BlockHandle { offset: footer.index_offset, bytes: footer.index_bytes }, mode)
     }
 
     /// The raw bytes of the frame at `handle`, from the cache or from disk.
     #[inline]
-    pub(crate) fn read(&self, place: Place, keep: Keep) -> Result<Bytes> {
-        match self.cache.get((self.file_id, place.offset)) {
+    pub(crate) fn read(&self, handle: BlockHandle, mode: TableReadMode) -> Result<Bytes> {
+        match self.cache.get((self.file_id, handle.offset)) {
             Some(bytes) => Ok(bytes),
-            None => self.read_disk(place, keep),
+            None => self.read_disk(handle, mode),
         }
     }
 
     /// Reads the raw bytes of the frame at `handle` from disk.
-    pub(crate) fn read_disk(&self, place: Place, keep: Keep) -> Result<Bytes> {
-        self.load(place, keep).inspect_err(|error| self.files.pool().damages().note(error))
+    pub(crate) fn read_disk(&self, handle: BlockHandle, mode: TableReadMode) -> Result<Bytes> {
+        self.load(handle, mode).inspect_err(|error| self.files.pool().damages().report(error))
     }
 
     /// Opens the file. A missing file is `corrupt`.
     fn open(&self, path: &Path) -> Result<Arc<dyn VfsFile>> {
-        self.files.pool().get(path, Access::Read).map_err(|error| match error.is_not_found() {
+        self.files.pool().get(path, FileAccess::Read).map_err(|error| match error.is_not_found() {
             true => Error::corrupt(path, 0, "the file is missing"),
             false => error,
         })
     }
 
-    fn load(&self, place: Place, keep: Keep) -> Result<Bytes> {
+    fn load(&self, handle: BlockHandle, mode: TableReadMode) -> Result<Bytes> {
         let path = self.path();
-        let end = place.offset.checked_add(u64::from(place.bytes));
+        let end = handle.offset.checked_add(u64::from(handle.bytes));
         if end.is_none_or(|end| end > self.meta.file_bytes) {
-            let what = "a piece of the table is beyond the end of the file";
-            return Err(Error::corrupt(&path, place.offset, what));
+            let detail = "a piece of the table is beyond the end of the file";
+            return Err(Error::corrupt(&path, handle.offset, detail));
         }
         let file = self.open(&path)?;
-        let mut stored = vec![0; place.bytes as usize];
-        file.read_exact_at(&mut stored, place.offset).reading(&path, place.offset, ENDS_EARLY)?;
-        let raw = frame::open(stored, self.seed(), place.offset, &path)?;
-        if keep == Keep::Cached {
-            self.cache.insert((self.file_id, place.offset), raw.clone());
+        let mut stored = vec![0; handle.bytes as usize];
+        file.read_exact_at(&mut stored, handle.offset).reading(
+            &path,
+            handle.offset,
+            TRUNCATED_MESSAGE,
+        )?;
+        let raw = frame::decode(stored, self.checksum_seed(), handle.offset, &path)?;
+        if mode == TableReadMode::FillCache {
+            self.cache.insert((self.file_id, handle.offset), raw.clone());
         }
         Ok(raw)
     }
 
-    fn seed(&self) -> u32 {
+    fn checksum_seed(&self) -> u32 {
         header_seed(&self.files.header(self.meta.number).encode())
     }
 
     /// Reads the file up to `end`, the start of the footer, and computes its CRC-32C.
     pub(crate) fn contents_checksum(&self, end: u64) -> Result<u32> {
         let path = self.path();
-        let file = self.files.pool().get(&path, Access::Read)?;
+        let file = self.files.pool().get(&path, FileAccess::Read)?;
         let mut bytes = vec![0; 64 << 10];
-        let mut at = 0;
-        let mut sum = 0;
-        while at < end {
-            let count = bytes.len().min((end - at).try_into().unwrap_or(usize::MAX));
-            file.read_exact_at(&mut bytes[..count], at).reading(&path, at, ENDS_EARLY)?;
-            sum = crc32c::crc32c_append(sum, &bytes[..count]);
-            at += count as u64;
+        let mut offset = 0;
+        let mut crc = 0;
+        while offset < end {
+            let count = bytes.len().min((end - offset).try_into().unwrap_or(usize::MAX));
+            file.read_exact_at(&mut bytes[..count], offset).reading(
+                &path,
+                offset,
+                TRUNCATED_MESSAGE,
+            )?;
+            crc = crc32c::crc32c_append(crc, &bytes[..count]);
+            offset += count as u64;
         }
-        Ok(sum)
+        Ok(crc)
     }
 }
 
 impl Drop for Table {
     fn drop(&mut self) {
-        if *self.obsolete.get_mut() {
+        if *self.is_obsolete.get_mut() {
             self.delete();
         }
     }

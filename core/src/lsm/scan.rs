@@ -2,85 +2,95 @@
 
 use std::ops::Bound;
 
-use super::cursor::{self, Direction};
-use super::{Entry, Merge};
+use super::cursor::{self, ScanDirection};
+use super::{MergingIterator, TableEntry};
 use crate::error::{Error, Result};
 
 /// The entries of a range, merged from all sources. After an error, the iterator ends.
 #[derive(Debug)]
-pub struct Scan {
-    merge: Merge,
-    failed: Option<Error>,
-    far: Bound<Vec<u8>>,
+pub struct TableSetScan {
+    merge: MergingIterator,
+    pending_error: Option<Error>,
+    end_bound: Bound<Vec<u8>>,
     end_seq: u64,
-    direction: Direction,
+    direction: ScanDirection,
 }
 
-impl Scan {
+impl TableSetScan {
     /// A scan over `merge`. If that is an error, the first call of the iterator returns it. `end_bound` is
     /// the bound at which the scan ends.
     pub(super) fn new(
-        merge: Result<Merge>,
-        far: Bound<&[u8]>,
+        merge: Result<MergingIterator>,
+        end_bound: Bound<&[u8]>,
         end_seq: u64,
-        direction: Direction,
+        direction: ScanDirection,
     ) -> Self {
-        let (merge, failed) = match merge {
+        let (merge, pending_error) = match merge {
             Ok(merge) => (merge, None),
-            Err(error) => (Merge::new(Vec::new(), direction), Some(error)),
+            Err(error) => (MergingIterator::new(Vec::new(), direction), Some(error)),
         };
-        Scan { merge, failed, far: far.map(<[u8]>::to_vec), end_seq, direction }
-    }
-
-    /// Keeps only the newest entry below `end_seq` of each key.
-    pub fn newest_only(self, end_seq: u64) -> NewestOnly {
-        NewestOnly { scan: self, end_seq, last: LastEntry::default(), ahead: None }
-    }
-
-    fn is_past(&self, key: &[u8]) -> bool {
-        match (&self.far, self.direction) {
-            (Bound::Unbounded, _) => false,
-            (Bound::Included(far), Direction::Forward) => key > &far[..],
-            (Bound::Excluded(far), Direction::Forward) => key >= &far[..],
-            (Bound::Included(far), Direction::Reverse) => key < &far[..],
-            (Bound::Excluded(far), Direction::Reverse) => key <= &far[..],
+        TableSetScan {
+            merge,
+            pending_error,
+            end_bound: end_bound.map(<[u8]>::to_vec),
+            end_seq,
+            direction,
         }
     }
 
-    fn end(&mut self) {
-        self.merge = Merge::new(Vec::new(), self.direction);
+    /// Keeps only the newest entry below `end_seq` of each key.
+    pub fn newest_only(self, end_seq: u64) -> NewestOnlyScan {
+        NewestOnlyScan { scan: self, end_seq, last: LastEntry::default(), candidate: None }
     }
 
-    fn fail(&mut self, error: Error) -> Option<Result<Entry>> {
-        self.end();
+    fn is_past_end(&self, key: &[u8]) -> bool {
+        match (&self.end_bound, self.direction) {
+            (Bound::Unbounded, _) => false,
+            (Bound::Included(end_bound), ScanDirection::Forward) => key > &end_bound[..],
+            (Bound::Excluded(end_bound), ScanDirection::Forward) => key >= &end_bound[..],
+            (Bound::Included(end_bound), ScanDirection::Reverse) => key < &end_bound[..],
+            (Bound::Excluded(end_bound), ScanDirection::Reverse) => key <= &end_bound[..],
+        }
+    }
+
+    fn finish(&mut self) {
+        self.merge = MergingIterator::new(Vec::new(), self.direction);
+    }
+
+    fn fail(&mut self, error: Error) -> Option<Result<TableEntry>> {
+        self.finish();
         Some(Err(error))
     }
 }
 
-impl Iterator for Scan {
-    type Item = Result<Entry>;
+impl Iterator for TableSetScan {
+    type Item = Result<TableEntry>;
 
-    fn next(&mut self) -> Option<Result<Entry>> {
-        if let Some(error) = self.failed.take() {
+    fn next(&mut self) -> Option<Result<TableEntry>> {
+        if let Some(error) = self.pending_error.take() {
             return self.fail(error);
         }
         loop {
             let entry = self.merge.entry()?;
-            if self.is_past(entry.key) {
-                self.end();
+            if self.is_past_end(entry.key) {
+                self.finish();
                 return None;
             }
-            let found = (entry.seq < self.end_seq).then(|| Entry {
+            let visible = (entry.seq < self.end_seq).then(|| TableEntry {
                 key: entry.key.to_vec(),
                 rank: entry.rank,
                 seq: entry.seq,
             });
-            if let Err(error) = self.merge.step() {
+            if let Err(error) = self.merge.advance() {
                 // The current entry is valid. The error is returned by the next call.
-                if found.is_some() { self.failed = Some(error) } else { return self.fail(error) }
+                if visible.is_some() {
+                    self.pending_error = Some(error)
+                } else {
+                    return self.fail(error);
+                }
             }
-            if found.is_some() {
-                return found.map(Ok);
+            if visible.is_some() {
+                return visible.map(Ok);
             }
         }
     }
@@ -98,7 +108,7 @@ struct LastEntry {
 impl LastEntry {
     /// Replaces the last entry. Returns false if the new one belongs to the same key.
     #[inline]
-    fn replace(&mut self, key: &[u8], rank: u64) -> bool {
+    fn update_if_new_key(&mut self, key: &[u8], rank: u64) -> bool {
         if rank < self.rank && self.key == key {
             return false;
         }
@@ -113,24 +123,24 @@ impl LastEntry {
 
 /// A scan that yields one entry per key, the newest visible one.
 #[derive(Debug)]
-pub struct NewestOnly {
-    scan: Scan,
+pub struct NewestOnlyScan {
+    scan: TableSetScan,
     end_seq: u64,
     /// Forward: the last returned entry.
     last: LastEntry,
     /// Reverse: the newest entry of the current key so far. In this direction ranks increase, so it
     /// is returned when the next key begins.
-    ahead: Option<Entry>,
+    candidate: Option<TableEntry>,
 }
 
-impl NewestOnly {
+impl NewestOnlyScan {
     /// The sequence numbers of the next `count` entries; fewer only at the end or before an error.
     /// Unlike the iterator, it allocates no keys.
     pub fn next_seqs(&mut self, count: usize) -> Result<Vec<u64>> {
         let mut seqs = Vec::with_capacity(count);
         match self.scan.direction {
-            Direction::Forward => self.take_seqs(count, &mut seqs)?,
-            Direction::Reverse => {
+            ScanDirection::Forward => self.collect_seqs(count, &mut seqs)?,
+            ScanDirection::Reverse => {
                 for entry in self.by_ref().take(count) {
                     seqs.push(entry?.seq);
                 }
@@ -139,63 +149,69 @@ impl NewestOnly {
         Ok(seqs)
     }
 
-    fn take_seqs(&mut self, count: usize, seqs: &mut Vec<u64>) -> Result<()> {
+    fn collect_seqs(&mut self, count: usize, seqs: &mut Vec<u64>) -> Result<()> {
         let scan = &mut self.scan;
-        if let Some(error) = scan.failed.take() {
-            scan.end();
+        if let Some(error) = scan.pending_error.take() {
+            scan.finish();
             return Err(error);
         }
         let end_seq = self.end_seq.min(scan.end_seq);
         while seqs.len() < count
             && let Some(entry) = scan.merge.entry()
         {
-            if scan.is_past(entry.key) {
-                scan.end();
+            if scan.is_past_end(entry.key) {
+                scan.finish();
                 break;
             }
-            if entry.seq < end_seq && self.last.replace(entry.key, entry.rank) {
+            if entry.seq < end_seq && self.last.update_if_new_key(entry.key, entry.rank) {
                 seqs.push(entry.seq);
             }
-            let stepped = match self.last.rank {
+            let result = match self.last.rank {
                 0 | 1 => {
-                    let upper = scan.far.as_ref().map(Vec::as_slice);
-                    let far = cursor::start(Bound::Unbounded, upper, Direction::Reverse);
-                    scan.merge.step_over(far.as_ref(), end_seq, count - seqs.len(), seqs)
+                    let upper = scan.end_bound.as_ref().map(Vec::as_slice);
+                    let end_bound =
+                        cursor::start_boundary(Bound::Unbounded, upper, ScanDirection::Reverse);
+                    scan.merge.advance_collecting(
+                        end_bound.as_ref(),
+                        end_seq,
+                        count - seqs.len(),
+                        seqs,
+                    )
                 }
                 // The next entries can belong to the same key.
-                _ => scan.merge.step(),
+                _ => scan.merge.advance(),
             };
-            if let Err(error) = stepped {
+            if let Err(error) = result {
                 if seqs.is_empty() {
-                    scan.end();
+                    scan.finish();
                     return Err(error);
                 }
                 // The entries so far are valid. The error is returned by the next call.
-                scan.failed = Some(error);
+                scan.pending_error = Some(error);
                 break;
             }
         }
         Ok(())
     }
 
-    fn next_forward(&mut self) -> Option<Result<Entry>> {
+    fn next_forward(&mut self) -> Option<Result<TableEntry>> {
         loop {
             let entry = match self.scan.next()? {
                 Ok(entry) => entry,
                 Err(error) => return Some(Err(error)),
             };
-            if entry.seq < self.end_seq && self.last.replace(&entry.key, entry.rank) {
+            if entry.seq < self.end_seq && self.last.update_if_new_key(&entry.key, entry.rank) {
                 return Some(Ok(entry));
             }
         }
     }
 
-    fn next_reverse(&mut self) -> Option<Result<Entry>> {
+    fn next_reverse(&mut self) -> Option<Result<TableEntry>> {
         loop {
             let entry = match self.scan.next() {
-                None => return self.ahead.take().map(Ok),
+                None => return self.candidate.take().map(Ok),
                 Some(Err(error)) => {
-                    self.ahead = None;
+                    self.candidate = None;
                     return Some(Err(error));
                 }
                 Some(Ok(entry)) => entry,
@@ -203,22 +219,23 @@ impl NewestOnly {
             if entry.seq >= self.end_seq {
                 continue;
             }
-            let is_same = self.ahead.as_ref().is_none_or(|ahead| ahead.key == entry.key);
-            let before = self.ahead.replace(entry);
-            if !is_same {
-                return before.map(Ok);
+            let is_same_key =
+                self.candidate.as_ref().is_none_or(|candidate| candidate.key == entry.key);
+            let previous = self.candidate.replace(entry);
+            if !is_same_key {
+                return previous.map(Ok);
             }
         }
     }
 }
 
-impl Iterator for NewestOnly {
-    type Item = Result<Entry>;
+impl Iterator for NewestOnlyScan {
+    type Item = Result<TableEntry>;
 
-    fn next(&mut self) -> Option<Result<Entry>> {
+    fn next(&mut self) -> Option<Result<TableEntry>> {
         match self.scan.direction {
-            Direction::Forward => self.next_forward(),
-            Direction::Reverse => self.next_reverse(),
+            ScanDirection::Forward => self.next_forward(),
+            ScanDirection::Reverse => self.next_reverse(),
         }
     }
 }

@@ -8,12 +8,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::cache::BlockCache;
-use super::compaction::Job;
-use super::cursor::{self, Cursor, Direction, RunCursor};
+use super::compaction::CompactionJob;
+use super::cursor::{self, MergeInput, RunCursor, ScanDirection};
 use super::files::TableFiles;
 use super::footer::TableMeta;
-use super::reader::{Keep, Table};
-use super::{Boundary, Hit, LEVEL_COUNT_MAX, MemTable, Merge, Scan};
+use super::reader::{Table, TableReadMode};
+use super::{LEVEL_COUNT_MAX, MemTable, MergingIterator, SeekBoundary, TableHit, TableSetScan};
 use crate::error::{Code, Error, Result};
 use crate::sorting::ColdSort;
 
@@ -25,7 +25,7 @@ pub struct TableSet {
     /// disjoint.
     levels: Vec<Arc<Vec<Arc<Table>>>>,
     /// The table with the greatest last key.
-    last: Option<Arc<Table>>,
+    max_key_table: Option<Arc<Table>>,
     /// The sequence number after the greatest one in any table.
     tables_end_seq: u64,
 }
@@ -38,8 +38,8 @@ impl TableSet {
             level.cold_sort_by(|a, b| a.meta().first_key.cmp(&b.meta().first_key));
         }
         let levels = levels.into_iter().map(Arc::new).collect();
-        let mut set = TableSet { memtables, levels, last: None, tables_end_seq: 0 };
-        set.find_ends();
+        let mut set = TableSet { memtables, levels, max_key_table: None, tables_end_seq: 0 };
+        set.update_maxima();
         set
     }
 
@@ -95,13 +95,13 @@ impl TableSet {
 
     /// The descriptions of the tables of each level with their current levels, as in the manifest.
     pub fn metas(&self) -> Vec<Vec<TableMeta>> {
-        let at = |level: usize| {
+        let with_level = |level: usize| {
             move |table: &Arc<Table>| TableMeta { level: level as u8, ..table.meta().clone() }
         };
         self.levels
             .iter()
             .enumerate()
-            .map(|(level, tables)| tables.iter().map(at(level)).collect())
+            .map(|(level, tables)| tables.iter().map(with_level(level)).collect())
             .collect()
     }
 
@@ -113,9 +113,9 @@ impl TableSet {
     }
 
     /// This version with `active` as the active memtable.
-    pub fn with_memtable(&self, fresh: Arc<MemTable>) -> Self {
+    pub fn with_memtable(&self, active: Arc<MemTable>) -> Self {
         let mut memtables = Vec::with_capacity(self.memtables.len() + 1);
-        memtables.push(fresh);
+        memtables.push(active);
         memtables.extend(self.memtables.iter().cloned());
         TableSet { memtables, ..self.clone() }
     }
@@ -125,15 +125,15 @@ impl TableSet {
         let mut set = self.clone();
         set.memtables.retain(|memtable| !Arc::ptr_eq(memtable, flushed));
         set.add(0, tables);
-        set.find_ends();
+        set.update_maxima();
         set
     }
 
     /// This version with `tables` of older entries added to level 0.
-    pub fn with_built(&self, tables: Vec<Arc<Table>>) -> Self {
+    pub fn with_backfilled(&self, tables: Vec<Arc<Table>>) -> Self {
         let mut set = self.clone();
         set.add(0, tables);
-        set.find_ends();
+        set.update_maxima();
         set
     }
 
@@ -145,21 +145,21 @@ impl TableSet {
     /// This version after `job`: the inputs are removed and `outputs` are added on its lower level.
     /// For a trivial move, the inputs themselves are moved. Returns `internal` if an input is
     /// missing.
-    pub fn with_compacted(&self, job: &Job, outputs: Vec<Arc<Table>>) -> Result<Self> {
+    pub fn with_compacted(&self, job: &CompactionJob, outputs: Vec<Arc<Table>>) -> Result<Self> {
         let mut set = self.clone();
-        let mut taken = Vec::new();
+        let mut removed = Vec::new();
         for level in job.level_from..=job.level_to {
             let Some(tables) = set.levels.get_mut(usize::from(level)) else { continue };
-            let is_input = |table: &Arc<Table>| job.takes(table.meta().number);
+            let is_input = |table: &Arc<Table>| job.has_input(table.meta().number);
             let (inputs, rest) = tables.iter().cloned().partition(is_input);
             *tables = Arc::new(rest);
-            taken.extend::<Vec<_>>(inputs);
+            removed.extend::<Vec<_>>(inputs);
         }
-        if taken.len() != job.inputs.len() {
+        if removed.len() != job.inputs.len() {
             return Err(Error::new(Code::Internal, "a compaction's inputs are not in the version"));
         }
-        set.add(job.level_to, if job.trivial_move { taken } else { outputs });
-        set.find_ends();
+        set.add(job.level_to, if job.is_trivial_move { removed } else { outputs });
+        set.update_maxima();
         Ok(set)
     }
 
@@ -178,15 +178,15 @@ impl TableSet {
     }
 
     /// Finds the greatest key and the greatest sequence number of all tables.
-    fn find_ends(&mut self) {
+    fn update_maxima(&mut self) {
         let last = self.tables().max_by(|a, b| a.meta().last_key.cmp(&b.meta().last_key));
-        self.last = last.cloned();
+        self.max_key_table = last.cloned();
         let max_seq = self.tables().map(|table| table.meta().max_seq).max();
         self.tables_end_seq = max_seq.map_or(0, |seq| seq.saturating_add(1));
     }
 
     /// The newest entry of `key` below `end_seq`.
-    pub fn newest(&self, key: &[u8], end_seq: u64) -> Result<Option<Hit>> {
+    pub fn get_newest(&self, key: &[u8], end_seq: u64) -> Result<Option<TableHit>> {
         match self.newest_in_memtables(key, end_seq) {
             Some(hit) => Ok(Some(hit)),
             None => self.newest_in_tables(key, end_seq),
@@ -194,9 +194,9 @@ impl TableSet {
     }
 
     /// The newest entry of `key` below `end_seq` in the memtables, ignoring tables.
-    pub fn newest_in_memtables(&self, key: &[u8], end_seq: u64) -> Option<Hit> {
-        let mut filled = self.memtables.iter().filter(|memtable| !memtable.is_empty());
-        filled.find_map(|memtable| memtable.newest(key, end_seq))
+    pub fn newest_in_memtables(&self, key: &[u8], end_seq: u64) -> Option<TableHit> {
+        let mut non_empty = self.memtables.iter().filter(|memtable| !memtable.is_empty());
+        non_empty.find_map(|memtable| memtable.get_newest(key, end_seq))
     }
 
     /// The sequence number after the greatest one in any table.
@@ -205,14 +205,14 @@ impl TableSet {
     }
 
     /// The newest entry of `key` below `end_seq` in the tables, ignoring memtables.
-    pub fn newest_in_tables(&self, key: &[u8], end_seq: u64) -> Result<Option<Hit>> {
+    pub fn newest_in_tables(&self, key: &[u8], end_seq: u64) -> Result<Option<TableHit>> {
         self.find_in_tables(key, |table, is_last| table.lookup(key, u64::MAX, end_seq, is_last))
     }
 
     /// The entry of `key` with `rank`, if its sequence number is below `end_seq`.
-    pub fn exact(&self, key: &[u8], rank: u64, end_seq: u64) -> Result<Option<Hit>> {
+    pub fn get_exact(&self, key: &[u8], rank: u64, end_seq: u64) -> Result<Option<TableHit>> {
         for memtable in &self.memtables {
-            if let Some(hit) = memtable.exact(key, rank, end_seq) {
+            if let Some(hit) = memtable.get_exact(key, rank, end_seq) {
                 return Ok(Some(hit));
             }
         }
@@ -226,8 +226,8 @@ impl TableSet {
     fn find_in_tables(
         &self,
         key: &[u8],
-        ask: impl Fn(&Table, bool) -> Result<Option<Hit>>,
-    ) -> Result<Option<Hit>> {
+        lookup: impl Fn(&Table, bool) -> Result<Option<TableHit>>,
+    ) -> Result<Option<TableHit>> {
         let tables = self.levels.iter().enumerate().flat_map(|(number, level)| {
             // Tables of level 0 overlap. In deeper levels, only one table can contain the key.
             let first = match number {
@@ -238,7 +238,7 @@ impl TableSet {
         });
         let mut tables = tables.filter(|table| table.covers(key)).peekable();
         while let Some(table) = tables.next() {
-            if let Some(hit) = ask(table, tables.peek().is_none())? {
+            if let Some(hit) = lookup(table, tables.peek().is_none())? {
                 return Ok(Some(hit));
             }
         }
@@ -246,7 +246,7 @@ impl TableSet {
     }
 
     /// The number of entries in memtables and tables.
-    pub fn entries(&self) -> u64 {
+    pub fn entry_count(&self) -> u64 {
         let in_memory: u64 = self.memtables.iter().map(|memtable| memtable.len() as u64).sum();
         in_memory + self.tables().map(|table| table.meta().entries).sum::<u64>()
     }
@@ -254,20 +254,20 @@ impl TableSet {
     /// The approximate number of entries with keys from `lower` to `upper`: exact for small ranges
     /// in memtables, otherwise computed from the number of blocks. Reads at most the index of each
     /// table and no data blocks.
-    pub fn estimate(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> Result<u64> {
+    pub fn estimate_entries(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> Result<u64> {
         if is_empty_range(lower, upper) {
             return Ok(0);
         }
         let mut sum = 0;
         for memtable in &self.memtables {
-            sum += memtable.estimate(lower, upper);
+            sum += memtable.estimate_entries(lower, upper);
         }
         for table in self.tables() {
             let meta = table.meta();
             if !is_empty_range(lower, Bound::Included(&meta.last_key))
                 && !is_empty_range(Bound::Included(&meta.first_key), upper)
             {
-                sum += table.estimate(lower, upper)?;
+                sum += table.estimate_entries(lower, upper)?;
             }
         }
         Ok(sum)
@@ -275,7 +275,7 @@ impl TableSet {
 
     /// The greatest key in any table. A writer of greater keys need not search the tables.
     pub fn tables_last_key(&self) -> Option<&[u8]> {
-        self.last.as_ref().map(|table| &table.meta().last_key[..])
+        self.max_key_table.as_ref().map(|table| &table.meta().last_key[..])
     }
 
     /// All entries with keys from `lower` to `upper` and sequence numbers below `end_seq`, in table
@@ -287,61 +287,72 @@ impl TableSet {
         upper: Bound<&[u8]>,
         end_seq: u64,
         reverse: bool,
-    ) -> Scan {
-        let direction = if reverse { Direction::Reverse } else { Direction::Forward };
-        let far = if reverse { lower } else { upper };
+    ) -> TableSetScan {
+        let direction = if reverse { ScanDirection::Reverse } else { ScanDirection::Forward };
+        let end_bound = if reverse { lower } else { upper };
         let merge = if is_empty_range(lower, upper) {
-            Ok(Merge::new(Vec::new(), direction))
+            Ok(MergingIterator::new(Vec::new(), direction))
         } else {
-            self.sources(cursor::start(lower, upper, direction), lower, upper, end_seq, direction)
-                .map(|sources| Merge::new(sources, direction))
+            self.sources(
+                cursor::start_boundary(lower, upper, direction),
+                lower,
+                upper,
+                end_seq,
+                direction,
+            )
+            .map(|sources| MergingIterator::new(sources, direction))
         };
-        Scan::new(merge, far, end_seq, direction)
+        TableSetScan::new(merge, end_bound, end_seq, direction)
     }
 
     /// The entries of `key` with sequence numbers below `end_seq`: those with ranks from `rank` down, or in reverse
     /// those with ranks from `rank` up.
-    pub fn scan_ranks(&self, key: &[u8], rank: u64, end_seq: u64, reverse: bool) -> Scan {
+    pub fn scan_ranks(&self, key: &[u8], rank: u64, end_seq: u64, reverse: bool) -> TableSetScan {
         let (start, direction) = match (reverse, rank.checked_sub(1)) {
-            (false, _) => (Boundary::at(key, rank), Direction::Forward),
-            (true, Some(below)) => (Boundary::at(key, below), Direction::Reverse),
-            (true, None) => (Boundary::after(key), Direction::Reverse),
+            (false, _) => (SeekBoundary::at(key, rank), ScanDirection::Forward),
+            (true, Some(lower_rank)) => (SeekBoundary::at(key, lower_rank), ScanDirection::Reverse),
+            (true, None) => (SeekBoundary::after(key), ScanDirection::Reverse),
         };
-        let only = Bound::Included(key);
-        let sources = self.sources(Some(start), only, only, end_seq, direction);
-        Scan::new(sources.map(|sources| Merge::new(sources, direction)), only, end_seq, direction)
+        let key_bound = Bound::Included(key);
+        let sources = self.sources(Some(start), key_bound, key_bound, end_seq, direction);
+        TableSetScan::new(
+            sources.map(|sources| MergingIterator::new(sources, direction)),
+            key_bound,
+            end_seq,
+            direction,
+        )
     }
 
     fn sources(
         &self,
-        boundary: Option<Boundary<'_>>,
+        boundary: Option<SeekBoundary<'_>>,
         lower: Bound<&[u8]>,
         upper: Bound<&[u8]>,
         end_seq: u64,
-        direction: Direction,
-    ) -> Result<Vec<Cursor>> {
+        direction: ScanDirection,
+    ) -> Result<Vec<MergeInput>> {
         let mut sources = Vec::with_capacity(self.memtables.len() + self.levels.len() + 4);
         for memtable in &self.memtables {
             memtable.add_cursors(boundary, direction, &mut sources);
         }
         let mut add = |run: Arc<Vec<Arc<Table>>>| -> Result<()> {
-            let cursor = RunCursor::new(run, boundary, direction, Keep::Cached)?;
-            sources.push(Cursor::Tables(cursor));
+            let cursor = RunCursor::new(run, boundary, direction, TableReadMode::FillCache)?;
+            sources.push(MergeInput::Tables(cursor));
             Ok(())
         };
-        let meets = |table: &Table| {
+        let overlaps = |table: &Table| {
             let meta = table.meta();
             meta.min_seq < end_seq
                 && !is_empty_range(lower, Bound::Included(&meta.last_key))
                 && !is_empty_range(Bound::Included(&meta.first_key), upper)
         };
-        for table in self.level(0).iter().filter(|table| meets(table)) {
+        for table in self.level(0).iter().filter(|table| overlaps(table)) {
             add(Arc::new(vec![table.clone()]))?;
         }
         for level in self.levels.iter().skip(1) {
-            let starts =
+            let is_before_range =
                 |table: &Arc<Table>| is_empty_range(lower, Bound::Included(&table.meta().last_key));
-            let first = level.partition_point(starts);
+            let first = level.partition_point(is_before_range);
             let in_range = level.get(first).is_some_and(|table| {
                 !is_empty_range(Bound::Included(&table.meta().first_key), upper)
             });

@@ -1,11 +1,11 @@
 //! Tests of the whole module: with a model, with changed bytes, and with failing disks. The files
 //! in this folder describe their tests.
 
-mod disk;
+mod compaction_picker;
 mod faults;
 mod format;
+mod memory_disk;
 mod model;
-mod picking;
 mod scans;
 mod sorting;
 mod speed;
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use self::disk::MemoryDisk;
+use self::memory_disk::MemoryDisk;
 use super::*;
 use crate::disk::Vfs;
 use crate::disk::compression::Compression;
@@ -24,7 +24,7 @@ use crate::error::Result;
 const OWNER: [u8; 16] = [7; 16];
 
 /// A folder of tables on an in-memory disk.
-struct Room {
+struct TableFixture {
     disk: Arc<MemoryDisk>,
     pool: Arc<FilePool>,
     files: Arc<TableFiles>,
@@ -32,40 +32,40 @@ struct Room {
     next_number: u32,
 }
 
-impl Room {
+impl TableFixture {
     fn new(cache_bytes: u64) -> Self {
         let disk = Arc::new(MemoryDisk::default());
         let vfs: Arc<dyn Vfs> = disk.clone();
         let pool = Arc::new(FilePool::new(vfs, 16));
         let files = Arc::new(TableFiles::primary(pool.clone(), Path::new("c"), OWNER));
         let cache = Arc::new(BlockCache::new(cache_bytes));
-        Room { disk, pool, files, cache, next_number: 1 }
+        TableFixture { disk, pool, files, cache, next_number: 1 }
     }
 
     fn open(&self, metas: Vec<TableMeta>) -> Vec<Arc<Table>> {
         metas.into_iter().map(|meta| Table::new(&self.files, &self.cache, meta)).collect()
     }
 
-    fn write(&mut self, entries: impl Entries, options: &TableOptions) -> Vec<Arc<Table>> {
-        let mut take_number = || {
+    fn write(&mut self, entries: impl SortedEntries, options: &TableOptions) -> Vec<Arc<Table>> {
+        let mut allocate_number = || {
             self.next_number += 1;
             self.next_number - 1
         };
         let cancel = crate::host::cancel::CancelFlag::default();
         let metas =
-            write_tables(&self.files, &mut take_number, 0, entries, options, &cancel).unwrap();
+            write_tables(&self.files, &mut allocate_number, 0, entries, options, &cancel).unwrap();
         self.open(metas)
     }
 
-    fn forget(&self, table: &Table) {
+    fn close_file(&self, table: &Table) {
         self.pool.forget(&table.path());
     }
 }
 
 /// `count` entries with ascending keys.
-fn ascending(count: u64) -> Sorted<impl Iterator<Item = Result<Entry>>> {
-    Sorted::new((0..count).map(|number| {
-        Ok(Entry { key: format!("user:{number:011}").into_bytes(), rank: 1, seq: number * 3 })
+fn ascending_entries(count: u64) -> SortedIter<impl Iterator<Item = Result<TableEntry>>> {
+    SortedIter::new((0..count).map(|number| {
+        Ok(TableEntry { key: format!("user:{number:011}").into_bytes(), rank: 1, seq: number * 3 })
     }))
 }
 
@@ -73,10 +73,10 @@ fn small_options() -> TableOptions {
     TableOptions { block_bytes: 128, table_bytes_max: 2048, ..TableOptions::default() }
 }
 
-fn collect(table: &Table) -> Result<Vec<Entry>> {
+fn verified_entries(table: &Table) -> Result<Vec<TableEntry>> {
     let mut entries = Vec::new();
     table.verify(&mut |entry| {
-        entries.push(Entry { key: entry.key.to_vec(), rank: entry.rank, seq: entry.seq });
+        entries.push(TableEntry { key: entry.key.to_vec(), rank: entry.rank, seq: entry.seq });
         Ok(())
     })?;
     Ok(entries)

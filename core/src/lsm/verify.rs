@@ -6,56 +6,55 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 
-use super::block::{Block, BlockBuilder, Interval};
-use super::filter::{self, Probe};
-use super::footer::Footer;
-use super::index::{Index, IndexEntry};
-use super::reader::{Keep, Table};
-use super::{Boundary, EntryRef};
+use super::block::{DataBlock, DataBlockBuilder, RestartInterval};
+use super::bloom_filter::{self, FilterProbe};
+use super::footer::TableFooter;
+use super::index::{IndexBlock, IndexBlockEntry};
+use super::reader::{Table, TableReadMode};
+use super::{EntryRef, SeekBoundary};
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Error, Result};
 
 impl Table {
     /// Verifies the whole file and passes every entry to `on_entry`, in order. An error contains the
     /// file and the offset of the fault.
-    pub fn verify(&self, each: &mut dyn FnMut(EntryRef<'_>) -> Result<()>) -> Result<()> {
+    pub fn verify(&self, on_entry: &mut dyn FnMut(EntryRef<'_>) -> Result<()>) -> Result<()> {
         let footer = self.read_footer()?;
-        let mut check = Check::new(self, footer)?;
-        let index_bytes = check.index_bytes.clone();
-        let index =
-            Index::new(&index_bytes).map_err(|error| error.at(&check.path, footer.index_offset))?;
-        check.index_head(&index)?;
+        let mut checker = TableChecker::new(self, footer)?;
+        let index_bytes = checker.index_bytes.clone();
+        let index = IndexBlock::new(&index_bytes)
+            .map_err(|error| error.into_error(&checker.path, footer.index_offset))?;
+        checker.check_index_summary(&index)?;
         let mut offset = HEADER_BYTES as u64;
         for number in 0..index.count() {
             let entry = index
                 .entry(number)
-                .map_err(|error| error.at(&check.path, check.footer.index_offset))?;
-            if entry.place.offset != offset {
-                return Err(
-                    check.wrong_index("a data block does not start at the end of the previous one")
-                );
+                .map_err(|error| error.into_error(&checker.path, checker.footer.index_offset))?;
+            if entry.handle.offset != offset {
+                return Err(checker
+                    .index_error("a data block does not start at the end of the previous one"));
             }
-            if index.head(number) != Ok(super::index::head(entry.suffix)) {
-                return Err(check.wrong_index("a separator does not match its number"));
+            if index.key_head(number) != Ok(super::index::key_head(entry.suffix)) {
+                return Err(checker.index_error("a separator does not match its number"));
             }
-            offset += u64::from(entry.place.bytes);
-            check.block(&index, entry, each)?;
+            offset += u64::from(entry.handle.bytes);
+            checker.check_block(&index, entry, on_entry)?;
         }
         if offset != footer.filter_offset {
-            return Err(check.wrong_index("the data blocks do not end at the filter"));
+            return Err(checker.index_error("the data blocks do not end at the filter"));
         }
-        check.totals(&index)
+        checker.check_totals(&index)
     }
 }
 
-struct Check<'a> {
+struct TableChecker<'a> {
     table: &'a Table,
     path: PathBuf,
-    footer: Footer,
+    footer: TableFooter,
     index_bytes: Bytes,
     filter: Vec<Bytes>,
-    rebuilt: BlockBuilder,
-    interval: Interval,
+    reencoder: DataBlockBuilder,
+    interval: RestartInterval,
     last_key: Vec<u8>,
     last_rank: u64,
     entries: u64,
@@ -64,22 +63,26 @@ struct Check<'a> {
     max_seq: u64,
 }
 
-impl<'a> Check<'a> {
-    fn new(table: &'a Table, footer: Footer) -> Result<Self> {
-        let place = super::index::Place { offset: footer.index_offset, bytes: footer.index_bytes };
-        let index_bytes = table.read_disk(place, Keep::Once)?;
-        let pages = 0..filter::page_count(footer.filter_blocks);
+impl<'a> TableChecker<'a> {
+    fn new(table: &'a Table, footer: TableFooter) -> Result<Self> {
+        let handle =
+            super::index::BlockHandle { offset: footer.index_offset, bytes: footer.index_bytes };
+        let index_bytes = table.read_disk(handle, TableReadMode::NoFillCache)?;
+        let pages = 0..bloom_filter::page_count(footer.filter_blocks);
         let filter = pages
-            .map(|page| table.read_disk(table.filter_place(&footer, page)?, Keep::Once))
+            .map(|page| {
+                table
+                    .read_disk(table.filter_page_handle(&footer, page)?, TableReadMode::NoFillCache)
+            })
             .collect::<Result<_>>()?;
-        Ok(Check {
+        Ok(TableChecker {
             table,
             path: table.path(),
             footer,
             index_bytes,
             filter,
-            rebuilt: table.files().block_builder(),
-            interval: Interval::default(),
+            reencoder: table.files().block_builder(),
+            interval: RestartInterval::default(),
             last_key: Vec::new(),
             last_rank: 0,
             entries: 0,
@@ -89,50 +92,50 @@ impl<'a> Check<'a> {
         })
     }
 
-    fn wrong_index(&self, what: &str) -> Error {
-        Error::corrupt(&self.path, self.footer.index_offset, what)
+    fn index_error(&self, detail: &str) -> Error {
+        Error::corrupt(&self.path, self.footer.index_offset, detail)
     }
 
-    fn index_head(&self, index: &Index<'_>) -> Result<()> {
+    fn check_index_summary(&self, index: &IndexBlock<'_>) -> Result<()> {
         let meta = self.table.meta();
         if index.first_key() != meta.first_key || index.last_key() != meta.last_key {
-            return Err(self.wrong_index("the key range of the table differs from the manifest"));
+            return Err(self.index_error("the key range of the table differs from the manifest"));
         }
         if index.count() as u64 != u64::from(self.footer.data_blocks) {
-            return Err(self.wrong_index("the index has another number of blocks than the footer"));
+            return Err(self.index_error("the index has another number of blocks than the footer"));
         }
         Ok(())
     }
 
-    fn block(
+    fn check_block(
         &mut self,
-        index: &Index<'_>,
-        entry: IndexEntry<'_>,
-        each: &mut dyn FnMut(EntryRef<'_>) -> Result<()>,
+        index: &IndexBlock<'_>,
+        entry: IndexBlockEntry<'_>,
+        on_entry: &mut dyn FnMut(EntryRef<'_>) -> Result<()>,
     ) -> Result<()> {
-        let offset = entry.place.offset;
-        let bytes = self.table.read_disk(entry.place, Keep::Once)?;
+        let offset = entry.handle.offset;
+        let bytes = self.table.read_disk(entry.handle, TableReadMode::NoFillCache)?;
         let path = self.path.clone();
-        let block = Block::new(&bytes).map_err(|error| error.at(&path, offset))?;
-        let separator = [&index.first_key()[..index.common()], entry.suffix].concat();
-        let end = Boundary::at(&separator, entry.rank);
+        let block = DataBlock::new(&bytes).map_err(|error| error.into_error(&path, offset))?;
+        let separator = [&index.first_key()[..index.prefix_len()], entry.suffix].concat();
+        let end = SeekBoundary::at(&separator, entry.rank);
         let mut interval = std::mem::take(&mut self.interval);
         for number in 0..block.restart_count() {
-            interval.load(&block, number).map_err(|error| error.at(&path, offset))?;
+            interval.load(&block, number).map_err(|error| error.into_error(&path, offset))?;
             for slot in 0..interval.count() {
-                let found = interval.entry(slot).expect("slot is below the count");
-                self.entry(&found, offset)?;
-                each(found)?;
+                let decoded = interval.entry(slot).expect("slot is below the count");
+                self.check_entry(&decoded, offset)?;
+                on_entry(decoded)?;
             }
         }
         self.interval = interval;
         let is_last = self.last_key == separator && self.last_rank == entry.rank;
-        if !is_last && !end.follows(&self.last_key, self.last_rank) {
-            return Err(self.wrong_index("a block goes past its separator"));
+        if !is_last && !end.is_after(&self.last_key, self.last_rank) {
+            return Err(self.index_error("a block goes past its separator"));
         }
         // The encoding of a block depends only on its entries. Encoding them again therefore checks
         // every stored length.
-        if self.rebuilt.finish(|rebuilt| rebuilt != &bytes[..]) {
+        if self.reencoder.finish(|rebuilt| rebuilt != &bytes[..]) {
             return Err(Error::corrupt(
                 &path,
                 offset,
@@ -142,9 +145,9 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    fn entry(&mut self, entry: &EntryRef<'_>, offset: u64) -> Result<()> {
+    fn check_entry(&mut self, entry: &EntryRef<'_>, offset: u64) -> Result<()> {
         let last = EntryRef { key: &self.last_key, rank: self.last_rank, seq: 0 };
-        if self.entries > 0 && last.order(entry).is_ge() {
+        if self.entries > 0 && last.table_order(entry).is_ge() {
             return Err(Error::corrupt(&self.path, offset, "entries are out of order"));
         }
         if self.entries == 0 && entry.key != self.table.meta().first_key {
@@ -152,11 +155,11 @@ impl<'a> Check<'a> {
         }
         if self.entries == 0 || self.last_key != entry.key {
             self.keys += 1;
-            let probe = Probe::new(filter::hash(entry.key), self.footer.filter_blocks);
+            let probe = FilterProbe::new(bloom_filter::hash(entry.key), self.footer.filter_blocks);
             let page = self.filter.get(probe.page as usize);
-            if page.and_then(|page| probe.test(page)) != Some(true) {
-                let what = "the filter does not contain a key of the table";
-                return Err(Error::corrupt(&self.path, self.footer.filter_offset, what));
+            if page.and_then(|page| probe.may_contain(page)) != Some(true) {
+                let detail = "the filter does not contain a key of the table";
+                return Err(Error::corrupt(&self.path, self.footer.filter_offset, detail));
             }
             self.last_key.clear();
             self.last_key.extend_from_slice(entry.key);
@@ -165,24 +168,26 @@ impl<'a> Check<'a> {
         self.entries += 1;
         self.min_seq = self.min_seq.min(entry.seq);
         self.max_seq = self.max_seq.max(entry.seq);
-        self.rebuilt.add(entry);
+        self.reencoder.add(entry);
         Ok(())
     }
 
-    fn totals(&self, index: &Index<'_>) -> Result<()> {
+    fn check_totals(&self, index: &IndexBlock<'_>) -> Result<()> {
         let footer = &self.footer;
-        let wrong = |at: u64, what| Err(Error::corrupt(&self.path, footer.offset() + at, what));
+        let corrupt = |field_offset: u64, detail| {
+            Err(Error::corrupt(&self.path, footer.offset() + field_offset, detail))
+        };
         if self.entries != footer.entries || self.keys != footer.keys {
-            return wrong(40, "the number of entries in the table differs from its footer");
+            return corrupt(40, "the number of entries in the table differs from its footer");
         }
         if (self.min_seq, self.max_seq) != (footer.min_seq, footer.max_seq) {
-            return wrong(48, "the sequence numbers in the table differ from its footer");
+            return corrupt(48, "the sequence numbers in the table differ from its footer");
         }
         if self.last_key != index.last_key() {
-            return Err(self.wrong_index("the table does not end with its last key"));
+            return Err(self.index_error("the table does not end with its last key"));
         }
         if self.table.contents_checksum(footer.offset())? != footer.contents_checksum {
-            return wrong(80, "the table does not match its checksum");
+            return corrupt(80, "the table does not match its checksum");
         }
         Ok(())
     }

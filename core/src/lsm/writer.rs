@@ -6,11 +6,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::block::BlockBuilder;
+use super::block::DataBlockBuilder;
+use super::bloom_filter::{self, FilterBuilder};
 use super::files::TableFiles;
-use super::filter::{self, FilterBuilder};
-use super::footer::{FOOTER_BYTES, Footer, TableMeta};
-use super::index::{IndexBuilder, Place, separator};
+use super::footer::{FOOTER_BYTES, TableFooter, TableMeta};
+use super::index::{BlockHandle, IndexBlockBuilder, shortest_separator};
 use super::{EntryRef, TABLE_KEY_BYTES_MAX, frame};
 use crate::disk::VfsFile;
 use crate::disk::compression::Compression;
@@ -20,23 +20,23 @@ use crate::host::bugs::bug;
 use crate::proof::Erasures;
 
 /// Bytes buffered before a write.
-const WRITE_BYTES: usize = 256 << 10;
+const WRITE_BUFFER_BYTES: usize = 256 << 10;
 /// Each key counts as at least this many bytes of a table. Similar keys need fewer bytes in the file, but eight bytes
 /// of memory until the filter is written. So this memory is at most half of `table_bytes_max`.
 const KEY_BYTES_MIN: u64 = 16;
 
 /// Drops the entries of erased records when new tables are written, like a compaction filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Omitted {
+pub struct ErasureFilter {
     /// The erasures.
     pub erasures: Arc<Erasures>,
     /// A key that belongs to no record. Its entries are always written.
-    pub mark: &'static [u8],
+    pub marker_key: &'static [u8],
 }
 
-impl Omitted {
-    fn contains(&self, entry: &EntryRef<'_>) -> bool {
-        self.erasures.contains(entry.seq) && entry.key != self.mark
+impl ErasureFilter {
+    fn drops(&self, entry: &EntryRef<'_>) -> bool {
+        self.erasures.contains(entry.seq) && entry.key != self.marker_key
     }
 }
 
@@ -54,13 +54,13 @@ pub struct TableOptions {
     /// similar keys end earlier, after one key per 16 bytes of this length.
     pub table_bytes_max: u64,
     /// If set, the entries of erased records are not written.
-    pub omitted: Option<Omitted>,
+    pub erasure_filter: Option<ErasureFilter>,
 }
 
 impl TableOptions {
     /// Whether an entry is not written.
     pub(super) fn omits(&self, entry: &EntryRef<'_>) -> bool {
-        self.omitted.as_ref().is_some_and(|omitted| omitted.contains(entry))
+        self.erasure_filter.as_ref().is_some_and(|erasure_filter| erasure_filter.drops(entry))
     }
 }
 
@@ -71,7 +71,7 @@ impl Default for TableOptions {
             compression: Compression::Lz4,
             filter_bits_per_key: 10,
             table_bytes_max: 32 << 20,
-            omitted: None,
+            erasure_filter: None,
         }
     }
 }
@@ -84,12 +84,12 @@ pub struct TableWriter<'a> {
     path: PathBuf,
     number: u32,
     level: u8,
-    seed: u32,
+    checksum_seed: u32,
     buffer: Vec<u8>,
-    written: u64,
+    written_bytes: u64,
     contents_checksum: u32,
-    block: BlockBuilder,
-    index: IndexBuilder,
+    block: DataBlockBuilder,
+    index: IndexBlockBuilder,
     filter: FilterBuilder,
     separator: Vec<u8>,
     first_key: Vec<u8>,
@@ -117,12 +117,12 @@ impl<'a> TableWriter<'a> {
             path,
             number,
             level,
-            seed: header_seed(&header),
+            checksum_seed: header_seed(&header),
             buffer: header.to_vec(),
-            written: 0,
+            written_bytes: 0,
             contents_checksum: 0,
             block: files.block_builder(),
-            index: IndexBuilder::default(),
+            index: IndexBlockBuilder::default(),
             filter: FilterBuilder::default(),
             separator: Vec::new(),
             first_key: Vec::new(),
@@ -150,12 +150,12 @@ impl<'a> TableWriter<'a> {
     pub fn add(&mut self, entry: &EntryRef<'_>) -> Result<()> {
         let is_first = self.entries == 0;
         let last = EntryRef { key: &self.last_key, rank: self.last_rank, seq: 0 };
-        if !is_first && last.order(entry).is_ge() {
+        if !is_first && last.table_order(entry).is_ge() {
             return Err(Error::new(Code::Internal, "a table got entries out of order"));
         }
         check_limit("the length of a table key in bytes", entry.key.len(), TABLE_KEY_BYTES_MAX)?;
         if self.block.bytes_len() >= self.options.block_bytes && !self.block.is_empty() {
-            self.end_block(Some(entry.key))?;
+            self.flush_block(Some(entry.key))?;
         }
         if is_first {
             self.first_key.extend_from_slice(entry.key);
@@ -178,13 +178,13 @@ impl<'a> TableWriter<'a> {
         if self.entries == 0 {
             return Err(Error::new(Code::Internal, "a table cannot be empty"));
         }
-        self.end_block(None)?;
+        self.flush_block(None)?;
         let (filter_offset, filter_blocks) = self.write_filter()?;
         let index_offset = self.offset();
         let index = self.index.finish(&self.first_key, &self.last_key);
         let index_bytes = self.write_frame(&index, self.options.compression)?.bytes;
         self.write_buffer()?;
-        let footer = Footer {
+        let footer = TableFooter {
             index_offset,
             index_bytes,
             data_blocks: self.index.count() as u32,
@@ -193,11 +193,11 @@ impl<'a> TableWriter<'a> {
             entries: self.entries,
             min_seq: self.min_seq,
             max_seq: self.max_seq,
-            file_bytes: self.written + FOOTER_BYTES as u64,
+            file_bytes: self.written_bytes + FOOTER_BYTES as u64,
             keys: self.filter.count() as u64,
             contents_checksum: self.contents_checksum,
         };
-        let (bytes, checksum) = footer.encode(self.seed);
+        let (bytes, checksum) = footer.encode(self.checksum_seed);
         self.buffer.extend_from_slice(&bytes);
         self.write_buffer()?;
         if !bug!("publish_table_early") {
@@ -217,15 +217,15 @@ impl<'a> TableWriter<'a> {
     }
 
     fn offset(&self) -> u64 {
-        self.written + self.buffer.len() as u64
+        self.written_bytes + self.buffer.len() as u64
     }
 
     /// Writes the current block. `next_key` is the key that follows it, if any.
-    fn end_block(&mut self, next_key: Option<&[u8]>) -> Result<()> {
+    fn flush_block(&mut self, next_key: Option<&[u8]>) -> Result<()> {
         let mut rank = self.last_rank;
         match next_key {
             Some(next) if next != self.last_key => {
-                separator(&self.last_key, next, &mut self.separator);
+                shortest_separator(&self.last_key, next, &mut self.separator);
                 rank = 0;
             }
             _ => {
@@ -234,37 +234,38 @@ impl<'a> TableWriter<'a> {
             }
         }
         let offset = self.offset();
-        let seed = self.seed;
+        let seed = self.checksum_seed;
         let compression = self.options.compression;
         let buffer = &mut self.buffer;
         let bytes =
-            self.block.finish(|raw| frame::seal(raw, compression, seed, offset, buffer)) as u32;
-        self.index.add(&self.separator, rank, Place { offset, bytes });
-        if self.buffer.len() >= WRITE_BYTES { self.write_buffer() } else { Ok(()) }
+            self.block.finish(|raw| frame::encode(raw, compression, seed, offset, buffer)) as u32;
+        self.index.add(&self.separator, rank, BlockHandle { offset, bytes });
+        if self.buffer.len() >= WRITE_BUFFER_BYTES { self.write_buffer() } else { Ok(()) }
     }
 
     fn write_filter(&mut self) -> Result<(u64, u32)> {
         let offset = self.offset();
         let filter = self.filter.finish(self.options.filter_bits_per_key);
-        for page in filter.chunks(filter::PAGE_BYTES) {
+        for page in filter.chunks(bloom_filter::PAGE_BYTES) {
             self.write_frame(page, Compression::None)?;
         }
-        Ok((offset, (filter.len() / filter::BLOCK_BYTES) as u32))
+        Ok((offset, (filter.len() / bloom_filter::BLOCK_BYTES) as u32))
     }
 
-    fn write_frame(&mut self, raw: &[u8], compression: Compression) -> Result<Place> {
+    fn write_frame(&mut self, raw: &[u8], compression: Compression) -> Result<BlockHandle> {
         let offset = self.offset();
-        let bytes = frame::seal(raw, compression, self.seed, offset, &mut self.buffer) as u32;
-        if self.buffer.len() >= WRITE_BYTES {
+        let bytes =
+            frame::encode(raw, compression, self.checksum_seed, offset, &mut self.buffer) as u32;
+        if self.buffer.len() >= WRITE_BUFFER_BYTES {
             self.write_buffer()?;
         }
-        Ok(Place { offset, bytes })
+        Ok(BlockHandle { offset, bytes })
     }
 
     fn write_buffer(&mut self) -> Result<()> {
-        self.file.write_all_at(&self.buffer, self.written).during("write", &self.path)?;
+        self.file.write_all_at(&self.buffer, self.written_bytes).during("write", &self.path)?;
         self.contents_checksum = crc32c::crc32c_append(self.contents_checksum, &self.buffer);
-        self.written += self.buffer.len() as u64;
+        self.written_bytes += self.buffer.len() as u64;
         self.buffer.clear();
         Ok(())
     }

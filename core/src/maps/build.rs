@@ -5,30 +5,30 @@ use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::reader::Scan;
-use super::{Batch, Facts, Folder, Footer, Run, Writer};
+use super::reader::RunScan;
+use super::{MapEntryBatch, MapEntryMeta, MapRun, MapRunWriter, RunFolder, RunFooter};
 use crate::document::DocumentRef;
 use crate::document::fields::order;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::bugs::bug;
 use crate::host::cancel::Cancel;
-use crate::ledger::{Ledger, LedgerReader, Slot, StoredLeaf};
+use crate::ledger::{BodySlot, Ledger, LedgerReader, StoredLeaf};
 use crate::proof::answer::hashes::{Secret, map_key, map_root};
-use crate::proof::answer::{Definition, Kinds, StatedMap};
+use crate::proof::answer::{Definition, StatedMap, ValueKinds};
 use crate::proof::{LeafKind, Positions, root_at};
 
 /// Limits of a chunk, which is sorted in memory.
-const PIECE_LEAVES: u64 = 1 << 16;
-const PIECE_BYTES: usize = 16 << 20;
+const CHUNK_LEAVES_MAX: u64 = 1 << 16;
+const CHUNK_BYTES_MAX: usize = 16 << 20;
 /// Limit of the runs that are read side by side.
-const INPUTS_MAX: usize = 64;
+const MERGE_INPUTS_MAX: usize = 64;
 /// Leaves or entries between two checks of `cancel`.
-const STEP: u64 = 4096;
+const CANCEL_CHECK_INTERVAL: u64 = 4096;
 
 /// Builds the runs of one map.
-pub struct Builder<'a> {
+pub struct MapRunBuilder<'a> {
     ledger: &'a Ledger,
-    folder: &'a Folder,
+    folder: &'a RunFolder,
     definition: &'a Definition,
     /// The records that the runs leave out.
     erased: &'a Positions,
@@ -42,21 +42,21 @@ pub struct Builder<'a> {
 
 /// A run that is merged into another one.
 struct MergeInput {
-    run: Arc<Run>,
+    run: Arc<MapRun>,
     /// Whether the run exists only for this merge, which then deletes it.
     is_temporary: bool,
 }
 
-impl<'a> Builder<'a> {
+impl<'a> MapRunBuilder<'a> {
     /// `cancel` is checked between steps, and ends the work with an error.
     pub fn new(
         ledger: &'a Ledger,
-        folder: &'a Folder,
+        folder: &'a RunFolder,
         definition: &'a Definition,
         erased: &'a Positions,
         cancel: &'a dyn Cancel,
     ) -> Self {
-        Builder {
+        MapRunBuilder {
             ledger,
             folder,
             definition,
@@ -70,34 +70,37 @@ impl<'a> Builder<'a> {
     /// Returns the run of the leaves `seqs`, which may be one of `existing`. These can also be of other maps, or
     /// have entries of erased records. A record that the map cannot contain gives `invalid_argument` or
     /// `too_large`.
-    pub fn make(&self, seqs: Range<u64>, known: &[Arc<Run>]) -> Result<Arc<Run>> {
-        let of_map = || known.iter().filter(|run| run.footer.definition == *self.definition);
-        let usable: Vec<&Arc<Run>> = of_map()
+    pub fn build(&self, seqs: Range<u64>, existing: &[Arc<MapRun>]) -> Result<Arc<MapRun>> {
+        let runs_of_map =
+            || existing.iter().filter(|run| run.footer.definition == *self.definition);
+        let usable: Vec<&Arc<MapRun>> = runs_of_map()
             .filter(|run| seqs.start <= run.seqs().start && run.seqs().end <= seqs.end)
             .filter(|run| run.compare_erased(self.erased).is_le())
             .collect();
-        let key = of_map().next().map_or_else(|| self.first_key(), |run| Ok(run.footer.key))?;
+        let key = runs_of_map()
+            .next()
+            .map_or_else(|| self.derive_map_key(), |run| Ok(run.footer.map_key))?;
         // Each level has the results of merges of the level below it.
         let mut levels: Vec<Vec<MergeInput>> = vec![Vec::new()];
-        let mut first = seqs.start;
-        while first < seqs.end {
-            let here = usable.iter().filter(|run| run.seqs().start == first);
-            let input = match here.max_by_key(|run| (run.seqs().end, run.erased)) {
+        let mut next_seq = seqs.start;
+        while next_seq < seqs.end {
+            let candidates = usable.iter().filter(|run| run.seqs().start == next_seq);
+            let input = match candidates.max_by_key(|run| (run.seqs().end, run.erased_count)) {
                 Some(run) => MergeInput { run: Arc::clone(run), is_temporary: false },
                 None => {
                     let next =
-                        usable.iter().map(|run| run.seqs().start).filter(|start| *start > first);
-                    let end = next.fold(seqs.end.min(first + PIECE_LEAVES), u64::min);
-                    MergeInput { run: self.piece(first..end, key)?, is_temporary: true }
+                        usable.iter().map(|run| run.seqs().start).filter(|start| *start > next_seq);
+                    let end = next.fold(seqs.end.min(next_seq + CHUNK_LEAVES_MAX), u64::min);
+                    MergeInput { run: self.build_chunk(next_seq..end, key)?, is_temporary: true }
                 }
             };
             if input.run.seqs() == seqs && input.run.compare_erased(self.erased).is_eq() {
                 return Ok(input.run);
             }
-            first = input.run.seqs().end;
+            next_seq = input.run.seqs().end;
             levels[0].push(input);
             let mut level = 0;
-            while first < seqs.end && levels[level].len() == INPUTS_MAX {
+            while next_seq < seqs.end && levels[level].len() == MERGE_INPUTS_MAX {
                 let merged = self.merge(&std::mem::take(&mut levels[level]))?;
                 level += 1;
                 levels.resize_with(levels.len().max(level + 1), Vec::new);
@@ -108,59 +111,65 @@ impl<'a> Builder<'a> {
     }
 
     /// Derives the secret key of the map from the salt of the genesis leaf.
-    fn first_key(&self) -> Result<Secret> {
+    fn derive_map_key(&self) -> Result<Secret> {
         match self.ledger.read(0)?.map(|leaf| leaf.slot) {
-            Some(Slot::Live { salt, .. }) => Ok(map_key(&salt, self.definition)),
-            _ => Err(self.missing(0)),
+            Some(BodySlot::Live { salt, .. }) => Ok(map_key(&salt, self.definition)),
+            _ => Err(self.missing_document_error(0)),
         }
     }
 
-    fn footer(&self, key: Secret, seqs: Range<u64>, reach: u64, entries: u64) -> Result<Footer> {
+    fn footer(
+        &self,
+        map_key: Secret,
+        seqs: Range<u64>,
+        first_erasable_seq: u64,
+        entries: u64,
+    ) -> Result<RunFooter> {
         let log_root = root_at(&self.ledger.tiles(), seqs.end)?;
-        Ok(Footer {
+        Ok(RunFooter {
             definition: self.definition.clone(),
-            key,
+            map_key,
             seqs,
-            reach,
-            count: entries + 2,
+            first_erasable_seq,
+            entry_count: entries + 2,
             log_root,
         })
     }
 
     /// Makes the run of `seqs`, or of their first part if their values are long.
-    fn piece(&self, seqs: Range<u64>, key: Secret) -> Result<Arc<Run>> {
-        let mut piece = Piece {
+    fn build_chunk(&self, seqs: Range<u64>, key: Secret) -> Result<Arc<MapRun>> {
+        let mut chunk = RunChunk {
             builder: self,
             reader: self.ledger.reader(),
-            batch: Batch::default(),
-            reach: u64::MAX,
+            batch: MapEntryBatch::default(),
+            first_erasable_seq: u64::MAX,
         };
         let mut leaves = self.ledger.iter(seqs.start, !self.definition.is_of_keys());
         let mut end = seqs.start;
-        while end < seqs.end && piece.batch.bytes.len() < PIECE_BYTES {
-            if (end - seqs.start).is_multiple_of(STEP) {
+        while end < seqs.end && chunk.batch.bytes.len() < CHUNK_BYTES_MAX {
+            if (end - seqs.start).is_multiple_of(CANCEL_CHECK_INTERVAL) {
                 self.cancel.check()?;
             }
             let leaf = leaves.next().transpose()?.filter(|leaf| leaf.seq == end);
             let leaf = leaf
                 .ok_or_else(|| Error::new(Code::Corrupt, format!("the ledger lacks leaf {end}")))?;
             if leaf.kind == LeafKind::Record {
-                piece.add(&leaf)?;
+                chunk.add(&leaf)?;
             }
             end += 1;
         }
-        let Piece { mut batch, reach, .. } = piece;
+        let RunChunk { mut batch, first_erasable_seq, .. } = chunk;
         batch.sort();
         batch.hash_chains(&key);
-        let footer = self.footer(key, seqs.start..end, reach, batch.len() as u64)?;
-        let erased = footer.erased_in(self.erased);
-        let mut writer = Writer::new(self.folder, footer, erased)?;
-        batch.iter().try_for_each(|(entry, facts)| writer.push(entry.value, facts))?;
+        let footer = self.footer(key, seqs.start..end, first_erasable_seq, batch.len() as u64)?;
+        let erased = footer.count_erased(self.erased);
+        let mut writer = MapRunWriter::new(self.folder, footer, erased)?;
+        batch.iter().try_for_each(|(entry, meta)| writer.push(entry.value, meta))?;
         writer.finish(self.is_durable).map(Arc::new)
     }
 
     /// Merges neighbouring runs, without the entries of erased records.
-    fn merge(&self, inputs: &[MergeInput]) -> Result<Arc<Run>> {
+    fn merge(&self, inputs: &[MergeInput]) -> Result<Arc<MapRun>> {
         let runs = || inputs.iter().map(|input| &*input.run);
         let first = &inputs[0].run;
         let last = &inputs[inputs.len() - 1].run;
@@ -169,38 +178,43 @@ impl<'a> Builder<'a> {
             "the runs of a merge cover their leaves in order and without gaps"
         );
         // The masks depend on the number of entries, so it must be known first.
-        let entries = runs().map(|run| self.entries_left(run)).sum::<Result<u64>>()?;
-        let reach = runs().map(|run| run.footer.reach).fold(u64::MAX, u64::min);
-        let footer =
-            self.footer(first.footer.key, first.seqs().start..last.seqs().end, reach, entries)?;
-        let erased = footer.erased_in(self.erased);
+        let entries = runs().map(|run| self.count_unerased(run)).sum::<Result<u64>>()?;
+        let first_erasable_seq =
+            runs().map(|run| run.footer.first_erasable_seq).fold(u64::MAX, u64::min);
+        let footer = self.footer(
+            first.footer.map_key,
+            first.seqs().start..last.seqs().end,
+            first_erasable_seq,
+            entries,
+        )?;
+        let erased_count = footer.count_erased(self.erased);
         // A single run that loses no entry needs only a new name.
-        if inputs.len() == 1 && footer.count == first.footer.count {
-            let path = self.folder.new_path(&footer.seqs, erased);
+        if inputs.len() == 1 && footer.entry_count == first.footer.entry_count {
+            let path = self.folder.new_path(&footer.seqs, erased_count);
             self.folder.pool.forget(&first.path);
             self.folder.vfs().rename(&first.path, &path).during("rename", &first.path)?;
-            return Ok(Arc::new(Run { erased, path, ..Run::clone(first) }));
+            return Ok(Arc::new(MapRun { erased_count, path, ..MapRun::clone(first) }));
         }
         // Merge the inputs through a heap of their scans.
-        let mut writer = Writer::new(self.folder, footer, erased)?;
+        let mut writer = MapRunWriter::new(self.folder, footer, erased_count)?;
         let mut heap = Vec::new();
         for run in runs() {
-            let mut scan = Box::new(Scan::new(run)?);
+            let mut scan = Box::new(RunScan::new(run)?);
             heap.extend(scan.advance()?.then_some(scan));
         }
-        heap.sort_by(|a, b| a.get().0.cmp(&b.get().0));
-        let mut done = 0_u64;
+        heap.sort_by(|a, b| a.current().0.cmp(&b.current().0));
+        let mut processed = 0_u64;
         while let Some(least) = heap.first_mut() {
-            let (entry, facts) = least.get();
-            if !self.is_erased(facts) {
-                writer.push(entry.value, facts)?;
+            let (entry, meta) = least.current();
+            if !self.is_erased(meta) {
+                writer.push(entry.value, meta)?;
             }
             if !least.advance()? {
                 heap.swap_remove(0);
             }
-            sink_first(&mut heap, |a, b| a.get().0 < b.get().0);
-            done += 1;
-            if done.is_multiple_of(STEP) {
+            sift_down(&mut heap, |a, b| a.current().0 < b.current().0);
+            processed += 1;
+            if processed.is_multiple_of(CANCEL_CHECK_INTERVAL) {
                 self.cancel.check()?;
             }
         }
@@ -212,34 +226,34 @@ impl<'a> Builder<'a> {
         Ok(Arc::new(run))
     }
 
-    fn is_erased(&self, facts: &Facts) -> bool {
-        facts.blind.is_some() && self.erased.contains(facts.seq) && !bug!("map_keeps_erased")
+    fn is_erased(&self, meta: &MapEntryMeta) -> bool {
+        meta.blinding.is_some() && self.erased.contains(meta.seq) && !bug!("map_keeps_erased")
     }
 
-    fn entries_left(&self, run: &Run) -> Result<u64> {
-        let mut left = run.footer.count - 2;
+    fn count_unerased(&self, run: &MapRun) -> Result<u64> {
+        let mut remaining = run.footer.entry_count - 2;
         if run.compare_erased(self.erased).is_lt() {
-            let mut scan = Scan::new(run)?;
-            let mut done = 0_u64;
+            let mut scan = RunScan::new(run)?;
+            let mut processed = 0_u64;
             while scan.advance()? {
-                left -= u64::from(self.is_erased(scan.get().1));
-                done += 1;
-                if done.is_multiple_of(STEP) {
+                remaining -= u64::from(self.is_erased(scan.current().1));
+                processed += 1;
+                if processed.is_multiple_of(CANCEL_CHECK_INTERVAL) {
                     self.cancel.check()?;
                 }
             }
         }
-        Ok(left)
+        Ok(remaining)
     }
 
-    fn missing(&self, seq: u64) -> Error {
+    fn missing_document_error(&self, seq: u64) -> Error {
         self.missing_seq.set(Some(seq));
         Error::new(Code::Erased, format!("leaf {seq} has no document"))
     }
 }
 
 /// Restores the order of a binary heap whose first item has changed.
-fn sink_first<T>(heap: &mut [T], is_less: impl Fn(&T, &T) -> bool) {
+fn sift_down<T>(heap: &mut [T], is_less: impl Fn(&T, &T) -> bool) {
     let mut at = 0;
     while 2 * at + 1 < heap.len() {
         let (left, right) = (2 * at + 1, 2 * at + 2);
@@ -254,79 +268,89 @@ fn sink_first<T>(heap: &mut [T], is_less: impl Fn(&T, &T) -> bool) {
 }
 
 /// The entries of some leaves.
-struct Piece<'a> {
-    builder: &'a Builder<'a>,
+struct RunChunk<'a> {
+    builder: &'a MapRunBuilder<'a>,
     reader: LedgerReader,
-    batch: Batch,
-    reach: u64,
+    batch: MapEntryBatch,
+    first_erasable_seq: u64,
 }
 
-impl Piece<'_> {
+impl RunChunk<'_> {
     fn add(&mut self, leaf: &StoredLeaf) -> Result<()> {
         let seq = leaf.seq;
-        let is_of_keys = self.builder.definition.is_of_keys();
-        if let Some(key) = leaf.key.as_deref().filter(|_| is_of_keys && !leaf.is_key_in_body) {
-            return self.add_key(key, Facts { seq, ..Facts::default() });
+        let is_key_map = self.builder.definition.is_of_keys();
+        if let Some(key) = leaf.key.as_deref().filter(|_| is_key_map && !leaf.is_key_in_body) {
+            return self.add_key(key, MapEntryMeta { seq, ..MapEntryMeta::default() });
         }
         self.add_salted(seq, 0, Some(leaf))?;
-        match leaf.prev_seq.filter(|_| !is_of_keys && !bug!("map_without_endings")) {
+        match leaf.prev_seq.filter(|_| !is_key_map && !bug!("map_without_endings")) {
             Some(prev_seq) => self.add_salted(prev_seq, seq, None),
             None => Ok(()),
         }
     }
 
-    fn add_key(&mut self, key: &[u8], facts: Facts) -> Result<()> {
+    fn add_key(&mut self, key: &[u8], meta: MapEntryMeta) -> Result<()> {
         let text = std::str::from_utf8(key);
-        let text = text
-            .map_err(|_| Error::invalid(format!("the key of leaf {} is not UTF-8", facts.seq)))?;
+        let text =
+            text.map_err(|_| Error::invalid(format!("the key of leaf {} is not UTF-8", meta.seq)))?;
         let start = self.batch.bytes.len();
         order::encode_text(text, false, &mut self.batch.bytes);
-        self.batch.end_entry(start, facts);
+        self.batch.finish_entry(start, meta);
         Ok(())
     }
 
     /// Adds an entry that needs the document of the record at `seq`, unless this is erased. `replaced_by` is the
     /// position of the next revision if the entry cancels the record, and otherwise 0. `cached_leaf` may be the
     /// record's leaf.
-    fn add_salted(&mut self, seq: u64, by: u64, known: Option<&StoredLeaf>) -> Result<()> {
-        let Builder { definition, erased, .. } = *self.builder;
-        self.reach = self.reach.min(seq);
+    fn add_salted(
+        &mut self,
+        seq: u64,
+        replaced_by: u64,
+        cached_leaf: Option<&StoredLeaf>,
+    ) -> Result<()> {
+        let MapRunBuilder { definition, erased, .. } = *self.builder;
+        self.first_erasable_seq = self.first_erasable_seq.min(seq);
         if erased.contains(seq) {
             return Ok(());
         }
-        let known = known.filter(|leaf| leaf.slot != Slot::Skipped);
-        let read = if known.is_none() { self.reader.read(seq)? } else { None };
-        let leaf = known
-            .or(read.as_ref())
-            .filter(|leaf| leaf.kind == LeafKind::Record && (by == 0 || seq < by));
+        let cached_leaf = cached_leaf.filter(|leaf| leaf.slot != BodySlot::Skipped);
+        let read = if cached_leaf.is_none() { self.reader.read(seq)? } else { None };
+        let leaf = cached_leaf.or(read.as_ref()).filter(|leaf| {
+            leaf.kind == LeafKind::Record && (replaced_by == 0 || seq < replaced_by)
+        });
         let leaf = leaf.ok_or_else(|| {
-            Error::invalid(format!("leaf {by} replaces leaf {seq}, which is not an earlier record"))
+            Error::invalid(format!(
+                "leaf {replaced_by} replaces leaf {seq}, which is not an earlier record"
+            ))
         })?;
-        let (Slot::Live { salt, body }, Some(key)) = (&leaf.slot, &leaf.key) else {
-            return Err(self.builder.missing(seq));
+        let (BodySlot::Live { salt, body }, Some(key)) = (&leaf.slot, &leaf.key) else {
+            return Err(self.builder.missing_document_error(seq));
         };
-        let facts = Facts { seq, by, blind: Some(*salt), ..Facts::default() };
+        let meta =
+            MapEntryMeta { seq, replaced_by, blinding: Some(*salt), ..MapEntryMeta::default() };
         if definition.is_of_keys() {
-            return self.add_key(key, facts);
+            return self.add_key(key, meta);
         }
         let document = DocumentRef::from_trusted(body);
         let start = self.batch.bytes.len();
-        let put = definition.put_value(document, leaf.actor.as_deref(), &mut self.batch.bytes);
-        let amount = put.and_then(|()| definition.amount(document));
+        let encoded = definition.put_value(document, leaf.actor.as_deref(), &mut self.batch.bytes);
+        let amount = encoded.and_then(|()| definition.amount(document));
         let amount =
             amount.map_err(|error| Error::invalid(format!("leaf {seq}: {}", error.detail())))?;
-        self.batch.end_entry(start, Facts { amount, ..facts });
+        self.batch.finish_entry(start, MapEntryMeta { amount, ..meta });
         Ok(())
     }
 }
 
 /// The map that consists of `runs`, as a map commitment has it.
-pub fn stated(definition: &Definition, runs: &[Arc<Run>]) -> StatedMap {
-    let kinds = |at: usize| Kinds(runs.iter().fold(0, |all, run| all | run.kinds[at].0));
+pub fn map_commitment(definition: &Definition, runs: &[Arc<MapRun>]) -> StatedMap {
+    let kinds = |at: usize| ValueKinds(runs.iter().fold(0, |all, run| all | run.value_types[at].0));
     StatedMap {
         definition: definition.clone(),
         kinds: (0..definition.fields().len()).map(kinds).collect(),
         ends: runs.iter().map(|run| run.seqs().end).collect(),
-        root: map_root(runs.iter().map(|run| (run.seqs().end, run.footer.count, run.tree()))),
+        root: map_root(
+            runs.iter().map(|run| (run.seqs().end, run.footer.entry_count, run.root_hash())),
+        ),
     }
 }

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::Run;
-use super::reader::Scan;
-use super::run::{name, parse_name};
+use super::MapRun;
+use super::reader::RunScan;
+use super::run::{file_name, parse_file_name};
 use crate::disk::Vfs;
-use crate::disk::found::{found, list_found, remove_found};
+use crate::disk::if_exists::{if_exists, list_if_exists, remove_if_exists};
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::cancel::Cancel;
@@ -16,15 +16,15 @@ use crate::ledger::Ledger;
 use crate::proof::root_at;
 
 /// Its name, in the folder of the collection.
-pub const FOLDER: &str = "maps";
+pub const MAPS_FOLDER: &str = "maps";
 
 /// A folder of runs. It is created with its first file.
 #[derive(Debug)]
-pub struct Folder {
+pub struct RunFolder {
     /// Opens the run files, and collects the reports of damage.
     pub(super) pool: Arc<FilePool>,
     /// The id of the collection, which each run file must name.
-    pub(super) owner: [u8; 16],
+    pub(super) collection_id: [u8; 16],
     /// The path of the folder, which may not exist yet.
     dir: PathBuf,
     /// Makes the names of new runs unique. `open_all` raises it above the serial numbers of the
@@ -32,10 +32,10 @@ pub struct Folder {
     next_serial: AtomicU64,
 }
 
-impl Folder {
-    /// The folder `dir`, for the collection `owner`. Accesses no files.
-    pub fn new(pool: Arc<FilePool>, dir: PathBuf, owner: [u8; 16]) -> Folder {
-        Folder { pool, owner, dir, next_serial: AtomicU64::new(0) }
+impl RunFolder {
+    /// The folder `dir`, for the collection `collection_id`. Accesses no files.
+    pub fn new(pool: Arc<FilePool>, dir: PathBuf, collection_id: [u8; 16]) -> RunFolder {
+        RunFolder { pool, collection_id, dir, next_serial: AtomicU64::new(0) }
     }
 
     /// Its path.
@@ -53,21 +53,25 @@ impl Folder {
         self.vfs().create_dir(&self.dir).during("create folder", &self.dir)
     }
 
-    pub(super) fn new_path(&self, seqs: &std::ops::Range<u64>, erased: u64) -> PathBuf {
-        self.dir.join(name(seqs, erased, self.next_serial.fetch_add(1, Ordering::Relaxed)))
+    pub(super) fn new_path(&self, seqs: &std::ops::Range<u64>, erased_count: u64) -> PathBuf {
+        self.dir.join(file_name(
+            seqs,
+            erased_count,
+            self.next_serial.fetch_add(1, Ordering::Relaxed),
+        ))
     }
 
     /// Opens all runs. A file that is deleted meanwhile is left out.
-    fn open_all(&self) -> Result<Vec<Result<Run>>> {
+    fn open_all(&self) -> Result<Vec<Result<MapRun>>> {
         let mut runs = Vec::new();
-        for entry in list_found(self.vfs(), &self.dir)? {
-            let Some((seqs, erased, serial)) = parse_name(&entry.name) else { continue };
+        for entry in list_if_exists(self.vfs(), &self.dir)? {
+            let Some((seqs, erased_count, serial)) = parse_file_name(&entry.name) else { continue };
             self.next_serial.fetch_max(serial.saturating_add(1), Ordering::Relaxed);
-            runs.push(Run::open(
+            runs.push(MapRun::open(
                 &self.pool,
-                self.owner,
+                self.collection_id,
                 &self.dir.join(&entry.name),
-                (seqs, erased),
+                (seqs, erased_count),
             ));
         }
         runs.retain(|run| !run.as_ref().is_err_and(Error::is_not_found));
@@ -77,18 +81,18 @@ impl Folder {
     /// Returns the runs that belong to `ledger`. Call this before the first run is built. Damaged files are noted
     /// for health reports. Runs of other leaves are left out too: a power loss or a recovery has shortened the log
     /// since.
-    pub fn load(&self, ledger: &Ledger) -> Result<Vec<Arc<Run>>> {
+    pub fn load(&self, ledger: &Ledger) -> Result<Vec<Arc<MapRun>>> {
         let tiles = ledger.tiles();
         let mut runs = Vec::new();
         for run in self.open_all()? {
-            let own = run.and_then(|run| {
+            let matching_run = run.and_then(|run| {
                 let end = run.seqs().end;
                 Ok((end <= tiles.size() && root_at(&tiles, end)? == run.footer.log_root)
                     .then_some(run))
             });
-            match own {
+            match matching_run {
                 Ok(run) => runs.extend(run.map(Arc::new)),
-                Err(error) if error.code() == Code::Corrupt => self.pool.damages().note(&error),
+                Err(error) if error.code() == Code::Corrupt => self.pool.damages().report(&error),
                 // The root of a short run can need leaves in an archive that is unavailable.
                 Err(error) if matches!(error.code(), Code::Unsupported | Code::Unavailable) => {}
                 Err(error) => return Err(error),
@@ -103,7 +107,7 @@ impl Folder {
         for run in self.open_all()? {
             cancel.check()?;
             let checked = run.and_then(|run| {
-                let mut scan = Scan::new(&run)?;
+                let mut scan = RunScan::new(&run)?;
                 while scan.advance()? {}
                 scan.check_rest()
             });
@@ -115,17 +119,17 @@ impl Folder {
     /// Deletes a file of this folder.
     pub fn remove(&self, path: &Path) -> Result<()> {
         self.pool.forget(path);
-        remove_found(self.vfs(), path)?;
-        self.pool.damages().repaired(|file| file == path);
+        remove_if_exists(self.vfs(), path)?;
+        self.pool.damages().mark_repaired(|file| file == path);
         Ok(())
     }
 
-    /// Deletes all runs except `kept`, and unfinished ones. No run may be built meanwhile.
-    pub fn keep_only(&self, kept: &[Arc<Run>]) -> Result<()> {
-        for entry in list_found(self.vfs(), &self.dir)? {
+    /// Deletes all runs except `retained`, and unfinished ones. No run may be built meanwhile.
+    pub fn remove_all_except(&self, retained: &[Arc<MapRun>]) -> Result<()> {
+        for entry in list_if_exists(self.vfs(), &self.dir)? {
             let path = self.dir.join(&entry.name);
             let is_run = entry.name.ends_with(".run") || entry.name.ends_with(".run.tmp");
-            if is_run && kept.iter().all(|run| run.path != path) {
+            if is_run && retained.iter().all(|run| run.path != path) {
                 self.remove(&path)?;
             }
         }
@@ -134,13 +138,13 @@ impl Folder {
 
     /// Deletes all files, durably.
     pub fn clear(&self) -> Result<()> {
-        let entries = list_found(self.vfs(), &self.dir)?;
+        let entries = list_if_exists(self.vfs(), &self.dir)?;
         entries.iter().try_for_each(|entry| self.remove(&self.dir.join(&entry.name)))?;
         self.sync()
     }
 
     /// Makes new names and deletions durable.
     pub fn sync(&self) -> Result<()> {
-        found(self.vfs().sync_dir(&self.dir)).map(drop).during("sync folder", &self.dir)
+        if_exists(self.vfs().sync_dir(&self.dir)).map(drop).during("sync folder", &self.dir)
     }
 }

@@ -16,8 +16,8 @@
 
 pub mod audit;
 mod build;
+mod compare_answer;
 mod entries;
-mod evaluate;
 mod folder;
 mod pages;
 mod prove;
@@ -25,11 +25,11 @@ mod reader;
 mod run;
 mod writer;
 
-pub use build::{Builder, stated};
-pub use entries::{Batch, Facts};
-pub use evaluate::{Comparison, Expected};
-pub use folder::{FOLDER, Folder};
-pub use prove::{MapProver, show, types_line};
-pub use reader::Scan;
-pub use run::{Footer, Run};
-pub use writer::Writer;
+pub use build::{MapRunBuilder, map_commitment};
+pub use compare_answer::{AnswerDiff, ProvenResult};
+pub use entries::{MapEntryBatch, MapEntryMeta};
+pub use folder::{MAPS_FOLDER, RunFolder};
+pub use prove::{MapProver, mismatched_types_line, prove_leaves};
+pub use reader::RunScan;
+pub use run::{MapRun, RunFooter};
+pub use writer::MapRunWriter;

@@ -5,7 +5,7 @@
 use std::ops::Range;
 use std::path::Path;
 
-use super::{Batch, Facts};
+use super::{MapEntryBatch, MapEntryMeta};
 use crate::disk::varint;
 use crate::error::{Error, Result};
 use crate::proof::Hash;
@@ -16,19 +16,19 @@ pub const PAGE_LEVELS: u8 = 4;
 /// The entries or children of a full page.
 pub const PAGE_ITEMS: usize = 1 << PAGE_LEVELS;
 /// The length and the checksum before each page.
-pub const FRAME_BYTES: usize = 8;
+pub const FRAME_HEADER_BYTES: usize = 8;
 /// No page is longer. A value has at most 16 KiB.
 pub const PAGE_BYTES_MAX: usize = 1 << 20;
 /// The first byte of the footer. That of another page is its height.
-pub const FOOTER: u8 = 0xff;
+pub const FOOTER_TAG: u8 = 0xff;
 
 /// The reference to a page in its parent.
 #[derive(Clone, Debug)]
-pub struct Child {
+pub struct PageHandle {
     /// The value and the position of its first entry.
     pub first: Bound,
     /// Its bytes in the file, with its frame.
-    pub place: Range<u64>,
+    pub file_range: Range<u64>,
     /// The root of its entries.
     pub hash: Hash,
 }
@@ -39,17 +39,17 @@ fn checksum(offset: u64, content: &[u8]) -> [u8; 4] {
 
 /// Appends a page that `fill` writes. `out` begins at `offset` of the file. Returns the range of the page in the
 /// file.
-pub fn frame(
+pub fn put_page(
     out: &mut Vec<u8>,
     offset: u64,
     height: u8,
     fill: impl FnOnce(&mut Vec<u8>),
 ) -> Range<u64> {
     let start = out.len();
-    out.extend([0; FRAME_BYTES]);
+    out.extend([0; FRAME_HEADER_BYTES]);
     out.push(height);
     fill(out);
-    let (frame, content) = out[start..].split_at_mut(FRAME_BYTES);
+    let (frame, content) = out[start..].split_at_mut(FRAME_HEADER_BYTES);
     frame[..4].copy_from_slice(&(content.len() as u32).to_le_bytes());
     frame[4..].copy_from_slice(&checksum(offset + start as u64, content));
     offset + start as u64..offset + out.len() as u64
@@ -58,105 +58,112 @@ pub fn frame(
 /// The length of the page with which `bytes` begin, with its frame.
 pub fn framed_bytes(bytes: &[u8]) -> Option<usize> {
     let length = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
-    (length <= PAGE_BYTES_MAX).then_some(FRAME_BYTES + length)
+    (length <= PAGE_BYTES_MAX).then_some(FRAME_HEADER_BYTES + length)
 }
 
 /// Checks the page `bytes`, which are at `offset` of `path`. Returns its height and the rest.
-pub fn open<'b>(bytes: &'b [u8], offset: u64, path: &Path) -> Result<(u8, &'b [u8])> {
-    let content = bytes.get(FRAME_BYTES..).filter(|content| {
+pub fn verify_page<'b>(bytes: &'b [u8], offset: u64, path: &Path) -> Result<(u8, &'b [u8])> {
+    let content = bytes.get(FRAME_HEADER_BYTES..).filter(|content| {
         framed_bytes(bytes) == Some(bytes.len())
-            && bytes[4..FRAME_BYTES] == checksum(offset, content)
+            && bytes[4..FRAME_HEADER_BYTES] == checksum(offset, content)
     });
     let (height, rest) =
-        content.and_then(<[u8]>::split_first).ok_or_else(|| damaged(path, offset))?;
+        content.and_then(<[u8]>::split_first).ok_or_else(|| corrupt_page_error(path, offset))?;
     Ok((*height, rest))
 }
 
 /// The error for a page that cannot be read.
-pub fn damaged(path: &Path, offset: u64) -> Error {
+pub fn corrupt_page_error(path: &Path, offset: u64) -> Error {
     Error::corrupt(path, offset, "a page of the run does not match its checksum or its position")
 }
 
-/// Appends the entries `range` of `batch`. `before` are the totals before them.
+/// Appends the entries `range` of `batch`. `totals_before` are the totals before them.
 pub fn put_entries(
-    batch: &Batch,
+    batch: &MapEntryBatch,
     range: Range<usize>,
-    (definition, before): (&Definition, Totals),
+    (definition, totals_before): (&Definition, Totals),
     out: &mut Vec<u8>,
 ) {
     if !definition.is_of_keys() {
-        out.extend(before.count.to_le_bytes());
-        out.extend(before.sum.to_bytes());
+        out.extend(totals_before.count.to_le_bytes());
+        out.extend(totals_before.sum.to_bytes());
     }
     let mut last: &[u8] = &[];
-    for (entry, facts) in range.map(|at| batch.get(at)) {
-        let shared = last.iter().zip(entry.value).take_while(|(a, b)| a == b).count();
-        varint::put(out, shared as u64);
-        put_bytes(&entry.value[shared..], out);
-        varint::put(out, facts.seq);
-        varint::put(out, facts.by << 1 | u64::from(facts.blind.is_some()));
-        out.extend(facts.blind.iter().flatten());
+    for (entry, meta) in range.map(|at| batch.get(at)) {
+        let shared_len = last.iter().zip(entry.value).take_while(|(a, b)| a == b).count();
+        varint::put(out, shared_len as u64);
+        put_bytes(&entry.value[shared_len..], out);
+        varint::put(out, meta.seq);
+        varint::put(out, meta.replaced_by << 1 | u64::from(meta.blinding.is_some()));
+        out.extend(meta.blinding.iter().flatten());
         if definition.sum().is_some() {
-            let Amount { digits, power } = facts.amount;
-            let folded = (digits << 1 ^ digits >> 127) as u128;
-            [folded as u64, (folded >> 64) as u64, power.into()]
+            let Amount { digits, power } = meta.amount;
+            let zigzag = (digits << 1 ^ digits >> 127) as u128;
+            [zigzag as u64, (zigzag >> 64) as u64, power.into()]
                 .into_iter()
                 .for_each(|it| varint::put(out, it));
         }
-        out.extend(facts.chain);
+        out.extend(meta.chain_hash);
         last = entry.value;
     }
 }
 
 /// Replaces `batch` by the entries of a page. Returns the totals before them.
-pub fn take_entries(mut from: &[u8], definition: &Definition, batch: &mut Batch) -> Option<Totals> {
-    let from = &mut from;
-    let mut before = Totals::default();
+pub fn take_entries(
+    mut input: &[u8],
+    definition: &Definition,
+    batch: &mut MapEntryBatch,
+) -> Option<Totals> {
+    let input = &mut input;
+    let mut totals_before = Totals::default();
     let mut last = 0..0;
     if !definition.is_of_keys() {
-        before =
-            Totals { count: u64::from_le_bytes(take(from)?), sum: Sum::from_bytes(&take(from)?) };
+        totals_before = Totals {
+            count: u64::from_le_bytes(take_array(input)?),
+            sum: Sum::from_bytes(&take_array(input)?),
+        };
     }
     batch.clear();
-    while !from.is_empty() {
-        let shared = usize::try_from(varint::take(from)?).ok().filter(|it| *it <= last.len())?;
+    while !input.is_empty() {
+        let shared_len =
+            usize::try_from(varint::take(input)?).ok().filter(|it| *it <= last.len())?;
         let start = batch.bytes.len();
-        batch.bytes.extend_from_within(last.start..last.start + shared);
-        batch.bytes.extend_from_slice(take_bytes(from)?);
+        batch.bytes.extend_from_within(last.start..last.start + shared_len);
+        batch.bytes.extend_from_slice(take_bytes(input)?);
         last = start..batch.bytes.len();
-        let seq = varint::take(from)?;
-        let marked = varint::take(from)?;
-        let mut facts = Facts { seq, by: marked >> 1, ..Facts::default() };
-        if marked & 1 == 1 {
-            facts.blind = Some(take(from)?);
+        let seq = varint::take(input)?;
+        let tagged = varint::take(input)?;
+        let mut meta = MapEntryMeta { seq, replaced_by: tagged >> 1, ..MapEntryMeta::default() };
+        if tagged & 1 == 1 {
+            meta.blinding = Some(take_array(input)?);
         }
         if definition.sum().is_some() {
-            let folded = u128::from(varint::take(from)?) | u128::from(varint::take(from)?) << 64;
-            let digits = (folded >> 1) as i128 ^ -((folded & 1) as i128);
-            facts.amount = Amount { digits, power: varint::take(from)?.try_into().ok()? };
+            let zigzag = u128::from(varint::take(input)?) | u128::from(varint::take(input)?) << 64;
+            let digits = (zigzag >> 1) as i128 ^ -((zigzag & 1) as i128);
+            meta.amount = Amount { digits, power: varint::take(input)?.try_into().ok()? };
         }
-        facts.chain = take(from)?;
-        batch.end_entry(start, facts);
+        meta.chain_hash = take_array(input)?;
+        batch.finish_entry(start, meta);
     }
-    (1..=PAGE_ITEMS).contains(&batch.len()).then_some(before)
+    (1..=PAGE_ITEMS).contains(&batch.len()).then_some(totals_before)
 }
 
 /// Appends a child.
-pub fn put_child(child: &Child, out: &mut Vec<u8>) {
+pub fn put_child(child: &PageHandle, out: &mut Vec<u8>) {
     put_bytes(&child.first.bytes, out);
-    [child.first.seq, child.place.start, child.place.end - child.place.start]
+    [child.first.seq, child.file_range.start, child.file_range.end - child.file_range.start]
         .into_iter()
         .for_each(|it| varint::put(out, it));
     out.extend(child.hash);
 }
 
 /// Reads the next child.
-pub fn take_child(from: &mut &[u8]) -> Option<Child> {
-    let first = Bound { bytes: take_bytes(from)?.to_vec(), seq: varint::take(from)? };
-    let start = varint::take(from)?;
-    let length = varint::take(from)?;
+pub fn take_child(input: &mut &[u8]) -> Option<PageHandle> {
+    let first = Bound { bytes: take_bytes(input)?.to_vec(), seq: varint::take(input)? };
+    let start = varint::take(input)?;
+    let length = varint::take(input)?;
     let end = start.checked_add(length).filter(|_| length <= PAGE_BYTES_MAX as u64)?;
-    Some(Child { first, place: start..end, hash: take(from)? })
+    Some(PageHandle { first, file_range: start..end, hash: take_array(input)? })
 }
 
 /// Appends bytes after their length.
@@ -166,12 +173,12 @@ pub fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Reads what [`put_bytes`] has written.
-pub fn take_bytes<'b>(from: &mut &'b [u8]) -> Option<&'b [u8]> {
-    let length = usize::try_from(varint::take(from)?).ok()?;
-    from.split_off(..length)
+pub fn take_bytes<'b>(input: &mut &'b [u8]) -> Option<&'b [u8]> {
+    let length = usize::try_from(varint::take(input)?).ok()?;
+    input.split_off(..length)
 }
 
 /// Reads `N` bytes.
-pub fn take<const N: usize>(from: &mut &[u8]) -> Option<[u8; N]> {
-    from.split_off(..N)?.try_into().ok()
+pub fn take_array<const N: usize>(input: &mut &[u8]) -> Option<[u8; N]> {
+    input.split_off(..N)?.try_into().ok()
 }

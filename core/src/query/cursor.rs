@@ -18,14 +18,14 @@ use crate::error::{Error, Result, check_limit};
 use crate::limits::CURSOR_POSITION_BYTES_MAX;
 
 const VERSION: u8 = 1;
-const HEAD_BYTES: usize = 25;
-const CHECK_BYTES: usize = 4;
-const BYTES_MAX: usize = HEAD_BYTES + CURSOR_POSITION_BYTES_MAX + CHECK_BYTES;
+const HEADER_BYTES: usize = 25;
+const CHECKSUM_BYTES: usize = 4;
+const BYTES_MAX: usize = HEADER_BYTES + CURSOR_POSITION_BYTES_MAX + CHECKSUM_BYTES;
 
 /// A position between two pages of a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cursor {
-    /// The hash of the query from [`query_hash`]. The caller checks it with [`Cursor::check`].
+pub struct QueryCursor {
+    /// The hash of the query from [`query_hash`]. The caller checks it with [`QueryCursor::check`].
     pub query: u64,
     /// The snapshot of the first page, as its number of leaves.
     pub end_seq: u64,
@@ -37,7 +37,7 @@ pub struct Cursor {
     pub last_seq: u64,
 }
 
-impl Cursor {
+impl QueryCursor {
     /// Encodes the cursor as a string. Returns `too_large` if `after` is too long.
     pub fn encode(&self) -> Result<String> {
         check_limit(
@@ -45,17 +45,18 @@ impl Cursor {
             self.after.len(),
             CURSOR_POSITION_BYTES_MAX,
         )?;
-        let mut bytes = Vec::with_capacity(HEAD_BYTES + self.after.len() + CHECK_BYTES);
+        let mut bytes = Vec::with_capacity(HEADER_BYTES + self.after.len() + CHECKSUM_BYTES);
         (VERSION, self.query, self.end_seq, self.last_seq).put(&mut bytes);
         bytes.extend_from_slice(&self.after);
         crc32c::crc32c(&bytes).put(&mut bytes);
         Ok(URL_SAFE_NO_PAD.encode(bytes))
     }
 
-    /// Decodes a string created by [`Cursor::encode`]. Returns `invalid_argument` for any other
+    /// Decodes a string created by [`QueryCursor::encode`]. Returns `invalid_argument` for any other
     /// string.
     pub fn decode(text: &str) -> Result<Self> {
-        read(text).ok_or_else(|| Error::invalid("invalid cursor; repeat the query without one"))
+        parse_cursor(text)
+            .ok_or_else(|| Error::invalid("invalid cursor; repeat the query without one"))
     }
 
     /// Returns `invalid_argument` if the cursor belongs to another query.
@@ -70,18 +71,18 @@ impl Cursor {
     }
 }
 
-fn read(text: &str) -> Option<Cursor> {
+fn parse_cursor(text: &str) -> Option<QueryCursor> {
     if text.len() > BYTES_MAX.div_ceil(3) * 4 {
         return None;
     }
     let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
-    let (mut after, check) = bytes.split_last_chunk::<CHECK_BYTES>()?;
-    if crc32c::crc32c(after).to_le_bytes() != *check {
+    let (mut after, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>()?;
+    if crc32c::crc32c(after).to_le_bytes() != *checksum {
         return None;
     }
     let (version, query, end_seq, last_seq): (u8, _, _, _) = Field::take(&mut after)?;
-    let known = version == VERSION && after.len() <= CURSOR_POSITION_BYTES_MAX;
-    known.then(|| Cursor { query, end_seq, after: after.to_vec(), last_seq })
+    let is_valid = version == VERSION && after.len() <= CURSOR_POSITION_BYTES_MAX;
+    is_valid.then(|| QueryCursor { query, end_seq, after: after.to_vec(), last_seq })
 }
 
 /// The hash that binds a cursor to its query. `scope` contains everything else that must not
@@ -91,7 +92,7 @@ pub fn query_hash(scope: &[u8], filter: &Filter, sort: &Sort) -> u64 {
     let mut bytes = Vec::with_capacity(256);
     bytes.extend_from_slice(&(scope.len() as u64).to_le_bytes());
     bytes.extend_from_slice(scope);
-    filter.write_identity(&mut bytes);
+    filter.write_canonical(&mut bytes);
     for field in sort.to_strings() {
         order::encode_text(&field, false, &mut bytes);
     }
@@ -104,8 +105,8 @@ mod tests {
     use super::*;
     use crate::doc;
 
-    fn cursor(after: &[u8]) -> Cursor {
-        Cursor {
+    fn cursor(after: &[u8]) -> QueryCursor {
+        QueryCursor {
             query: 0x0123_4567_89AB_CDEF,
             end_seq: 1 << 40,
             after: after.to_vec(),
@@ -118,7 +119,7 @@ mod tests {
         for after in [&[][..], &[0], &[255; 100], &[7; CURSOR_POSITION_BYTES_MAX]] {
             let text = cursor(after).encode().unwrap();
             assert!(text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)));
-            assert_eq!(Cursor::decode(&text).unwrap(), cursor(after));
+            assert_eq!(QueryCursor::decode(&text).unwrap(), cursor(after));
         }
         let error = cursor(&[0; CURSOR_POSITION_BYTES_MAX + 1]).encode().unwrap_err();
         assert_eq!(error.code(), crate::Code::TooLarge);
@@ -128,14 +129,17 @@ mod tests {
     fn a_cursor_that_is_cut_or_altered_anywhere_is_refused() {
         let text = cursor(b"place").encode().unwrap();
         for at in 0..text.len() {
-            assert!(Cursor::decode(&text[..at]).is_err(), "cut at {at}");
+            assert!(QueryCursor::decode(&text[..at]).is_err(), "cut at {at}");
             for letter in ['A', 'B', 'z', '9', '-', '=', '\0', 'é'] {
                 let altered = format!("{}{letter}{}", &text[..at], &text[at + 1..]);
-                assert!(altered == text || Cursor::decode(&altered).is_err(), "{letter:?} at {at}");
+                assert!(
+                    altered == text || QueryCursor::decode(&altered).is_err(),
+                    "{letter:?} at {at}"
+                );
             }
         }
         for foreign in ["", "AAAA", "null", &format!("{text}AAAA"), &"A".repeat(1 << 20)] {
-            assert!(Cursor::decode(foreign).is_err());
+            assert!(QueryCursor::decode(foreign).is_err());
         }
     }
 
@@ -155,8 +159,8 @@ mod tests {
         ];
         for other in others {
             assert_ne!(query, other);
-            assert!(Cursor { query, ..cursor(b"") }.check(other).is_err());
+            assert!(QueryCursor { query, ..cursor(b"") }.check(other).is_err());
         }
-        assert!(Cursor { query, ..cursor(b"") }.check(query).is_ok());
+        assert!(QueryCursor { query, ..cursor(b"") }.check(query).is_ok());
     }
 }

@@ -5,30 +5,30 @@
 //! inside a conjunction, constants folded. This keeps the planner simple. Matching fails only if
 //! reading a value fails, and its recursion is bounded by the nesting limit.
 
-pub(super) mod across;
+pub(super) mod coercion;
 mod columns;
-mod element;
-mod holds;
+mod elem_match;
+mod event_time;
+mod legal_holds;
 mod matcher;
 mod parse;
 mod render;
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
-mod timed;
-pub(super) mod unfit;
+pub(super) mod type_mismatch;
 
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use self::element::Element;
-use self::matcher::Matcher;
-use self::unfit::Unfit;
+use self::elem_match::ElemMatch;
+use self::matcher::TextMatcher;
+use self::type_mismatch::TypeMismatch;
 use super::decimal::TEXTS;
 use super::order::compare;
-use super::source::{Source, seq_value, time_value};
+use super::source::{RecordSource, seq_value, time_value};
 use super::words::Phrase;
-use super::{EventTime, FieldPath, IndexFields, Reached, Target};
+use super::{EventTime, FieldPath, IndexFields, PathValues, Target};
 use crate::document::{Object, Value};
 use crate::error::Result;
 
@@ -45,33 +45,33 @@ use crate::error::Result;
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 #[derive(Clone, Debug, PartialEq)]
-pub struct Filter(pub(super) Node);
+pub struct Filter(pub(super) FilterNode);
 
 /// A node of a filter in normal form. An empty `And` accepts everything, an empty `Or` nothing.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Node {
+pub(super) enum FilterNode {
     /// All nodes must accept.
-    And(Vec<Node>),
+    And(Vec<FilterNode>),
     /// At least one node must accept.
-    Or(Vec<Node>),
+    Or(Vec<FilterNode>),
     /// The node must not accept.
-    Not(Box<Node>),
+    Not(Box<FilterNode>),
     /// One condition on one value.
-    Is(Target, Test),
+    Condition(Target, ValueTest),
     /// `$words`: a text at the path, or without a path any text of the document, has the phrase.
     Words(Option<FieldPath>, Phrase),
 }
 
 /// A condition on one value.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Test {
+pub(super) enum ValueTest {
     /// `$eq`: the value, or an element of it, equals this one. Null also matches missing values.
     Equals(Value),
     /// `$in`: like `$eq`, for any of these values. The list is sorted and has at least two values.
     In(Vec<Value>),
     /// `$gt`, `$gte`, `$lt`, `$lte`: the value, or an element of it, can be compared with this one
-    /// ([`across::order`]) and is on the given side of it.
-    Side(Side, Value),
+    /// ([`coercion::compare_coerced`]) and is on the given side of it.
+    Compare(CompareOp, Value),
     /// `$prefix`: the value, or an element of it, is a string with this prefix.
     Prefix(String),
     /// `$contains`: the value, or an element of it, is a string that contains this text.
@@ -79,36 +79,36 @@ pub(super) enum Test {
     /// `$icontains`: like `$contains`, without distinguishing upper and lower case. The text is folded.
     ContainsFolded(String),
     /// `$regex`, `$cidr`: the value, or an element of it, is a string that matches.
-    Matches(Matcher),
+    Matches(TextMatcher),
     /// `$elemMatch`: the value is an array, and one of its elements satisfies all conditions.
-    Element(Box<Element>),
+    ElemMatch(Box<ElemMatch>),
     /// `$exists`: true if the value must exist and not be null, false for the opposite.
     Exists(bool),
     /// A comparison of the event time with an instant, in nanoseconds since 1970.
     ///
     /// The `Debug` text of this variant is part of a cursor's query hash. A new name in it invalidates open
     /// cursors.
-    Moment(Side, i128, Arc<EventTime>),
+    Moment(CompareOp, i128, Arc<EventTime>),
     /// The value, or an element of it, cannot be used by a query. Users cannot write this test.
-    Unfit(Unfit),
+    Mismatch(TypeMismatch),
 }
 
 /// The required order between a value and the operand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
+pub(super) enum CompareOp {
     Above,
     AtLeast,
     Below,
     AtMost,
 }
 
-impl Side {
+impl CompareOp {
     fn accepts(self, order: Ordering) -> bool {
         match self {
-            Side::Above => order.is_gt(),
-            Side::AtLeast => order.is_ge(),
-            Side::Below => order.is_lt(),
-            Side::AtMost => order.is_le(),
+            CompareOp::Above => order.is_gt(),
+            CompareOp::AtLeast => order.is_ge(),
+            CompareOp::Below => order.is_lt(),
+            CompareOp::AtMost => order.is_le(),
         }
     }
 }
@@ -116,7 +116,7 @@ impl Side {
 impl Filter {
     /// The filter that accepts every record.
     pub fn all() -> Self {
-        Filter(Node::all())
+        Filter(FilterNode::all())
     }
 
     /// Parses a filter; see `docs/guides/queries.md`. Returns `invalid_argument` with all errors and their
@@ -126,39 +126,39 @@ impl Filter {
     }
 
     /// The filter that accepts records in which a field exists and is not null, or the others.
-    pub fn exists(field: &FieldPath, there: bool) -> Self {
-        Filter(Node::Is(Target::Field(field.clone()), Test::Exists(there)))
+    pub fn exists(field: &FieldPath, must_exist: bool) -> Self {
+        Filter(FilterNode::Condition(Target::Field(field.clone()), ValueTest::Exists(must_exist)))
     }
 
     /// The filter that accepts records in which `target` is not null.
     pub fn has(target: &Target) -> Self {
         match target.is_always_there() {
             true => Filter::all(),
-            false => Filter(Node::Is(target.clone(), Test::Exists(true))),
+            false => Filter(FilterNode::Condition(target.clone(), ValueTest::Exists(true))),
         }
     }
 
     /// The filter that accepts all records in which `field` may be decimal text or a time as text.
     pub fn may_have_readable_text(field: &FieldPath) -> Self {
-        let side = |side, text: &str| {
-            Node::Is(Target::Field(field.clone()), Test::Side(side, text.into()))
+        let op = |op, text: &str| {
+            FilterNode::Condition(Target::Field(field.clone()), ValueTest::Compare(op, text.into()))
         };
-        Filter(Node::and([side(Side::AtLeast, TEXTS.0), side(Side::Below, TEXTS.1)]))
+        Filter(FilterNode::and([op(CompareOp::AtLeast, TEXTS.0), op(CompareOp::Below, TEXTS.1)]))
     }
 
     /// The filter that accepts what both accept.
     pub fn and(self, other: Filter) -> Self {
-        Filter(Node::and([self.0, other.0]))
+        Filter(FilterNode::and([self.0, other.0]))
     }
 
     /// Whether a condition concerns `field` or a part of it.
     pub fn names(&self, field: &FieldPath) -> bool {
-        self.targets_any(|target| target.field().is_some_and(|path| path.is_or_passes(field)))
+        self.any_target(|target| target.field().is_some_and(|path| path.is_or_passes(field)))
     }
 
     /// Whether a condition concerns `$key`.
     pub fn names_key(&self) -> bool {
-        self.targets_any(|target| matches!(target, Target::Key))
+        self.any_target(|target| matches!(target, Target::Key))
     }
 
     /// Whether every record is accepted.
@@ -172,175 +172,185 @@ impl Filter {
     }
 
     /// Whether the record is accepted. Fails only if reading from `source` fails.
-    pub fn check(&self, source: &impl Source) -> Result<bool> {
+    pub fn check(&self, source: &impl RecordSource) -> Result<bool> {
         self.0.check(source, None)
     }
 
-    /// Like [`Filter::check`]. Calls `doubt` if a condition may have met a value that it cannot compare.
-    pub(crate) fn check_doubting(&self, source: &impl Source, doubt: &dyn Fn()) -> Result<bool> {
-        self.0.check(source, Some(doubt))
+    /// Like [`Filter::check`]. Calls `on_mismatch` if a condition may have met a value that it cannot compare.
+    pub(crate) fn check_reporting_mismatch(
+        &self,
+        source: &impl RecordSource,
+        on_mismatch: &dyn Fn(),
+    ) -> Result<bool> {
+        self.0.check(source, Some(on_mismatch))
     }
 
     /// Whether the filter needs a field of the document. Otherwise the record's metadata is sufficient.
     pub fn needs_document(&self) -> bool {
-        self.searches_all_texts() || self.targets_any(|target| target.field().is_some())
+        self.searches_all_texts() || self.any_target(|target| target.field().is_some())
     }
 
     /// Whether a condition concerns all texts of the document, and so fields that the filter does not name.
     pub fn searches_all_texts(&self) -> bool {
-        self.0.conditions_any(&|node| matches!(node, Node::Words(None, _)))
+        self.0.any_condition(&|node| matches!(node, FilterNode::Words(None, _)))
     }
 
     /// Whether the filter has `$words`.
     pub(crate) fn searches_words(&self) -> bool {
-        self.0.conditions_any(&|node| matches!(node, Node::Words(..)))
+        self.0.any_condition(&|node| matches!(node, FilterNode::Words(..)))
     }
 
     /// Whether the filter needs metadata from the log other than the key, such as the sequence number or the actor.
     pub fn needs_place(&self) -> bool {
-        self.targets_any(|target| !matches!(target, Target::Key | Target::Field(_)))
+        self.any_target(|target| !matches!(target, Target::Key | Target::Field(_)))
     }
 
     /// Whether the filter needs only sequence numbers and the values in the entries of an index.
-    pub(super) fn decided_by(&self, index: &IndexFields) -> bool {
+    pub(super) fn is_covered_by(&self, index: &IndexFields) -> bool {
         !self.searches_all_texts()
-            && !self.targets_any(|target| *target != Target::Seq && !index.has(target))
+            && !self.any_target(|target| *target != Target::Seq && !index.contains(target))
     }
 
-    fn targets_any(&self, wanted: impl Fn(&Target) -> bool) -> bool {
-        self.0.targets_any(&wanted)
+    fn any_target(&self, predicate: impl Fn(&Target) -> bool) -> bool {
+        self.0.any_target(&predicate)
     }
 
     /// Whether the filter may accept a record in which all `fields` are missing or null. False is
     /// always correct, so an index that omits such records is then complete for the filter.
     pub(super) fn may_match_missing(&self, fields: &[&Target]) -> bool {
-        self.0.if_missing(fields) != Some(false)
+        self.0.result_if_missing(fields) != Some(false)
     }
 }
 
-impl Node {
-    pub(super) fn all() -> Node {
-        Node::And(Vec::new())
+impl FilterNode {
+    pub(super) fn all() -> FilterNode {
+        FilterNode::And(Vec::new())
     }
 
-    pub(super) fn nothing() -> Node {
-        Node::Or(Vec::new())
+    pub(super) fn nothing() -> FilterNode {
+        FilterNode::Or(Vec::new())
     }
 
     pub(super) fn is_all(&self) -> bool {
-        matches!(self, Node::And(nodes) if nodes.is_empty())
+        matches!(self, FilterNode::And(nodes) if nodes.is_empty())
     }
 
     pub(super) fn is_nothing(&self) -> bool {
-        matches!(self, Node::Or(nodes) if nodes.is_empty())
+        matches!(self, FilterNode::Or(nodes) if nodes.is_empty())
     }
 
     /// The conjunction in normal form.
-    pub(super) fn and(nodes: impl IntoIterator<Item = Node>) -> Node {
+    pub(super) fn and(nodes: impl IntoIterator<Item = FilterNode>) -> FilterNode {
         let mut all = Vec::new();
         for node in nodes {
             match node {
-                Node::And(inner) => all.extend(inner),
-                node if node.is_nothing() => return Node::nothing(),
+                FilterNode::And(inner) => all.extend(inner),
+                node if node.is_nothing() => return FilterNode::nothing(),
                 node => all.push(node),
             }
         }
-        match <[Node; 1]>::try_from(all) {
+        match <[FilterNode; 1]>::try_from(all) {
             Ok([only]) => only,
-            Err(all) => Node::And(all),
+            Err(all) => FilterNode::And(all),
         }
     }
 
     /// The disjunction in normal form. If all nodes compare the same value for equality, the result
     /// is one `$in`.
-    pub(super) fn or(nodes: impl IntoIterator<Item = Node>) -> Node {
+    pub(super) fn or(nodes: impl IntoIterator<Item = FilterNode>) -> FilterNode {
         let mut any = Vec::new();
         for node in nodes {
             match node {
-                Node::Or(inner) => any.extend(inner),
-                node if node.is_all() => return Node::all(),
+                FilterNode::Or(inner) => any.extend(inner),
+                node if node.is_all() => return FilterNode::all(),
                 node => any.push(node),
             }
         }
-        match <[Node; 1]>::try_from(any) {
+        match <[FilterNode; 1]>::try_from(any) {
             Ok([only]) => only,
-            Err(any) => one_list(&any).unwrap_or(Node::Or(any)),
+            Err(any) => merge_equalities(&any).unwrap_or(FilterNode::Or(any)),
         }
     }
 
     /// The negation in normal form.
-    pub(super) fn negate(self) -> Node {
+    pub(super) fn negate(self) -> FilterNode {
         match self {
-            Node::Not(inner) => *inner,
-            Node::Is(target, Test::Exists(there)) => Node::Is(target, Test::Exists(!there)),
-            node if node.is_all() => Node::nothing(),
-            node if node.is_nothing() => Node::all(),
-            node => Node::Not(Box::new(node)),
+            FilterNode::Not(inner) => *inner,
+            FilterNode::Condition(target, ValueTest::Exists(must_exist)) => {
+                FilterNode::Condition(target, ValueTest::Exists(!must_exist))
+            }
+            node if node.is_all() => FilterNode::nothing(),
+            node if node.is_nothing() => FilterNode::all(),
+            node => FilterNode::Not(Box::new(node)),
         }
     }
 
     /// The nodes that must all accept.
-    pub(super) fn conjuncts(&self) -> &[Node] {
+    pub(super) fn conjuncts(&self) -> &[FilterNode] {
         match self {
-            Node::And(nodes) => nodes,
+            FilterNode::And(nodes) => nodes,
             node => std::slice::from_ref(node),
         }
     }
 
-    fn check(&self, source: &impl Source, doubt: Option<&dyn Fn()>) -> Result<bool> {
+    fn check(&self, source: &impl RecordSource, on_mismatch: Option<&dyn Fn()>) -> Result<bool> {
         match self {
-            Node::And(nodes) => {
+            FilterNode::And(nodes) => {
                 for node in nodes {
-                    if !node.check(source, doubt)? {
+                    if !node.check(source, on_mismatch)? {
                         return Ok(false);
                     }
                 }
                 Ok(true)
             }
-            Node::Or(nodes) => {
+            FilterNode::Or(nodes) => {
                 for node in nodes {
-                    if node.check(source, doubt)? {
+                    if node.check(source, on_mismatch)? {
                         return Ok(true);
                     }
                 }
                 Ok(false)
             }
-            Node::Not(node) => Ok(!node.check(source, doubt)?),
-            Node::Is(target, test) => test.check(target, source, doubt),
-            Node::Words(Some(path), phrase) => Ok(phrase.is_in_any(&source.field(path)?)),
-            Node::Words(None, phrase) => {
+            FilterNode::Not(node) => Ok(!node.check(source, on_mismatch)?),
+            FilterNode::Condition(target, test) => test.check(target, source, on_mismatch),
+            FilterNode::Words(Some(path), phrase) => Ok(phrase.is_in_any(&source.field(path)?)),
+            FilterNode::Words(None, phrase) => {
                 source.document()?.any_text(phrase.can_be_number(), |it| phrase.is_in_text(it))
             }
         }
     }
 
-    fn targets_any(&self, wanted: &impl Fn(&Target) -> bool) -> bool {
-        self.conditions_any(&|condition| match condition {
-            Node::Is(target, _) => wanted(target),
-            Node::Words(Some(path), _) => wanted(&Target::Field(path.clone())),
+    fn any_target(&self, predicate: &impl Fn(&Target) -> bool) -> bool {
+        self.any_condition(&|condition| match condition {
+            FilterNode::Condition(target, _) => predicate(target),
+            FilterNode::Words(Some(path), _) => predicate(&Target::Field(path.clone())),
             _ => false,
         })
     }
 
     /// Whether `predicate` accepts one of the nodes that contain no others.
-    fn conditions_any(&self, wanted: &impl Fn(&Node) -> bool) -> bool {
+    fn any_condition(&self, predicate: &impl Fn(&FilterNode) -> bool) -> bool {
         match self {
-            Node::And(nodes) | Node::Or(nodes) => nodes.iter().any(|it| it.conditions_any(wanted)),
-            Node::Not(node) => node.conditions_any(wanted),
-            Node::Is(..) | Node::Words(..) => wanted(self),
+            FilterNode::And(nodes) | FilterNode::Or(nodes) => {
+                nodes.iter().any(|it| it.any_condition(predicate))
+            }
+            FilterNode::Not(node) => node.any_condition(predicate),
+            FilterNode::Condition(..) | FilterNode::Words(..) => predicate(self),
         }
     }
 
     /// The result if `fields` are missing and nothing else is known; `None` if it depends on other
     /// values.
-    fn if_missing(&self, fields: &[&Target]) -> Option<bool> {
+    fn result_if_missing(&self, fields: &[&Target]) -> Option<bool> {
         match self {
-            Node::And(nodes) => decided(nodes, fields, false),
-            Node::Or(nodes) => decided(nodes, fields, true),
-            Node::Not(node) => node.if_missing(fields).map(|answer| !answer),
+            FilterNode::And(nodes) => combine_if_missing(nodes, fields, false),
+            FilterNode::Or(nodes) => combine_if_missing(nodes, fields, true),
+            FilterNode::Not(node) => node.result_if_missing(fields).map(|result| !result),
             // A missing `a` says nothing about `a.b`, which can be one name.
-            Node::Is(target, test) => fields.contains(&target).then(|| test.accepts(&Value::Null)),
-            Node::Words(path, _) => {
+            FilterNode::Condition(target, test) => {
+                fields.contains(&target).then(|| test.accepts(&Value::Null))
+            }
+            FilterNode::Words(path, _) => {
                 let path = path.as_ref()?;
                 fields.iter().any(|field| field.field() == Some(path)).then_some(false)
             }
@@ -349,47 +359,51 @@ impl Node {
 }
 
 /// Combines the results of nodes. A node with the result `decisive` determines the whole result.
-fn decided(nodes: &[Node], fields: &[&Target], decisive: bool) -> Option<bool> {
-    let mut answer = Some(!decisive);
+fn combine_if_missing(nodes: &[FilterNode], fields: &[&Target], decisive: bool) -> Option<bool> {
+    let mut result = Some(!decisive);
     for node in nodes {
-        match node.if_missing(fields) {
-            Some(found) if found == decisive => return Some(decisive),
+        match node.result_if_missing(fields) {
+            Some(node_result) if node_result == decisive => return Some(decisive),
             Some(_) => {}
-            None => answer = None,
+            None => result = None,
         }
     }
-    answer
+    result
 }
 
 /// Combines the nodes into one `$in` if all of them compare the same value for equality.
-fn one_list(nodes: &[Node]) -> Option<Node> {
-    let Some(Node::Is(first, _)) = nodes.first() else { return None };
+fn merge_equalities(nodes: &[FilterNode]) -> Option<FilterNode> {
+    let Some(FilterNode::Condition(first, _)) = nodes.first() else { return None };
     let mut values = Vec::new();
     for node in nodes {
         match node {
-            Node::Is(target, Test::Equals(value)) if target == first => values.push(value.clone()),
-            Node::Is(target, Test::In(list)) if target == first => values.extend_from_slice(list),
+            FilterNode::Condition(target, ValueTest::Equals(value)) if target == first => {
+                values.push(value.clone())
+            }
+            FilterNode::Condition(target, ValueTest::In(list)) if target == first => {
+                values.extend_from_slice(list)
+            }
             _ => return None,
         }
     }
-    Some(Node::any_of(first.clone(), values))
+    Some(FilterNode::any_of(first.clone(), values))
 }
 
-impl Node {
+impl FilterNode {
     /// Whether the target equals any of `values`.
-    pub(super) fn any_of(target: Target, mut values: Vec<Value>) -> Node {
+    pub(super) fn any_of(target: Target, mut values: Vec<Value>) -> FilterNode {
         values.sort_by(compare);
         values.dedup_by(|a, b| compare(a, b).is_eq());
         match <[Value; 1]>::try_from(values) {
-            Ok([only]) => Node::Is(target, Test::Equals(only)),
-            Err(values) if values.is_empty() => Node::nothing(),
-            Err(values) => Node::Is(target, Test::In(values)),
+            Ok([only]) => FilterNode::Condition(target, ValueTest::Equals(only)),
+            Err(values) if values.is_empty() => FilterNode::nothing(),
+            Err(values) => FilterNode::Condition(target, ValueTest::In(values)),
         }
     }
 }
 
 /// Returns the text in a form that is equal for upper and lower case: `Straße`, `STRAẞE` and `strasse` have the same.
-fn fold(text: &str) -> String {
+fn fold_case(text: &str) -> String {
     if text.is_ascii() {
         return text.to_ascii_lowercase();
     }
@@ -398,34 +412,37 @@ fn fold(text: &str) -> String {
     lower.flat_map(char::to_uppercase).flat_map(char::to_lowercase).collect()
 }
 
-impl Test {
+impl ValueTest {
     /// The sorted operands of `$eq` and `$in`. Other tests have none.
-    pub(super) fn listed(&self) -> &[Value] {
+    pub(super) fn equality_operands(&self) -> &[Value] {
         match self {
-            Test::Equals(operand) => std::slice::from_ref(operand),
-            Test::In(list) => list,
+            ValueTest::Equals(operand) => std::slice::from_ref(operand),
+            ValueTest::In(list) => list,
             _ => &[],
         }
     }
 
     /// Whether the test limits a value to intervals, which the planner can look up in an index.
     pub(super) fn has_intervals(&self) -> bool {
-        if let Test::Unfit(unfit) = self {
+        if let ValueTest::Mismatch(mismatch) = self {
             // An index cannot look into the objects of an array.
-            let is_plain = |test: &Test| !matches!(test, Test::Element(_));
-            return matches!(unfit, Unfit::For(tests) | Unfit::Elsewhere(tests) if tests.iter().all(is_plain));
+            let is_plain = |test: &ValueTest| !matches!(test, ValueTest::ElemMatch(_));
+            return matches!(mismatch, TypeMismatch::ForTests(tests) | TypeMismatch::OutsideTestRanges(tests) if tests.iter().all(is_plain));
         }
         !matches!(
             self,
-            Test::Contains(_) | Test::ContainsFolded(_) | Test::Matches(_) | Test::Element(_)
+            ValueTest::Contains(_)
+                | ValueTest::ContainsFolded(_)
+                | ValueTest::Matches(_)
+                | ValueTest::ElemMatch(_)
         )
     }
 
     fn check(
         &self,
         target: &Target,
-        source: &impl Source,
-        doubt: Option<&dyn Fn()>,
+        source: &impl RecordSource,
+        on_mismatch: Option<&dyn Fn()>,
     ) -> Result<bool> {
         Ok(match target {
             Target::Key => self.accepts_text(source.key()?),
@@ -435,9 +452,12 @@ impl Test {
             Target::Revision => self.accepts(&source.revision()?),
             Target::Transaction => self.accepts(&source.transaction()?),
             Target::Field(path) => {
-                let reached = source.field(path)?;
-                doubt.filter(|_| self.doubts(path, &reached)).into_iter().for_each(|doubt| doubt());
-                self.accepts_any(&reached)
+                let path_values = source.field(path)?;
+                on_mismatch
+                    .filter(|_| self.may_mismatch(path, &path_values))
+                    .into_iter()
+                    .for_each(|on_mismatch| on_mismatch());
+                self.accepts_any(&path_values)
             }
         })
     }
@@ -445,70 +465,73 @@ impl Test {
     /// Whether one of the values at a path is accepted. `$exists: false` is the negation of `$exists: true`, so all
     /// values must be null.
     #[inline]
-    fn accepts_any(&self, reached: &Reached<'_>) -> bool {
-        match (self, reached) {
-            (_, Reached::One(value)) => self.accepts(value),
-            (Test::Exists(there), Reached::Many(_)) => *there,
-            (_, Reached::Many(values)) => values.iter().any(|value| self.accepts(value)),
+    fn accepts_any(&self, path_values: &PathValues<'_>) -> bool {
+        match (self, path_values) {
+            (_, PathValues::One(value)) => self.accepts(value),
+            (ValueTest::Exists(must_exist), PathValues::Many(_)) => *must_exist,
+            (_, PathValues::Many(values)) => values.iter().any(|value| self.accepts(value)),
         }
     }
 
     /// Whether the value, or an element of it if it is an array, is accepted. Null means missing.
     pub(super) fn accepts(&self, value: &Value) -> bool {
-        if let Test::Exists(there) = self {
-            return value.is_null() != *there;
+        if let ValueTest::Exists(must_exist) = self {
+            return value.is_null() != *must_exist;
         }
-        if let Test::Element(wanted) = self {
+        if let ValueTest::ElemMatch(elem_match) = self {
             let elements = value.as_array().unwrap_or(&[]);
-            return elements.iter().any(|element| wanted.accepts(element));
+            return elements.iter().any(|element| elem_match.accepts(element));
         }
         let elements = value.as_array().unwrap_or(&[]);
-        self.accepts_itself(value) || elements.iter().any(|element| self.accepts_itself(element))
+        self.accepts_single(value) || elements.iter().any(|element| self.accepts_single(element))
     }
 
     /// Whether the value itself is accepted. The elements of an array are not examined.
-    fn accepts_itself(&self, value: &Value) -> bool {
+    fn accepts_single(&self, value: &Value) -> bool {
         match self {
-            Test::Equals(operand) => {
-                compare(value, operand).is_eq() || across::is_among(value, self.listed())
+            ValueTest::Equals(operand) => {
+                compare(value, operand).is_eq()
+                    || coercion::equals_any_coerced(value, self.equality_operands())
             }
-            Test::In(list) => {
+            ValueTest::In(list) => {
                 list.binary_search_by(|other| compare(other, value)).is_ok()
-                    || across::is_among(value, list)
+                    || coercion::equals_any_coerced(value, list)
             }
-            Test::Side(side, operand) => {
-                across::order(value, operand).is_some_and(|order| side.accepts(order))
+            ValueTest::Compare(op, operand) => {
+                coercion::compare_coerced(value, operand).is_some_and(|order| op.accepts(order))
             }
-            Test::Prefix(prefix) => value.as_str().is_some_and(|text| text.starts_with(prefix)),
-            Test::Contains(_) | Test::ContainsFolded(_) | Test::Matches(_) => {
+            ValueTest::Prefix(prefix) => {
+                value.as_str().is_some_and(|text| text.starts_with(prefix))
+            }
+            ValueTest::Contains(_) | ValueTest::ContainsFolded(_) | ValueTest::Matches(_) => {
                 value.as_str().is_some_and(|text| self.accepts_text(text))
             }
-            Test::Exists(there) => value.is_null() != *there,
-            Test::Moment(side, moment, time) => {
-                time.nanos(value).is_some_and(|own| side.accepts(own.cmp(moment)))
-            }
-            Test::Unfit(unfit) => unfit.has(value),
-            Test::Element(_) => false,
+            ValueTest::Exists(must_exist) => value.is_null() != *must_exist,
+            ValueTest::Moment(op, bound_nanos, time) => time
+                .nanos(value)
+                .is_some_and(|value_nanos| op.accepts(value_nanos.cmp(bound_nanos))),
+            ValueTest::Mismatch(mismatch) => mismatch.contains(value),
+            ValueTest::ElemMatch(_) => false,
         }
     }
 
-    /// Like [`Test::accepts`], for a key, without creating a value.
+    /// Like [`ValueTest::accepts`], for a key, without creating a value.
     pub(super) fn accepts_text(&self, text: &str) -> bool {
         let order = |value: &Value| value.as_str().map(|other| other.cmp(text));
         match self {
-            Test::Equals(operand) => order(operand) == Some(Ordering::Equal),
-            Test::In(list) => {
+            ValueTest::Equals(operand) => order(operand) == Some(Ordering::Equal),
+            ValueTest::In(list) => {
                 list.binary_search_by(|other| order(other).unwrap_or(Ordering::Less)).is_ok()
             }
-            Test::Side(side, operand) => {
-                order(operand).is_some_and(|order| side.accepts(order.reverse()))
+            ValueTest::Compare(op, operand) => {
+                order(operand).is_some_and(|order| op.accepts(order.reverse()))
             }
-            Test::Prefix(prefix) => text.starts_with(prefix.as_str()),
-            Test::Contains(part) => text.contains(part.as_str()),
-            Test::ContainsFolded(part) => fold(text).contains(part.as_str()),
-            Test::Matches(matcher) => matcher.accepts(text),
-            Test::Exists(there) => *there,
-            Test::Element(_) | Test::Moment(..) | Test::Unfit(_) => false,
+            ValueTest::Prefix(prefix) => text.starts_with(prefix.as_str()),
+            ValueTest::Contains(part) => text.contains(part.as_str()),
+            ValueTest::ContainsFolded(part) => fold_case(text).contains(part.as_str()),
+            ValueTest::Matches(matcher) => matcher.accepts(text),
+            ValueTest::Exists(must_exist) => *must_exist,
+            ValueTest::ElemMatch(_) | ValueTest::Moment(..) | ValueTest::Mismatch(_) => false,
         }
     }
 }

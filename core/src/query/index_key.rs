@@ -13,8 +13,8 @@
 //!
 //! `index_key/elements.rs` has the keys for paths that lead through arrays, and `words/` those of a word index.
 
-mod earlier;
 mod elements;
+mod legacy;
 
 use std::borrow::{Borrow, Cow};
 use std::collections::BTreeSet;
@@ -24,7 +24,7 @@ use sha2::{Digest, Sha256};
 pub use self::elements::OVERFLOW_KEY;
 use super::order::{self, tag};
 use super::words::WordFields;
-use super::{FieldPath, Reached, Target};
+use super::{FieldPath, PathValues, Target};
 use crate::document::{Object, Value};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{
@@ -42,10 +42,10 @@ pub struct IndexField {
 
 impl IndexField {
     /// The values of the field for a document that `actor` wrote.
-    fn reached<'a>(&self, document: &'a Object, actor: &'a Value) -> Reached<'a> {
+    fn values_in<'a>(&self, document: &'a Object, actor: &'a Value) -> PathValues<'a> {
         match self.target.field() {
-            Some(path) => Reached::in_object(document, path),
-            None => Reached::One(Cow::Borrowed(actor)),
+            Some(path) => PathValues::in_object(document, path),
+            None => PathValues::One(Cow::Borrowed(actor)),
         }
     }
 }
@@ -64,7 +64,7 @@ impl IndexField {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct IndexFields {
     /// The fields whose values are in the keys. A word index has none.
-    values: Vec<IndexField>,
+    value_fields: Vec<IndexField>,
     words: Option<WordFields>,
 }
 
@@ -90,15 +90,15 @@ impl IndexFields {
         }
         check_limit("the number of fields of an index", fields.len(), INDEX_FIELDS_MAX)?;
         let fields: Vec<&str> = fields.iter().map(AsRef::as_ref).collect();
-        if fields.iter().any(|field| WordFields::is_meant_by(field)) {
+        if fields.iter().any(|field| WordFields::is_word_field(field)) {
             return Ok(IndexFields {
-                values: Vec::new(),
+                value_fields: Vec::new(),
                 words: Some(WordFields::parse(&fields)?),
             });
         }
         let mut parsed: Vec<IndexField> = Vec::with_capacity(fields.len());
         for text in fields {
-            let (path, descending) = direction(text);
+            let (path, descending) = split_direction(text);
             let target = Target::parse(path)?;
             if !matches!(target, Target::Field(_) | Target::Actor) {
                 return Err(Error::invalid(format!(
@@ -111,7 +111,7 @@ impl IndexFields {
             }
             parsed.push(IndexField { target, descending });
         }
-        Ok(IndexFields { values: parsed, words: None })
+        Ok(IndexFields { value_fields: parsed, words: None })
     }
 
     /// The texts of a word index; `None` for an index of values.
@@ -121,7 +121,7 @@ impl IndexFields {
 
     /// The fields in order.
     pub fn fields(&self) -> &[IndexField] {
-        &self.values
+        &self.value_fields
     }
 
     /// The fields as users write them; `-path` means descending.
@@ -130,35 +130,35 @@ impl IndexFields {
             return words.to_strings();
         }
         let sign = |field: &IndexField| if field.descending { "-" } else { "" };
-        self.values.iter().map(|field| format!("{}{}", sign(field), field.target)).collect()
+        self.value_fields.iter().map(|field| format!("{}{}", sign(field), field.target)).collect()
     }
 
     /// The position of a path among the fields.
     pub fn position(&self, path: &FieldPath) -> Option<usize> {
-        self.values.iter().position(|field| field.target.field() == Some(path))
+        self.value_fields.iter().position(|field| field.target.field() == Some(path))
     }
 
     /// The position of `$actor` among the fields.
     pub fn actor_position(&self) -> Option<usize> {
-        self.values.iter().position(|field| field.target == Target::Actor)
+        self.value_fields.iter().position(|field| field.target == Target::Actor)
     }
 
     /// Whether `target` is one of the fields.
-    pub fn has(&self, target: &Target) -> bool {
-        self.values.iter().any(|field| field.target == *target)
+    pub fn contains(&self, target: &Target) -> bool {
+        self.value_fields.iter().any(|field| field.target == *target)
     }
 
     /// Whether a path can lead through an array or to a name with a dot ([`FieldPath::is_nested`]).
     pub fn is_nested(&self) -> bool {
-        self.values.iter().any(|field| field.target.field().is_some_and(FieldPath::is_nested))
+        self.value_fields.iter().any(|field| field.target.field().is_some_and(FieldPath::is_nested))
     }
 
     /// Whether the keys of a document can depend on its top-level field `name`.
-    pub(crate) fn reads(&self, name: &[u8]) -> bool {
+    pub(crate) fn depends_on(&self, name: &[u8]) -> bool {
         if let Some(words) = &self.words {
-            return words.reads(name);
+            return words.depends_on(name);
         }
-        self.values
+        self.value_fields
             .iter()
             .filter_map(|field| field.target.field())
             .any(|path| path.can_begin_with(name))
@@ -169,11 +169,11 @@ impl IndexFields {
     /// fields. Values in the objects of an array, and values behind names with dots, are never the reason
     /// for an error, because earlier versions have stored such records.
     pub fn keys(&self, document: &Object) -> Result<IndexKeys> {
-        self.keys_by(document, None)
+        self.keys_with_actor(document, None)
     }
 
     /// [`IndexFields::keys`] for a document that `actor` wrote.
-    pub fn keys_by(&self, document: &Object, actor: Option<&str>) -> Result<IndexKeys> {
+    pub fn keys_with_actor(&self, document: &Object, actor: Option<&str>) -> Result<IndexKeys> {
         if let Some(words) = &self.words {
             let keys = words.keys(document);
             return Ok(IndexKeys {
@@ -187,7 +187,7 @@ impl IndexFields {
         match self.direct_keys(document, &actor) {
             Ok((keys, false)) => Ok(keys),
             Ok((_, true)) => Ok(self.element_keys(document, &actor)),
-            Err(error) => match self.as_in_earlier_versions().direct_keys(document, &actor) {
+            Err(error) => match self.to_legacy().direct_keys(document, &actor) {
                 Ok(_) => Ok(self.element_keys(document, &actor)),
                 Err(_) => Err(error),
             },
@@ -203,21 +203,21 @@ impl IndexFields {
     /// versions. Also returns whether there are such values.
     fn direct_keys(&self, document: &Object, actor: &Value) -> Result<(IndexKeys, bool)> {
         let mut has_elements = false;
-        let direct = |field: &IndexField| match field.reached(document, actor) {
-            Reached::One(value) => value,
-            Reached::Many(_) => {
+        let direct = |field: &IndexField| match field.values_in(document, actor) {
+            PathValues::One(value) => value,
+            PathValues::Many(_) => {
                 has_elements = true;
                 Cow::Borrowed(&Value::Null)
             }
         };
-        let values: Vec<Cow<'_, Value>> = self.values.iter().map(direct).collect();
+        let values: Vec<Cow<'_, Value>> = self.value_fields.iter().map(direct).collect();
         let array = self.array_field(&values)?;
         let keys = IndexKeys {
             from_elements: false,
             all_missing: values.iter().all(|value| value.is_null()),
             from_array: array.is_some(),
             keys: match array {
-                None => vec![self.key(&values)?],
+                None => vec![self.encode_key(&values)?],
                 Some(at) => self.array_keys(values.iter().map(|value| &**value).collect(), at)?,
             },
         };
@@ -228,8 +228,11 @@ impl IndexFields {
     /// key of this index or contain an array.
     pub fn decode(&self, key: &[u8]) -> Option<Vec<Value>> {
         let mut rest = key;
-        let values: Option<Vec<Value>> =
-            self.values.iter().map(|field| order::decode(&mut rest, field.descending)).collect();
+        let values: Option<Vec<Value>> = self
+            .value_fields
+            .iter()
+            .map(|field| order::decode(&mut rest, field.descending))
+            .collect();
         values.filter(|_| rest.is_empty())
     }
 
@@ -237,7 +240,7 @@ impl IndexFields {
     /// one run.
     pub fn prefix_bytes(&self, key: &[u8], fields: usize) -> Option<usize> {
         let mut at = 0;
-        for field in self.values.get(..fields)? {
+        for field in self.value_fields.get(..fields)? {
             at += order::encoded_bytes(key.get(at..)?, field.descending)?;
         }
         Some(at)
@@ -248,8 +251,8 @@ impl IndexFields {
         let mut arrays = values.iter().enumerate().filter(|(_, value)| value.as_array().is_some());
         match (arrays.next(), arrays.next()) {
             (Some((first, _)), Some((second, _))) => {
-                let first = &self.values[first].target;
-                let second = &self.values[second].target;
+                let first = &self.value_fields[first].target;
+                let second = &self.value_fields[second].target;
                 Err(Error::invalid(format!(
                     "the fields {first} and {second} of one index are both arrays; an index takes \
                      one array per document"
@@ -259,33 +262,35 @@ impl IndexFields {
         }
     }
 
-    fn key(&self, values: &[impl Borrow<Value>]) -> Result<Vec<u8>> {
+    fn encode_key(&self, values: &[impl Borrow<Value>]) -> Result<Vec<u8>> {
         let mut key = Vec::with_capacity(values.len() * 12);
-        for (field, value) in self.values.iter().zip(values) {
+        for (field, value) in self.value_fields.iter().zip(values) {
             encode_field(field, value.borrow(), &mut key)?;
         }
         Ok(key)
     }
 
     /// One key for each element of the array at field `at`, and one for the whole array.
-    fn array_keys(&self, mut values: Vec<&Value>, at: usize) -> Result<Vec<Vec<u8>>> {
-        let whole = values[at];
-        let elements = whole.as_array().unwrap_or(&[]);
+    fn array_keys(&self, mut values: Vec<&Value>, array_index: usize) -> Result<Vec<Vec<u8>>> {
+        let array = values[array_index];
+        let elements = array.as_array().unwrap_or(&[]);
         if elements.len() > INDEX_ELEMENTS_MAX {
-            let limit =
-                format!("the number of elements of the indexed array {}", self.values[at].target);
+            let limit = format!(
+                "the number of elements of the indexed array {}",
+                self.value_fields[array_index].target
+            );
             return Err(Error::too_large(&limit, elements.len() as u64, INDEX_ELEMENTS_MAX as u64));
         }
         let mut keys = BTreeSet::new();
         let mut bytes = 0;
-        for value in elements.iter().chain([whole]) {
-            values[at] = value;
-            let key = self.key(&values)?;
+        for value in elements.iter().chain([array]) {
+            values[array_index] = value;
+            let key = self.encode_key(&values)?;
             bytes += key.len();
             if bytes > INDEX_KEYS_BYTES_MAX {
                 let limit = format!(
                     "the size in bytes of all index keys that the array {} gives",
-                    self.values[at].target
+                    self.value_fields[array_index].target
                 );
                 return Err(Error::too_large(&limit, bytes as u64, INDEX_KEYS_BYTES_MAX as u64));
             }
@@ -296,7 +301,7 @@ impl IndexFields {
 }
 
 /// Splits a leading minus, which means descending order, from the path.
-pub(super) fn direction(text: &str) -> (&str, bool) {
+pub(super) fn split_direction(text: &str) -> (&str, bool) {
     if let Some(path) = text.strip_prefix('-') { (path, true) } else { (text, false) }
 }
 
@@ -304,10 +309,10 @@ pub(super) fn direction(text: &str) -> (&str, bool) {
 pub(super) fn encode_value(value: &Value, out: &mut Vec<u8>) {
     match value {
         Value::Array(_) => {
-            let mut whole = Vec::new();
-            order::encode(value, false, &mut whole);
+            let mut encoded_array = Vec::new();
+            order::encode(value, false, &mut encoded_array);
             out.push(tag::ARRAY_DIGEST);
-            out.extend_from_slice(&Sha256::digest(&whole));
+            out.extend_from_slice(&Sha256::digest(&encoded_array));
         }
         value => order::encode(value, false, out),
     }
@@ -350,7 +355,7 @@ mod tests {
         {
             let fields = IndexFields::parse(&[path]).unwrap();
             for document in &documents {
-                let read = document.fields_named(|name| fields.reads(name)).unwrap();
+                let read = document.fields_named(|name| fields.depends_on(name)).unwrap();
                 assert!(!read.contains("ab"));
                 let whole = fields.keys(&document.to_object()).unwrap();
                 assert_eq!(fields.keys(&read).unwrap(), whole, "{path} in {document:?}");

@@ -4,18 +4,18 @@
 //! of another, so a boundary is always between two values. It stays correct when further fields follow, and it can
 //! be reversed by complementing its bytes for descending fields.
 
-mod doubt;
+mod coercion;
 
 use std::cmp::Ordering;
 
-use super::filter::{Side, Test};
+use super::filter::{CompareOp, ValueTest};
 use super::index_key::encode_value;
 use super::order::{self, tag};
 use crate::document::{Timestamp, Value};
 use crate::limits::INDEX_VALUE_BYTES_MAX;
 use crate::sorting::ColdSort;
 
-pub(super) use doubt::{doubtful, merged};
+pub(super) use coercion::{merge_overlapping, recheck_intervals};
 
 /// A half-open range of index keys without their sequence numbers: `from` is included, `to` is not.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,8 +28,8 @@ pub struct ByteRange {
 
 impl ByteRange {
     /// All keys that start with `prefix`.
-    pub(super) fn of_prefix(prefix: &[u8]) -> Self {
-        ByteRange { from: prefix.to_vec(), to: after_prefix(prefix.to_vec()) }
+    pub(super) fn from_prefix(prefix: &[u8]) -> Self {
+        ByteRange { from: prefix.to_vec(), to: prefix_successor(prefix.to_vec()) }
     }
 
     /// Whether the range can contain no key.
@@ -45,7 +45,7 @@ impl ByteRange {
 
 /// The smallest byte string that is greater than all strings with this prefix. No encoding starts
 /// with 255, so that byte is greater than all of them.
-fn after_prefix(mut prefix: Vec<u8>) -> Vec<u8> {
+fn prefix_successor(mut prefix: Vec<u8>) -> Vec<u8> {
     while let Some(last) = prefix.pop() {
         if last < u8::MAX {
             prefix.push(last + 1);
@@ -59,60 +59,60 @@ fn after_prefix(mut prefix: Vec<u8>) -> Vec<u8> {
 pub(super) fn union(mut ranges: Vec<ByteRange>) -> Vec<ByteRange> {
     ranges.retain(|range| !range.is_empty());
     ranges.cold_sort();
-    let mut joined: Vec<ByteRange> = Vec::with_capacity(ranges.len());
+    let mut merged_ranges: Vec<ByteRange> = Vec::with_capacity(ranges.len());
     for range in ranges {
-        match joined.last_mut() {
+        match merged_ranges.last_mut() {
             Some(last) if range.from <= last.to => {
                 if range.to > last.to {
                     last.to = range.to;
                 }
             }
-            _ => joined.push(range),
+            _ => merged_ranges.push(range),
         }
     }
-    joined
+    merged_ranges
 }
 
 /// A position before or after everything that starts with `bytes`. Empty `bytes` mean the start or
 /// the end of all values.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Cut {
+struct IntervalBound {
     bytes: Vec<u8>,
     after: bool,
 }
 
-impl Cut {
+impl IntervalBound {
     fn before(bytes: Vec<u8>) -> Self {
-        Cut { bytes, after: false }
+        IntervalBound { bytes, after: false }
     }
 
     fn after(bytes: Vec<u8>) -> Self {
-        Cut { bytes, after: true }
+        IntervalBound { bytes, after: true }
     }
 
     /// The boundary as an index key: the smallest key after it, if the earlier fields have the encoding `prefix`.
-    fn under(&self, prefix: &[u8]) -> Vec<u8> {
+    fn to_key(&self, prefix: &[u8]) -> Vec<u8> {
         let bytes = [prefix, &self.bytes].concat();
-        if self.after { after_prefix(bytes) } else { bytes }
+        if self.after { prefix_successor(bytes) } else { bytes }
     }
 
     /// The same position in the descending encoding.
-    fn turned(&self) -> Self {
+    fn to_descending(&self) -> Self {
         let mut bytes = self.bytes.clone();
         order::complement(&mut bytes);
-        Cut { bytes, after: !self.after }
+        IntervalBound { bytes, after: !self.after }
     }
 
-    fn cmp(&self, other: &Cut) -> Ordering {
-        self.under(&[]).cmp(&other.under(&[]))
+    fn cmp(&self, other: &IntervalBound) -> Ordering {
+        self.to_key(&[]).cmp(&other.to_key(&[]))
     }
 }
 
 /// The values between two boundaries, or a single value (a point).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Interval {
-    lower: Cut,
-    upper: Cut,
+    lower: IntervalBound,
+    upper: IntervalBound,
     /// Whether the interval contains only one value, whose whole encoding is in `lower`.
     point: bool,
 }
@@ -120,15 +120,23 @@ pub(super) struct Interval {
 impl Interval {
     /// All values.
     pub(super) fn everything() -> Self {
-        Interval { lower: Cut::before(vec![]), upper: Cut::after(vec![]), point: false }
+        Interval {
+            lower: IntervalBound::before(vec![]),
+            upper: IntervalBound::after(vec![]),
+            point: false,
+        }
     }
 
-    fn between(lower: Cut, upper: Cut) -> Self {
+    fn between(lower: IntervalBound, upper: IntervalBound) -> Self {
         Interval { lower, upper, point: false }
     }
 
     fn point(bytes: Vec<u8>) -> Self {
-        Interval { lower: Cut::before(bytes.clone()), upper: Cut::after(bytes), point: true }
+        Interval {
+            lower: IntervalBound::before(bytes.clone()),
+            upper: IntervalBound::after(bytes),
+            point: true,
+        }
     }
 
     /// Whether the interval is a single value.
@@ -142,7 +150,7 @@ impl Interval {
     }
 
     /// Appends the value of a point to `prefix`.
-    pub(super) fn extend(&self, prefix: &[u8], descending: bool) -> Vec<u8> {
+    pub(super) fn append_point(&self, prefix: &[u8], descending: bool) -> Vec<u8> {
         let mut out = [prefix, &self.lower.bytes].concat();
         if descending {
             order::complement(&mut out[prefix.len()..]);
@@ -151,12 +159,12 @@ impl Interval {
     }
 
     /// The range of keys in this interval that start with `prefix`.
-    pub(super) fn range(&self, prefix: &[u8], descending: bool) -> ByteRange {
+    pub(super) fn key_range(&self, prefix: &[u8], descending: bool) -> ByteRange {
         match descending {
-            false => ByteRange { from: self.lower.under(prefix), to: self.upper.under(prefix) },
+            false => ByteRange { from: self.lower.to_key(prefix), to: self.upper.to_key(prefix) },
             true => ByteRange {
-                from: self.upper.turned().under(prefix),
-                to: self.lower.turned().under(prefix),
+                from: self.upper.to_descending().to_key(prefix),
+                to: self.lower.to_descending().to_key(prefix),
             },
         }
     }
@@ -207,31 +215,42 @@ pub(super) fn intersect(a: &[Interval], b: &[Interval]) -> Vec<Interval> {
 /// equivalent to the test. For an index with arrays, every record that passes the test has an entry in these
 /// intervals, and every record with such an entry passes the test, except for `$exists: false`. Neither holds for
 /// the values in the [`recheck_intervals`].
-pub(super) fn of_test(test: &Test) -> Vec<Interval> {
+pub(super) fn for_test(test: &ValueTest) -> Vec<Interval> {
     match test {
-        Test::Equals(value) => point(value).into_iter().collect(),
-        Test::In(values) => {
+        ValueTest::Equals(value) => point(value).into_iter().collect(),
+        ValueTest::In(values) => {
             let mut points: Vec<Interval> = values.iter().filter_map(point).collect();
             // In an index, arrays are stored by their digest, so their order differs from that of
             // the list.
             points.cold_sort_by(|a, b| a.lower.bytes.cmp(&b.lower.bytes));
             points
         }
-        Test::Side(_, Value::Object(_)) | Test::Unfit(_) => Vec::new(),
-        Test::Moment(side, nanos, _) => vec![side_of_moment(*side, *nanos)],
-        Test::Side(side, operand) => match operand.as_str().and_then(Timestamp::nanos_of_text) {
-            Some(nanos) => vec![side_of_moment(*side, nanos)],
-            None => vec![side_of(*side, operand)],
-        },
-        Test::Prefix(prefix) => {
-            let bytes = clip(order::encode_prefix(prefix));
-            vec![Interval::between(Cut::before(bytes.clone()), Cut::after(bytes))]
+        ValueTest::Compare(_, Value::Object(_)) | ValueTest::Mismatch(_) => Vec::new(),
+        ValueTest::Moment(op, nanos, _) => vec![for_time_comparison(*op, *nanos)],
+        ValueTest::Compare(op, operand) => {
+            match operand.as_str().and_then(Timestamp::nanos_of_text) {
+                Some(nanos) => vec![for_time_comparison(*op, nanos)],
+                None => vec![for_comparison(*op, operand)],
+            }
         }
-        Test::Exists(true) => {
-            vec![Interval::between(Cut::after(vec![tag::NULL]), Cut::after(vec![]))]
+        ValueTest::Prefix(prefix) => {
+            let bytes = truncate_bound(order::encode_prefix(prefix));
+            vec![Interval::between(
+                IntervalBound::before(bytes.clone()),
+                IntervalBound::after(bytes),
+            )]
         }
-        Test::Exists(false) => vec![Interval::point(vec![tag::NULL])],
-        Test::Contains(_) | Test::ContainsFolded(_) | Test::Matches(_) | Test::Element(_) => {
+        ValueTest::Exists(true) => {
+            vec![Interval::between(
+                IntervalBound::after(vec![tag::NULL]),
+                IntervalBound::after(vec![]),
+            )]
+        }
+        ValueTest::Exists(false) => vec![Interval::point(vec![tag::NULL])],
+        ValueTest::Contains(_)
+        | ValueTest::ContainsFolded(_)
+        | ValueTest::Matches(_)
+        | ValueTest::ElemMatch(_) => {
             vec![Interval::everything()]
         }
     }
@@ -244,33 +263,33 @@ fn point(value: &Value) -> Option<Interval> {
     (bytes.len() <= INDEX_VALUE_BYTES_MAX).then(|| Interval::point(bytes))
 }
 
-fn side_of(side: Side, operand: &Value) -> Interval {
+fn for_comparison(op: CompareOp, operand: &Value) -> Interval {
     let mut bytes = Vec::new();
     order::encode(operand, false, &mut bytes);
-    let bytes = clip(bytes);
+    let bytes = truncate_bound(bytes);
     let (first, last) = order::type_tags(operand);
-    let (first, last) = (Cut::before(vec![first]), Cut::after(vec![last]));
-    match side {
-        Side::Above => Interval::between(Cut::after(bytes), last),
-        Side::AtLeast => Interval::between(Cut::before(bytes), last),
-        Side::Below => Interval::between(first, Cut::before(bytes)),
-        Side::AtMost => Interval::between(first, Cut::after(bytes)),
+    let (first, last) = (IntervalBound::before(vec![first]), IntervalBound::after(vec![last]));
+    match op {
+        CompareOp::Above => Interval::between(IntervalBound::after(bytes), last),
+        CompareOp::AtLeast => Interval::between(IntervalBound::before(bytes), last),
+        CompareOp::Below => Interval::between(first, IntervalBound::before(bytes)),
+        CompareOp::AtMost => Interval::between(first, IntervalBound::after(bytes)),
     }
 }
 
 /// The timestamps on one side of a moment, which may be between two of them.
-fn side_of_moment(side: Side, nanos: i128) -> Interval {
-    let side = match side {
-        _ if nanos % 1000 == 0 => side,
-        Side::Above | Side::AtLeast => Side::Above,
-        Side::Below | Side::AtMost => Side::AtMost,
+fn for_time_comparison(op: CompareOp, nanos: i128) -> Interval {
+    let op = match op {
+        _ if nanos % 1000 == 0 => op,
+        CompareOp::Above | CompareOp::AtLeast => CompareOp::Above,
+        CompareOp::Below | CompareOp::AtMost => CompareOp::AtMost,
     };
-    side_of(side, &Timestamp::from_micros(nanos.div_euclid(1000) as i64).into())
+    for_comparison(op, &Timestamp::from_micros(nanos.div_euclid(1000) as i64).into())
 }
 
 /// Truncates a bound. It stays longer than any index value, so its order relative to them is
 /// unchanged.
-fn clip(mut bytes: Vec<u8>) -> Vec<u8> {
+fn truncate_bound(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes.truncate(INDEX_VALUE_BYTES_MAX + 1);
     bytes
 }
@@ -305,21 +324,21 @@ mod tests {
         ]
     }
 
-    fn test() -> impl Strategy<Value = Test> {
-        let side = prop_oneof![
-            Just(Side::Above),
-            Just(Side::AtLeast),
-            Just(Side::Below),
-            Just(Side::AtMost)
+    fn test() -> impl Strategy<Value = ValueTest> {
+        let op = prop_oneof![
+            Just(CompareOp::Above),
+            Just(CompareOp::AtLeast),
+            Just(CompareOp::Below),
+            Just(CompareOp::AtMost)
         ];
         let operand = scalar().prop_filter("null has no sides", |value| !value.is_null());
         prop_oneof![
-            scalar().prop_map(Test::Equals),
+            scalar().prop_map(ValueTest::Equals),
             prop::collection::btree_set("[ab]{0,2}", 2..5)
-                .prop_map(|texts| Test::In(texts.into_iter().map(Value::from).collect())),
-            (side, operand).prop_map(|(side, operand)| Test::Side(side, operand)),
-            "[\0\u{1}ab]{0,2}".prop_map(Test::Prefix),
-            any::<bool>().prop_map(Test::Exists),
+                .prop_map(|texts| ValueTest::In(texts.into_iter().map(Value::from).collect())),
+            (op, operand).prop_map(|(op, operand)| ValueTest::Compare(op, operand)),
+            "[\0\u{1}ab]{0,2}".prop_map(ValueTest::Prefix),
+            any::<bool>().prop_map(ValueTest::Exists),
         ]
     }
 
@@ -336,21 +355,21 @@ mod tests {
         ) {
             let mut intervals = vec![Interval::everything()];
             for test in &tests {
-                intervals = intersect(&intervals, &of_test(test));
+                intervals = intersect(&intervals, &for_test(test));
             }
             let prefix = encoded(&before, !descending);
             let key = [&prefix, &*encoded(&value, descending), &encoded(&after, false)].concat();
             let passes = tests.iter().all(|test| test.accepts(&value));
             let ranges: Vec<ByteRange> =
-                intervals.iter().map(|interval| interval.range(&prefix, descending)).collect();
+                intervals.iter().map(|interval| interval.key_range(&prefix, descending)).collect();
             let holding = ranges.iter().filter(|range| range.contains(&key)).count();
             prop_assert_eq!(holding, usize::from(passes), "{:?}", ranges);
             for interval in intervals.iter().filter(|interval| interval.is_point()) {
-                let point = ByteRange::of_prefix(&interval.extend(&prefix, descending));
-                prop_assert_eq!(point, interval.range(&prefix, descending));
+                let point = ByteRange::from_prefix(&interval.append_point(&prefix, descending));
+                prop_assert_eq!(point, interval.key_range(&prefix, descending));
             }
             if let Some(hull) = Interval::hull(&intervals) {
-                prop_assert!(!passes || hull.range(&prefix, descending).contains(&key));
+                prop_assert!(!passes || hull.key_range(&prefix, descending).contains(&key));
             }
         }
     }
@@ -359,8 +378,8 @@ mod tests {
     fn a_range_above_a_value_contains_the_next_possible_value() {
         let next = Value::Float(1.0_f64.next_up());
         for (before, value) in [(false.into(), true.into()), (Value::Int(1), next)] {
-            let above = of_test(&Test::Side(Side::Above, before));
-            let point = of_test(&Test::Equals(value));
+            let above = for_test(&ValueTest::Compare(CompareOp::Above, before));
+            let point = for_test(&ValueTest::Equals(value));
             assert_eq!(intersect(&above, &point), point);
             assert_eq!(intersect(&point, &above), point);
         }
@@ -369,9 +388,9 @@ mod tests {
     #[test]
     fn operands_longer_than_index_values_keep_their_place() {
         let long = "b".repeat(3000);
-        assert!(of_test(&Test::Equals(Value::from(long.as_str()))).is_empty());
-        let above = &of_test(&Test::Side(Side::Above, Value::from(long.as_str())))[0];
-        let range = above.range(&[], false);
+        assert!(for_test(&ValueTest::Equals(Value::from(long.as_str()))).is_empty());
+        let above = &for_test(&ValueTest::Compare(CompareOp::Above, Value::from(long.as_str())))[0];
+        let range = above.key_range(&[], false);
         assert!(range.from.len() <= INDEX_VALUE_BYTES_MAX + 1);
         assert!(range.contains(&encoded(&Value::from("c"), false)));
         assert!(!range.contains(&encoded(&Value::from("b".repeat(1000)), false)));
@@ -383,7 +402,7 @@ mod tests {
         let ranges =
             vec![range(&[5], &[7]), range(&[1], &[3]), range(&[3], &[4]), range(&[9], &[9])];
         assert_eq!(union(ranges), [range(&[1], &[4]), range(&[5], &[7])]);
-        assert_eq!(ByteRange::of_prefix(&[1, 255]), range(&[1, 255], &[2]));
-        assert_eq!(ByteRange::of_prefix(&[]), range(&[], &[255]));
+        assert_eq!(ByteRange::from_prefix(&[1, 255]), range(&[1, 255], &[2]));
+        assert_eq!(ByteRange::from_prefix(&[]), range(&[], &[255]));
     }
 }

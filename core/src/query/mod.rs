@@ -31,34 +31,37 @@
 //! first. `docs/guides/queries.md` describes filters, `docs/internals/format/index.md` the bytes of index keys.
 
 pub mod aggregate;
+mod byte_set;
+pub(crate) mod cidr;
 pub mod column;
 pub mod cursor;
-pub mod fields;
+mod event_time;
 pub mod filter;
 pub mod index_key;
 mod interval;
-pub(crate) mod left_out;
-pub(crate) mod network;
 pub mod plan;
-mod set;
+pub mod projection;
+pub(crate) mod skipped_values;
 pub mod sort;
 pub mod source;
-mod time;
 mod warning;
 pub mod words;
 
 use crate::document::fields::decimal;
 pub use crate::document::fields::{order, path, reached, reading};
-pub use aggregate::{Adder, Aggregate, Aggregation, Groups, Period};
-pub use cursor::{Cursor, query_hash};
-pub use fields::Projection;
+pub use aggregate::{Aggregate, Aggregation, Aggregator, GroupWriter, Period};
+pub use cursor::{QueryCursor, query_hash};
+pub use event_time::EventTime;
 pub use filter::Filter;
 pub use index_key::{IndexFields, IndexKeys};
 pub use path::{FieldPath, Target};
-pub use plan::{Access, IndexStat, Plan, RunBy, Runs, Statistics, plan, plan_count, plan_values};
-pub use reached::Reached;
+pub use plan::{
+    PartialSort, PlannerIndex, PlannerStatistics, QueryAccessPath, QueryPlan, RunGrouping, plan,
+    plan_count, plan_values,
+};
+pub use projection::Projection;
+pub use reached::PathValues;
 pub use reading::Reading;
-pub use sort::{Sort, SortKey};
-pub use source::{Encoded, IndexEntry, Provenance, Source, TransactionId};
-pub use time::EventTime;
-pub use warning::{LeftOut, Tally, Warning};
+pub use sort::{Sort, SortField};
+pub use source::{EncodedRecord, IndexEntry, Provenance, RecordSource, TransactionId};
+pub use warning::{LeftOut, QueryWarnings, Warning};

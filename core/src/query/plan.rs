@@ -10,8 +10,8 @@
 //!                           cost::cheapest  of these candidates, by statistics ─▶ QueryPlan
 //! ```
 //!
-//! Every candidate plan is correct: executing its [`Access`], [`Plan::residual`], [`Plan::sorted`] and
-//! [`Plan::runs`] gives the same records. Estimates are used only to choose between candidates, so a wrong estimate
+//! Every candidate plan is correct: executing its [`QueryAccessPath`], [`QueryPlan::residual`], [`QueryPlan::sorted`] and
+//! [`QueryPlan::partial_sort`] gives the same records. Estimates are used only to choose between candidates, so a wrong estimate
 //! costs time but never changes the result.
 
 mod conjunction;
@@ -21,7 +21,7 @@ mod index;
 #[cfg(test)]
 mod model;
 mod order;
-mod own;
+mod primary;
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
@@ -30,19 +30,19 @@ mod words;
 use std::ops::Bound;
 
 pub use super::interval::ByteRange;
-use super::words::Lookup;
+use super::words::WordLookup;
 use super::{Filter, IndexFields, Sort};
 use crate::document::Object;
 
-use cost::Aim;
-use order::Order;
+use cost::QueryGoal;
+use order::OrderMatch;
 
 /// An index that the planner may use. It must be complete for the snapshot of the query.
 #[derive(Clone, Copy, Debug)]
-pub struct IndexStat<'a> {
+pub struct PlannerIndex<'a> {
     /// Its name, for `explain`.
     pub name: &'a str,
-    /// The id that the caller uses for the index. It is returned in [`Access::Index`].
+    /// The id that the caller uses for the index. It is returned in [`QueryAccessPath::Index`].
     pub id: usize,
     /// Its fields.
     pub fields: &'a IndexFields,
@@ -62,7 +62,7 @@ pub struct IndexStat<'a> {
 }
 
 /// The amount of data. The numbers are estimates, and need not be exact.
-pub trait Statistics {
+pub trait PlannerStatistics {
     /// The number of records.
     fn records(&self) -> u64;
 
@@ -100,7 +100,7 @@ pub struct LedgerRange {
 
 /// The data that a plan reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Access {
+pub enum QueryAccessPath {
     /// No data, because no record can match.
     Nothing,
     /// Records in sequence order.
@@ -126,7 +126,7 @@ pub enum Access {
     },
     /// Entries of an index.
     Index {
-        /// The id of the [`IndexStat`].
+        /// The id of the [`PlannerIndex`].
         index: usize,
         /// Ranges of keys, ascending and disjoint.
         ranges: Vec<ByteRange>,
@@ -137,10 +137,10 @@ pub enum Access {
     },
     /// The records that a word index selects, in sequence order.
     Words {
-        /// The id of the [`IndexStat`].
+        /// The id of the [`PlannerIndex`].
         index: usize,
         /// The keys of the records.
-        lookup: Lookup,
+        lookup: WordLookup,
         /// The approximate number of entries with the prefixes of `lookup`. Many of them are read before the first
         /// record.
         prefix_entries: u64,
@@ -153,9 +153,9 @@ pub enum Access {
 
 /// The definition of a run: consecutive records that must be ordered among themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RunBy {
+pub enum RunGrouping {
     /// All records form one run.
-    Whole,
+    All,
     /// Index entries with equal values in this many leading fields; see
     /// [`IndexFields::prefix_bytes`].
     Fields(usize),
@@ -166,32 +166,32 @@ pub enum RunBy {
 /// The access provides the requested order, except inside runs. Reading each run completely and
 /// ordering it by sequence number, which needs no document, gives the requested order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Runs {
+pub struct PartialSort {
     /// The definition of a run.
-    pub by: RunBy,
+    pub grouping: RunGrouping,
     /// Whether a run is ordered by descending sequence number.
     pub newest_first: bool,
 }
 
 /// The selected way to execute a query.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Plan {
+pub struct QueryPlan {
     /// The data to read.
-    pub access: Access,
+    pub access: QueryAccessPath,
     /// The conditions to check for each record; [`Filter::all`] if there are none.
     pub residual: Filter,
     /// Whether records are read in the requested order, or no order was requested.
     pub sorted: bool,
     /// How to order records without a full sort. The caller may ignore this and sort by
     /// [`super::Sort`] instead.
-    pub runs: Option<Runs>,
+    pub partial_sort: Option<PartialSort>,
     /// Whether `residual` can be checked without the document: for an index with
     /// [`super::IndexEntry`] only, otherwise with the record's metadata.
     pub covered: bool,
     /// The approximate number of entries or records to read.
     pub estimate: u64,
     /// The reason for this plan, as text.
-    pub why: String,
+    pub reason: String,
     /// The name of the index.
     pub index_name: Option<String>,
     /// The conditions that the access guarantees, in the filter's syntax, for users: one object per
@@ -200,17 +200,17 @@ pub struct Plan {
 }
 
 /// A possible plan.
-struct Draft {
-    access: Access,
+struct CandidatePlan {
+    access: QueryAccessPath,
     residual: Filter,
-    order: Order,
+    order: OrderMatch,
     covered: bool,
     /// The number of entries or records in the whole access.
     entries: u64,
     index_name: Option<String>,
     conditions: Vec<Object>,
     /// The reason for this access, as text.
-    how: String,
+    reason: String,
 }
 
 /// Selects the plan that probably reads the least data.
@@ -218,18 +218,22 @@ pub fn plan(
     filter: &Filter,
     sort: &Sort,
     limit: Option<u64>,
-    indexes: &[IndexStat<'_>],
-    statistics: &dyn Statistics,
-) -> Plan {
-    let drafts = drafts(filter, sort, indexes, statistics);
-    cost::cheapest(drafts, Aim::Show { limit }, statistics)
+    indexes: &[PlannerIndex<'_>],
+    statistics: &dyn PlannerStatistics,
+) -> QueryPlan {
+    let candidates = candidate_plans(filter, sort, indexes, statistics);
+    cost::cheapest(candidates, QueryGoal::Fetch { limit }, statistics)
 }
 
 /// Selects the plan for a count. Documents are not read if the access can decide the filter without
 /// them.
-pub fn plan_count(filter: &Filter, indexes: &[IndexStat<'_>], statistics: &dyn Statistics) -> Plan {
-    let drafts = drafts(filter, &Sort::default(), indexes, statistics);
-    cost::cheapest(drafts, Aim::Count, statistics)
+pub fn plan_count(
+    filter: &Filter,
+    indexes: &[PlannerIndex<'_>],
+    statistics: &dyn PlannerStatistics,
+) -> QueryPlan {
+    let candidates = candidate_plans(filter, &Sort::default(), indexes, statistics);
+    cost::cheapest(candidates, QueryGoal::Count, statistics)
 }
 
 /// Selects the plan for values of all matching records. Also returns whether the values are read from index entries
@@ -238,60 +242,69 @@ pub fn plan_count(filter: &Filter, indexes: &[IndexStat<'_>], statistics: &dyn S
 pub fn plan_values(
     filter: &Filter,
     has_values: &dyn Fn(&IndexFields) -> bool,
-    indexes: &[IndexStat<'_>],
-    statistics: &dyn Statistics,
-) -> (Plan, bool) {
-    let all = drafts(filter, &Sort::default(), indexes, statistics);
-    let (cost, plan) = cost::with_cost(all, Aim::Show { limit: None }, statistics);
-    let mut work = index::CHOICE_WORK_MAX;
+    indexes: &[PlannerIndex<'_>],
+    statistics: &dyn PlannerStatistics,
+) -> (QueryPlan, bool) {
+    let all = candidate_plans(filter, &Sort::default(), indexes, statistics);
+    let (cost, plan) = cost::cheapest_with_cost(all, QueryGoal::Fetch { limit: None }, statistics);
+    let mut work_budget = index::DISJUNCTION_WORK_MAX;
     let usable = indexes.iter().filter(|index| !index.holds_arrays && has_values(index.fields));
-    let covered: Vec<Draft> = usable
+    let covered: Vec<CandidatePlan> = usable
         .flat_map(|index| {
-            let order = Sort::of_index(index.fields);
-            index::drafts(filter, &order, index, statistics, &mut work)
+            let order = Sort::from_index(index.fields);
+            index::candidate_plans(filter, &order, index, statistics, &mut work_budget)
         })
-        .filter(|draft| draft.covered && draft.order == Order::Sorted)
+        .filter(|candidate| candidate.covered && candidate.order == OrderMatch::Sorted)
         .collect();
     if covered.is_empty() {
         return (plan, false);
     }
-    let (cost_of_entries, by_entries) = cost::with_cost(covered, Aim::Count, statistics);
-    if cost_of_entries < cost { (by_entries, true) } else { (plan, false) }
+    let (index_only_cost, index_only_plan) =
+        cost::cheapest_with_cost(covered, QueryGoal::Count, statistics);
+    if index_only_cost < cost { (index_only_plan, true) } else { (plan, false) }
 }
 
 /// All plans worth comparing. Reading the whole ledger is always included, unless the filter cannot
 /// match.
-fn drafts(
+fn candidate_plans(
     filter: &Filter,
     sort: &Sort,
-    indexes: &[IndexStat<'_>],
-    statistics: &dyn Statistics,
-) -> Vec<Draft> {
+    indexes: &[PlannerIndex<'_>],
+    statistics: &dyn PlannerStatistics,
+) -> Vec<CandidatePlan> {
     if filter.is_nothing() {
-        return vec![Draft::nothing("the filter accepts no record")];
+        return vec![CandidatePlan::nothing("the filter accepts no record")];
     }
-    let mut drafts = own::drafts(filter, sort, statistics);
-    let mut work = index::CHOICE_WORK_MAX;
+    let mut candidates = primary::candidate_plans(filter, sort, statistics);
+    let mut work_budget = index::DISJUNCTION_WORK_MAX;
     for index in indexes {
         match index.fields.words() {
-            Some(fields) => drafts.extend(words::draft(filter, sort, index, fields, statistics)),
-            None => drafts.extend(index::drafts(filter, sort, index, statistics, &mut work)),
+            Some(fields) => {
+                candidates.extend(words::candidate_plan(filter, sort, index, fields, statistics))
+            }
+            None => candidates.extend(index::candidate_plans(
+                filter,
+                sort,
+                index,
+                statistics,
+                &mut work_budget,
+            )),
         }
     }
-    drafts
+    candidates
 }
 
-impl Draft {
-    fn nothing(how: &str) -> Self {
-        Draft {
-            access: Access::Nothing,
+impl CandidatePlan {
+    fn nothing(reason: &str) -> Self {
+        CandidatePlan {
+            access: QueryAccessPath::Nothing,
             residual: Filter::all(),
-            order: Order::Sorted,
+            order: OrderMatch::Sorted,
             covered: true,
             entries: 0,
             index_name: None,
             conditions: Vec::new(),
-            how: how.to_owned(),
+            reason: reason.to_owned(),
         }
     }
 }

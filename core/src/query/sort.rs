@@ -5,8 +5,8 @@ mod columns;
 
 use std::sync::Arc;
 
-use super::index_key::{IndexField, direction};
-use super::source::{Source, time_value};
+use super::index_key::{IndexField, split_direction};
+use super::source::{RecordSource, time_value};
 use super::{EventTime, FieldPath, IndexFields, Target, order};
 use crate::document::Value;
 use crate::error::{Error, Result, check_limit};
@@ -14,7 +14,7 @@ use crate::limits::SORT_FIELDS_MAX;
 
 /// One field of a sort.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct SortKey {
+pub struct SortField {
     /// The value to compare.
     pub target: Target,
     /// Whether the greatest value comes first.
@@ -27,7 +27,7 @@ pub struct SortKey {
 /// are ordered by ascending sequence number, unless `-$seq` was given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Sort {
-    fields: Vec<SortKey>,
+    fields: Vec<SortField>,
     /// Present if one of the fields is compared as the event time.
     event_time: Option<Arc<EventTime>>,
 }
@@ -36,16 +36,16 @@ impl Sort {
     /// Parses fields; `-field` means descending. Returns `invalid_argument` with the invalid field.
     pub fn parse(fields: &[String]) -> Result<Self> {
         check_limit("the number of fields of a sort", fields.len(), SORT_FIELDS_MAX)?;
-        let mut keys: Vec<SortKey> = Vec::with_capacity(fields.len());
+        let mut keys: Vec<SortField> = Vec::with_capacity(fields.len());
         for text in fields {
-            let (name, descending) = direction(text);
-            refuse_sql(name)?;
+            let (name, descending) = split_direction(text);
+            reject_sql_direction(name)?;
             let target =
                 Target::parse(name).map_err(|error| error.note("it was given as a sort field"))?;
             if keys.iter().any(|key| key.target == target) {
                 return Err(Error::invalid(format!("the sort field {name} is given twice")));
             }
-            keys.push(SortKey { target, descending });
+            keys.push(SortField { target, descending });
         }
         // Sequence numbers are unique, so fields after `$seq` have no effect.
         if let Some(seq) = keys.iter().position(|key| key.target == Target::Seq) {
@@ -55,19 +55,19 @@ impl Sort {
     }
 
     /// The order in which an index is read.
-    pub(super) fn of_index(fields: &IndexFields) -> Self {
-        let key = |field: &IndexField| SortKey {
+    pub(super) fn from_index(fields: &IndexFields) -> Self {
+        let key = |field: &IndexField| SortField {
             target: field.target.clone(),
             descending: field.descending,
         };
-        let newest_first = SortKey { target: Target::Seq, descending: true };
+        let newest_first = SortField { target: Target::Seq, descending: true };
         let fields = fields.fields().iter().map(key).chain([newest_first]).collect();
         Sort { fields, event_time: None }
     }
 
     /// The order that these fields have in a collection with this event time.
     pub(crate) fn with_event_time(mut self, time: &Arc<EventTime>) -> Self {
-        for key in self.fields.iter_mut().filter(|key| time.orders(&key.target)) {
+        for key in self.fields.iter_mut().filter(|key| time.sorts_as_time(&key.target)) {
             key.target = Target::Field(time.field().clone());
             self.event_time = Some(time.clone());
         }
@@ -75,12 +75,12 @@ impl Sort {
     }
 
     /// Whether a field is read as the event time. No index and no column has this order.
-    pub(crate) fn reads_times(&self) -> bool {
+    pub(crate) fn uses_event_time(&self) -> bool {
         self.event_time.is_some()
     }
 
     /// The event time, if `key` is read as it.
-    pub(super) fn time_of(&self, key: &SortKey) -> Option<&Arc<EventTime>> {
+    pub(super) fn event_time_for(&self, key: &SortField) -> Option<&Arc<EventTime>> {
         self.event_time.as_ref().filter(|time| key.target.field() == Some(time.field()))
     }
 
@@ -90,13 +90,13 @@ impl Sort {
     }
 
     /// The effective fields, in order.
-    pub fn fields(&self) -> &[SortKey] {
+    pub fn fields(&self) -> &[SortField] {
         &self.fields
     }
 
     /// The fields as users write them.
     pub fn to_strings(&self) -> Vec<String> {
-        let sign = |key: &SortKey| if key.descending { "-" } else { "" };
+        let sign = |key: &SortField| if key.descending { "-" } else { "" };
         self.fields.iter().map(|key| format!("{}{}", sign(key), key.target.as_str())).collect()
     }
 
@@ -106,12 +106,12 @@ impl Sort {
     }
 
     /// The sort key of a record. Its bytes have the requested order. Fails only if reading from the source fails.
-    pub fn key_of(&self, source: &impl Source) -> Result<Vec<u8>> {
+    pub fn sort_key(&self, source: &impl RecordSource) -> Result<Vec<u8>> {
         let mut out = Vec::with_capacity(self.fields.len() * 12 + 8);
         for key in &self.fields {
             match &key.target {
                 Target::Key => order::encode_text(source.key()?, key.descending, &mut out),
-                Target::Seq => put_seq(source.seq(), key.descending, &mut out),
+                Target::Seq => encode_seq(source.seq(), key.descending, &mut out),
                 Target::Time => {
                     order::encode(&time_value(source.time_us()?), key.descending, &mut out);
                 }
@@ -123,7 +123,7 @@ impl Sort {
                 Target::Field(path) => {
                     let value = source.field(path)?.into_value();
                     let mut put = |value: &Value| order::encode(value, key.descending, &mut out);
-                    match self.time_of(key).map(|time| time.nanos(&value)) {
+                    match self.event_time_for(key).map(|time| time.nanos(&value)) {
                         None => put(&value),
                         Some(None) => put(&Value::Null),
                         Some(Some(nanos)) => {
@@ -135,27 +135,27 @@ impl Sort {
             }
         }
         if self.fields.last().is_none_or(|key| key.target != Target::Seq) {
-            put_seq(source.seq(), false, &mut out);
+            encode_seq(source.seq(), false, &mut out);
         }
         Ok(out)
     }
 }
 
 /// Refuses `size desc`, as SQL has it. As a field name it would sort nothing.
-fn refuse_sql(name: &str) -> Result<()> {
+fn reject_sql_direction(name: &str) -> Result<()> {
     let Some((field, word)) = name.rsplit_once(' ') else { return Ok(()) };
-    let wanted = match word.to_ascii_lowercase().as_str() {
+    let suggestion = match word.to_ascii_lowercase().as_str() {
         _ if field.ends_with('\\') => return Ok(()),
         "asc" => field.trim_end().to_owned(),
         "desc" => format!("-{}", field.trim_end()),
         _ => return Ok(()),
     };
     Err(Error::invalid(format!(
-        "invalid sort field {name:?}; write {wanted:?}, or {field}\\ {word} for a field with this name"
+        "invalid sort field {name:?}; write {suggestion:?}, or {field}\\ {word} for a field with this name"
     )))
 }
 
-fn put_seq(seq: u64, descending: bool, out: &mut Vec<u8>) {
+fn encode_seq(seq: u64, descending: bool, out: &mut Vec<u8>) {
     out.extend_from_slice(&if descending { !seq } else { seq }.to_be_bytes());
 }
 
@@ -164,7 +164,7 @@ fn put_seq(seq: u64, descending: bool, out: &mut Vec<u8>) {
 mod tests {
     use super::*;
     use crate::doc;
-    use crate::query::Encoded;
+    use crate::query::EncodedRecord;
 
     fn sort(fields: &[&str]) -> Result<Sort> {
         Sort::parse(&fields.iter().map(|field| (*field).to_owned()).collect::<Vec<_>>())
@@ -184,14 +184,14 @@ mod tests {
                 let key = ["k2", "k1", "k4", "k3"][at];
                 let time_us = [7, 7, 8, 8][at];
                 let document = &documents[at];
-                let record = Encoded {
+                let record = EncodedRecord {
                     key,
                     seq: at as u64,
                     time_us,
                     provenance: Default::default(),
                     document,
                 };
-                (sort.key_of(&record).unwrap(), at as u64)
+                (sort.sort_key(&record).unwrap(), at as u64)
             })
             .collect();
         keyed.sort();

@@ -3,13 +3,13 @@
 
 use std::borrow::Cow;
 
-use super::{FieldPath, IndexFields, Reached, Target};
+use super::{FieldPath, IndexFields, PathValues, Target};
 use crate::document::{Document, DocumentRef, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::text::hex;
 
 /// The available values of one record.
-pub trait Source {
+pub trait RecordSource {
     /// The record's key.
     fn key(&self) -> Result<&str>;
     /// The record's sequence number.
@@ -23,7 +23,7 @@ pub trait Source {
     /// The id of the transaction that wrote the record, or null.
     fn transaction(&self) -> Result<Value>;
     /// The values at a path.
-    fn field(&self, path: &FieldPath) -> Result<Reached<'_>>;
+    fn field(&self, path: &FieldPath) -> Result<PathValues<'_>>;
     /// The whole document, for a search in all of its texts.
     fn document(&self) -> Result<DocumentRef<'_>> {
         Err(Error::new(Code::Internal, "a filter needs the whole document, which was not read"))
@@ -33,8 +33,8 @@ pub trait Source {
         true
     }
     /// The values of a field, or of metadata such as `$key`. Missing ones are null.
-    fn values(&self, target: &Target) -> Result<Reached<'_>> {
-        Ok(Reached::One(Cow::Owned(match target {
+    fn values(&self, target: &Target) -> Result<PathValues<'_>> {
+        Ok(PathValues::One(Cow::Owned(match target {
             Target::Key => self.key()?.into(),
             Target::Seq | Target::Time if !self.is_committed() => Value::Null,
             Target::Seq => seq_value(self.seq()),
@@ -72,13 +72,13 @@ pub struct Provenance<'a> {
 #[derive(Clone, Copy, Debug)]
 pub enum TransactionId<'a> {
     /// As a leaf stores it.
-    Stored(&'a [u8]),
+    Bytes(&'a [u8]),
     /// As users see it.
-    Shown(&'a str),
+    Text(&'a str),
 }
 
 /// Formats a transaction's id as a UUID, or as hexadecimal digits if it does not have 16 bytes.
-pub(crate) fn transaction_id(bytes: &[u8]) -> String {
+pub(crate) fn format_transaction_id(bytes: &[u8]) -> String {
     match uuid::Uuid::from_slice(bytes) {
         Ok(id) => id.to_string(),
         Err(_) => hex(bytes),
@@ -87,7 +87,7 @@ pub(crate) fn transaction_id(bytes: &[u8]) -> String {
 
 /// A record with an encoded document. A scan decodes only the fields that the query needs.
 #[derive(Clone, Copy, Debug)]
-pub struct Encoded<'a> {
+pub struct EncodedRecord<'a> {
     /// The record's key.
     pub key: &'a str,
     /// The record's sequence number.
@@ -100,7 +100,7 @@ pub struct Encoded<'a> {
     pub document: &'a Document,
 }
 
-impl Source for Encoded<'_> {
+impl RecordSource for EncodedRecord<'_> {
     fn key(&self) -> Result<&str> {
         Ok(self.key)
     }
@@ -123,14 +123,14 @@ impl Source for Encoded<'_> {
 
     fn transaction(&self) -> Result<Value> {
         Ok(match self.provenance.transaction {
-            Some(TransactionId::Stored(bytes)) => Value::String(transaction_id(bytes)),
-            Some(TransactionId::Shown(text)) => text.into(),
+            Some(TransactionId::Bytes(bytes)) => Value::String(format_transaction_id(bytes)),
+            Some(TransactionId::Text(text)) => text.into(),
             None => Value::Null,
         })
     }
 
-    fn field(&self, path: &FieldPath) -> Result<Reached<'_>> {
-        Reached::in_document(self.document.borrowed(), path)
+    fn field(&self, path: &FieldPath) -> Result<PathValues<'_>> {
+        PathValues::in_document(self.document.borrowed(), path)
     }
 
     fn document(&self) -> Result<DocumentRef<'_>> {
@@ -163,9 +163,9 @@ impl<'a> IndexEntry<'a> {
     }
 }
 
-impl Source for IndexEntry<'_> {
+impl RecordSource for IndexEntry<'_> {
     fn key(&self) -> Result<&str> {
-        Err(absent("$key"))
+        Err(missing_value_error("$key"))
     }
 
     fn seq(&self) -> u64 {
@@ -173,29 +173,32 @@ impl Source for IndexEntry<'_> {
     }
 
     fn time_us(&self) -> Result<i64> {
-        Err(absent("$time"))
+        Err(missing_value_error("$time"))
     }
 
     fn actor(&self) -> Result<Value> {
-        let at = self.fields.actor_position().ok_or_else(|| absent(Target::Actor.as_str()))?;
+        let at = self
+            .fields
+            .actor_position()
+            .ok_or_else(|| missing_value_error(Target::Actor.as_str()))?;
         Ok(self.values.get(at).cloned().unwrap_or_default())
     }
 
     fn revision(&self) -> Result<Value> {
-        Err(absent("$revision"))
+        Err(missing_value_error("$revision"))
     }
 
     fn transaction(&self) -> Result<Value> {
-        Err(absent("$transaction"))
+        Err(missing_value_error("$transaction"))
     }
 
-    fn field(&self, path: &FieldPath) -> Result<Reached<'_>> {
-        let at = self.fields.position(path).ok_or_else(|| absent(path.as_str()))?;
-        Ok(Reached::One(Cow::Borrowed(self.values.get(at).unwrap_or(&Value::Null))))
+    fn field(&self, path: &FieldPath) -> Result<PathValues<'_>> {
+        let at = self.fields.position(path).ok_or_else(|| missing_value_error(path.as_str()))?;
+        Ok(PathValues::One(Cow::Borrowed(self.values.get(at).unwrap_or(&Value::Null))))
     }
 }
 
 /// Cannot occur: a plan is covered only if the entry contains all values that its filter needs.
-fn absent(name: &str) -> Error {
+fn missing_value_error(name: &str) -> Error {
     Error::new(Code::Internal, format!("an index entry does not contain {name}"))
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::proof::answer::followed::{Doubt, GAPS};
+use crate::proof::answer::followed::{CoverageWarning, GAPS};
 
 /// Why a result can differ from what the caller expects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -54,11 +54,11 @@ impl Warning {
     }
 
     /// The warning that the PostgreSQL history in the collection `name` may not cover the requested period.
-    pub(crate) fn of_doubt(doubt: Doubt, name: &str) -> Warning {
+    pub(crate) fn for_incomplete_history(cause: CoverageWarning, name: &str) -> Warning {
         Warning {
-            since: doubt.period().since.map(|it| it.to_string()),
-            until: doubt.period().until.map(|it| it.to_string()),
-            ..Warning::new(doubt.code(), GAPS, doubt.about(name))
+            since: cause.period().since.map(|it| it.to_string()),
+            until: cause.period().until.map(|it| it.to_string()),
+            ..Warning::new(cause.code(), GAPS, cause.about(name))
         }
     }
 }
@@ -76,9 +76,9 @@ impl Warning {
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 #[derive(Clone, Debug, Default)]
-pub struct Tally(Arc<Mutex<Vec<Warning>>>);
+pub struct QueryWarnings(Arc<Mutex<Vec<Warning>>>);
 
-impl Tally {
+impl QueryWarnings {
     /// Removes and returns the warnings. Those of a query arrive at the end of its result.
     pub fn take(&self) -> Vec<Warning> {
         std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
@@ -86,17 +86,17 @@ impl Tally {
 
     /// Adds those warnings that it does not have yet.
     pub fn add(&self, entries: impl IntoIterator<Item = Warning>) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warnings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for entry in entries {
-            if !known.contains(&entry) {
-                known.push(entry);
+            if !warnings.contains(&entry) {
+                warnings.push(entry);
             }
         }
     }
 }
 
-impl From<Vec<Warning>> for Tally {
+impl From<Vec<Warning>> for QueryWarnings {
     fn from(warnings: Vec<Warning>) -> Self {
-        Tally(Arc::new(Mutex::new(warnings)))
+        QueryWarnings(Arc::new(Mutex::new(warnings)))
     }
 }

@@ -17,70 +17,70 @@ use openraft::type_config::TypeConfigExt;
 use openraft::{Config, Raft, RaftMetrics, RaftNetworkFactory, SnapshotPolicy};
 use tokio::sync::Notify;
 
-use super::leading::leases::Leases;
-use super::leading::{heartbeats, roles};
-use super::log::flushes::{Background, Syncing};
+use super::leader::leases::ReadLeases;
+use super::leader::{heartbeats, role_watch};
 use super::log::raft_log::RaftLog;
 use super::log::store::LogStore;
-use super::piggyback::{Announced, Piggybacking};
-use super::replica::Replica;
-use super::types::{Command, GroupTypes, NodeId};
+use super::log::sync_queue::{BlockingSpawner, SyncScheduler};
+use super::network_adapter::{AnnouncedCommit, RaftNetworkAdapter};
+use super::state_machine::ShardStateMachine;
+use super::types::{GroupTypes, NodeId, RaftCommand};
 use crate::database::Database;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::shard::Shard;
-use crate::shard::replica::agreement::Agreement;
+use crate::shard::replica::consensus::Consensus;
 
 /// Interval for checking that the epoch matches the role of the node. A former leader can apply the entry that opens
 /// its epoch late, and no notification reports this.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const EPOCH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause before a leader retries to open an epoch. It is short because no client can write in the meantime.
-const OPEN_AGAIN: Duration = Duration::from_millis(20);
+const EPOCH_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Time limit for building a snapshot. It only reads the last restart point.
-const SNAPSHOT_WITHIN: Duration = Duration::from_secs(5);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Entries of a follower up to this size may be synced on the thread of Raft. On a slow disk, larger ones can take
 /// longer than the time until an election.
-const SYNCED_HERE_BYTES_MAX: usize = 2 << 20;
+const INLINE_SYNC_BYTES_MAX: usize = 2 << 20;
 
 /// The number of the first group. Every cluster has it, and most have no other.
-pub const GROUP: u32 = 0;
+pub const PRIMARY_GROUP: u32 = 0;
 
 /// A node's handle on its group.
-pub type Node<C> = Raft<C, Replica<C>>;
+pub type RaftNode<C> = Raft<C, ShardStateMachine<C>>;
 
 /// How quickly a group notices that its leader is lost. All nodes use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timing {
+pub struct RaftTiming {
     /// Interval of the heartbeats that the leader sends.
     pub heartbeat_ms: u64,
     /// Minimum time without a heartbeat after which a follower starts an election. The maximum is twice as long.
     pub election_ms: u64,
 }
 
-impl Default for Timing {
+impl Default for RaftTiming {
     fn default() -> Self {
-        Timing { heartbeat_ms: 100, election_ms: 500 }
+        RaftTiming { heartbeat_ms: 100, election_ms: 500 }
     }
 }
 
 /// The settings of a group.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct RaftSettings {
     raft: Arc<Config>,
     /// Interval of the heartbeats that the leader sends.
     heartbeat: Duration,
     /// Time limit for the response to a heartbeat or to a request with entries.
-    answer_within: Duration,
+    response_timeout: Duration,
 }
 
 /// Returns the settings of a group with this `timing`.
-pub fn config(timing: &Timing) -> Result<Settings> {
-    let Timing { heartbeat_ms, election_ms } = *timing;
+pub fn config(timing: &RaftTiming) -> Result<RaftSettings> {
+    let RaftTiming { heartbeat_ms, election_ms } = *timing;
     // A follower waits for at most four times `election_ms` before it asks for votes. So if a leader sends entries but
     // gets no responses, the followers elect another one before it sends the entries again.
-    let answer_ms = 5 * election_ms;
+    let response_timeout_ms = 5 * election_ms;
     let config = Config {
         // `leader/heartbeats.rs` sends the heartbeats, and does so more often. This is the time that a removed leader
         // gives its successor, and after which openraft logs a heartbeat as late.
@@ -98,77 +98,77 @@ pub fn config(timing: &Timing) -> Result<Settings> {
         // A leader that has lost its quorum sends nothing for this time, so that the nodes that hear it can elect
         // another one.
         quorum_loss_probe_interval: Some(8 * election_ms),
-        // The restart points of the shard are the snapshots, and `RaftConsensus::covered` decides what the log keeps.
+        // The restart points of the shard are the snapshots, and `RaftConsensus::release_up_to` decides what the log keeps.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         // Time limit for the request that a node copies all data.
-        install_snapshot_timeout: answer_ms,
+        install_snapshot_timeout: response_timeout_ms,
         ..Config::default()
     };
     let config = config.validate();
     let config = config.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
-    Ok(Settings {
+    Ok(RaftSettings {
         raft: Arc::new(config),
         heartbeat: Duration::from_millis(heartbeat_ms),
-        answer_within: Duration::from_millis(answer_ms),
+        response_timeout: Duration::from_millis(response_timeout_ms),
     })
 }
 
 /// How threads of the engine wait for the runtime of Raft.
-pub trait Waiting: Clone + Send + Sync + 'static {
+pub trait RaftRuntime: Clone + Send + Sync + 'static {
     /// Blocks until `future` is ready and returns its output.
     fn wait<F: Future<Output: Send> + Send>(&self, future: F) -> F::Output;
 
     /// Runs `future` in the background.
-    fn run_later(&self, future: impl Future<Output = ()> + Send + 'static);
+    fn spawn_task(&self, future: impl Future<Output = ()> + Send + 'static);
 
     /// Runs `task` in the background, on a thread that it may block.
-    fn block_later(&self, act: impl FnOnce() + Send + 'static);
+    fn spawn_blocking_task(&self, task: impl FnOnce() + Send + 'static);
 
     /// Runs `sync`, which makes entries of a follower durable. It may also run on the calling thread, the one of Raft,
     /// because the follower cannot answer its leader before the sync has ended.
     fn sync_follower(&self, sync: impl FnOnce() + Send + 'static) {
-        self.block_later(sync);
+        self.spawn_blocking_task(sync);
     }
 
     /// Returns the pause before the next run of a task that runs every `interval`. It may be shorter, so that the
     /// tasks of many groups wake together.
-    fn until_next(&self, interval: Duration) -> Duration {
+    fn until_next_tick(&self, interval: Duration) -> Duration {
         interval
     }
 }
 
-impl Waiting for tokio::runtime::Handle {
+impl RaftRuntime for tokio::runtime::Handle {
     fn wait<F: Future<Output: Send> + Send>(&self, future: F) -> F::Output {
         self.block_on(future)
     }
 
-    fn run_later(&self, future: impl Future<Output = ()> + Send + 'static) {
+    fn spawn_task(&self, future: impl Future<Output = ()> + Send + 'static) {
         self.spawn(future);
     }
 
-    fn block_later(&self, act: impl FnOnce() + Send + 'static) {
-        self.spawn_blocking(act);
+    fn spawn_blocking_task(&self, task: impl FnOnce() + Send + 'static) {
+        self.spawn_blocking(task);
     }
 }
 
 /// The Raft group of a shard.
-struct Consensus<C: GroupTypes, W> {
+struct RaftConsensus<C: GroupTypes, W> {
     /// The handle of the local Raft node, which takes the proposals.
-    node: Node<C>,
+    node: RaftNode<C>,
     /// The Raft log, which replaces the WAL of the shard.
     log: RaftLog,
-    /// The entries that the newest erasure has to purge. Only `begin_erasure` and `stop_keeping`
+    /// The entries that the newest erasure has to purge. Only `begin_erasure` and `force_purge`
     /// write it.
-    erasing: Mutex<LogErasure>,
+    erasure: Mutex<LogErasure>,
     /// How much of the log is kept even if no other node needs it.
     log_bytes_max: u64,
     /// How much of the log a leader keeps for nodes that lack entries.
-    behind_bytes_max: u64,
+    lag_bytes_max: u64,
     /// Lets threads of the engine block on the runtime of Raft.
-    waiting: W,
+    runtime: W,
     /// The timeout of a proposal.
-    patience: Duration,
+    proposal_timeout: Duration,
     /// Wakes the task that opens epochs.
     suspended: Arc<Notify>,
 }
@@ -177,43 +177,44 @@ struct Consensus<C: GroupTypes, W> {
 #[derive(Clone, Copy, Debug, Default)]
 struct LogErasure {
     /// The first segment without such entries.
-    first_kept: u64,
+    first_clean_segment: u64,
     /// The last such entry.
-    last: u64,
+    last_index: u64,
     /// The first entry that may be kept for other nodes. The time limit for earlier ones is over.
-    first_for_others: u64,
+    first_index_for_peers: u64,
 }
 
-impl<C: GroupTypes, W> Consensus<C, W> {
+impl<C: GroupTypes, W> RaftConsensus<C, W> {
     /// Returns the last entry that this node does not have to keep for itself or others.
-    fn last_unneeded(&self) -> u64 {
+    fn last_purgeable_index(&self) -> u64 {
         // Only the leader knows which entries the others have. A new node has none until it has copied the ledgers.
         let metrics = self.node.metrics();
-        let first_lacking = metrics
+        let first_unreplicated = metrics
             .borrow_watched()
             .replication
             .iter()
             .flatten()
-            .map(|(_, last)| last.as_ref().map_or(0, |last| last.index + 1))
+            .map(|(_, last_index)| last_index.as_ref().map_or(0, |last_index| last_index.index + 1))
             .min();
         let first_to_keep = |bytes_max| self.log.first_to_keep(bytes_max);
         // Entries with erased documents are kept only for nodes that lack them, and only for some time.
-        let LogErasure { last, first_for_others, .. } = *self.erasing.lock();
+        let LogErasure { last_index, first_index_for_peers, .. } = *self.erasure.lock();
         let earliest =
-            first_to_keep(self.behind_bytes_max.max(self.log_bytes_max)).max(first_for_others);
-        let latest = first_to_keep(self.log_bytes_max).max(last + 1);
-        let first = first_lacking.map_or(latest, |lacking| lacking.min(latest).max(earliest));
+            first_to_keep(self.lag_bytes_max.max(self.log_bytes_max)).max(first_index_for_peers);
+        let latest = first_to_keep(self.log_bytes_max).max(last_index + 1);
+        let first = first_unreplicated
+            .map_or(latest, |unreplicated| unreplicated.min(latest).max(earliest));
         first.saturating_sub(1)
     }
 }
 
-impl<C: GroupTypes, W: Waiting> Agreement for Consensus<C, W> {
+impl<C: GroupTypes, W: RaftRuntime> Consensus for RaftConsensus<C, W> {
     fn propose(&self, entry: Bytes) -> Result<()> {
-        let command = Command::new(entry)?;
-        self.waiting.wait(write(&self.node, command, self.patience))
+        let command = RaftCommand::new(entry)?;
+        self.runtime.wait(propose_command(&self.node, command, self.proposal_timeout))
     }
 
-    fn suspended(&self) {
+    fn on_epoch_closed(&self) {
         self.suspended.notify_one();
     }
 
@@ -226,37 +227,38 @@ impl<C: GroupTypes, W: Waiting> Agreement for Consensus<C, W> {
     }
 
     fn begin_erasure(&self) -> Result<u64> {
-        let (first_kept, last) = self.log.begin_new_file()?;
-        let mut erasing = self.erasing.lock();
-        *erasing = LogErasure { first_kept, last, ..*erasing };
-        Ok(last)
+        let (first_clean_segment, last_index) = self.log.begin_new_file()?;
+        let mut erasure = self.erasure.lock();
+        *erasure = LogErasure { first_clean_segment, last_index, ..*erasure };
+        Ok(last_index)
     }
 
-    fn stop_keeping(&self, index: u64) {
-        self.erasing.lock().first_for_others = index + 1;
+    fn force_purge(&self, index: u64) {
+        self.erasure.lock().first_index_for_peers = index + 1;
     }
 
     fn has_erased(&self) -> Result<bool> {
-        let erasing = *self.erasing.lock();
-        self.log.is_gone_before(erasing.first_kept)
+        let erasure = *self.erasure.lock();
+        self.log.try_delete_before(erasure.first_clean_segment)
     }
 
-    fn covered(&self, index: u64) {
-        let upto = self.last_unneeded().min(index);
+    fn release_up_to(&self, index: u64) {
+        let upto = self.last_purgeable_index().min(index);
         let node = self.node.clone();
         let log = self.log.clone();
-        self.waiting.run_later(async move {
+        self.runtime.spawn_task(async move {
             // These calls only fail if the node has stopped. The next restart point repeats them.
             if node.trigger().snapshot().await.is_err() || upto == 0 {
                 return;
             }
             // Raft removes only entries that its newest snapshot contains.
-            let holds = |metrics: &RaftMetrics<C>| {
+            let snapshot_covers = |metrics: &RaftMetrics<C>| {
                 metrics.snapshot.is_some_and(|snapshot| snapshot.index >= upto)
             };
-            let held = node.wait(Some(SNAPSHOT_WITHIN)).metrics(holds, "a snapshot").await;
-            if held.is_ok() {
-                log.note_unneeded(upto);
+            let wait_result =
+                node.wait(Some(SNAPSHOT_TIMEOUT)).metrics(snapshot_covers, "a snapshot").await;
+            if wait_result.is_ok() {
+                log.schedule_purge(upto);
                 let _ = node.trigger().purge_log(upto).await;
             }
         });
@@ -264,8 +266,12 @@ impl<C: GroupTypes, W: Waiting> Agreement for Consensus<C, W> {
 }
 
 /// Proposes a command. Returns when this node has applied it.
-async fn write<C: GroupTypes>(node: &Node<C>, command: Command, patience: Duration) -> Result<()> {
-    match C::timeout(patience, node.client_write(command)).await {
+async fn propose_command<C: GroupTypes>(
+    node: &RaftNode<C>,
+    command: RaftCommand,
+    proposal_timeout: Duration,
+) -> Result<()> {
+    match C::timeout(proposal_timeout, node.client_write(command)).await {
         Ok(Ok(_)) => Ok(()),
         // Raft rejected the command before adding it to its log.
         Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(leader)))) => {
@@ -273,18 +279,19 @@ async fn write<C: GroupTypes>(node: &Node<C>, command: Command, patience: Durati
         }
         Ok(Err(error)) => Err(Error::new(Code::Unavailable, error.to_string())),
         Err(_) => {
-            let detail = format!("the replicas did not agree within {} ms", patience.as_millis());
+            let detail =
+                format!("the replicas did not agree within {} ms", proposal_timeout.as_millis());
             Err(Error::new(Code::Timeout, detail))
         }
     }
 }
 
 /// Parameters for starting a node.
-pub struct Start<C: GroupTypes, N, W> {
+pub struct RaftStartParams<C: GroupTypes, N, W> {
     /// Number of the node.
-    pub number: NodeId,
+    pub node_id: NodeId,
     /// The settings of the group.
-    pub config: Settings,
+    pub config: RaftSettings,
     /// Connections to the other nodes.
     pub network: N,
     /// The log of the group.
@@ -293,106 +300,118 @@ pub struct Start<C: GroupTypes, N, W> {
     pub log_bytes_max: u64,
     /// How much of the log this node keeps while it leads and another node lacks entries, in bytes. This includes
     /// nodes that copy the ledgers, which need all entries since the beginning of the copy.
-    pub behind_bytes_max: u64,
+    pub lag_bytes_max: u64,
     /// Receives the newest entry that this node announces as committed.
     /// [`ReadIndex`](super::leader::read_index::ReadIndex) need it.
-    pub announced: Announced,
+    pub announced_commit: AnnouncedCommit,
     /// The leases of this node, if it uses them. `ReadIndex` needs them too.
-    pub leases: Option<Arc<Leases<C>>>,
+    pub leases: Option<Arc<ReadLeases<C>>>,
     /// How the shard's threads wait for the runtime.
-    pub waiting: W,
+    pub runtime: W,
     /// Time limit for agreeing on a command.
-    pub patience: Duration,
+    pub proposal_timeout: Duration,
 }
 
 /// Starts a node and makes `database` write through the group. Runs on the runtime of the caller.
-pub async fn start<C, N, W>(database: &Database, start: Start<C, N, W>) -> Result<Node<C>>
+pub async fn start<C, N, W>(
+    database: &Database,
+    start: RaftStartParams<C, N, W>,
+) -> Result<RaftNode<C>>
 where
     C: GroupTypes,
     N: RaftNetworkFactory<C>,
     N::Network: NetAppend<C> + NetSnapshot<C, SnapshotData = ()>,
-    W: Waiting,
+    W: RaftRuntime,
 {
     let shard = &database.shard;
-    let Start { number, config, network, log, log_bytes_max, behind_bytes_max, .. } = start;
-    let Start { announced, leases, waiting, patience, .. } = start;
+    let RaftStartParams { node_id, config, network, log, log_bytes_max, lag_bytes_max, .. } = start;
+    let RaftStartParams { announced_commit, leases, runtime, proposal_timeout, .. } = start;
     // Start Raft with the shard as its state machine.
-    let blocking = waiting.clone();
-    let background: Background = Arc::new(move |act| blocking.block_later(act));
-    let role = shard.clone();
-    let store: LogStore = log.store()?.sync_on(syncing(waiting.clone(), move || role.leads()));
-    let replica = Replica::<C>::of(shard.clone(), store.reader(), background);
-    let Settings { raft, heartbeat, answer_within } = config;
-    let network = Piggybacking { network, answer_within, announced, leases };
-    let node = Node::<C>::new(number, raft, network, store, replica).await;
+    let blocking_runtime = runtime.clone();
+    let background: BlockingSpawner =
+        Arc::new(move |task| blocking_runtime.spawn_blocking_task(task));
+    let sync_shard = shard.clone();
+    let store: LogStore = log
+        .store()?
+        .with_sync_scheduler(sync_scheduler(runtime.clone(), move || sync_shard.is_leader()));
+    let replica = ShardStateMachine::<C>::new(shard.clone(), store.reader(), background);
+    let RaftSettings { raft, heartbeat, response_timeout } = config;
+    let network = RaftNetworkAdapter { network, response_timeout, announced_commit, leases };
+    let node = RaftNode::<C>::new(node_id, raft, network, store, replica).await;
     let node = node.map_err(|error| Error::new(Code::Unavailable, error.to_string()))?;
-    if log.orders_erasure() {
-        shard.erasure.note_due();
+    if log.has_erasure_entry() {
+        shard.log_cleaner.request_cleaning();
     }
     // Send the writes of the shard through Raft from now on.
-    let erasing = Mutex::default();
+    let erasure = Mutex::default();
     let suspended = Arc::<Notify>::default();
-    let agreement = Consensus {
+    let consensus = RaftConsensus {
         node: node.clone(),
         log,
-        erasing,
+        erasure,
         log_bytes_max,
-        behind_bytes_max,
-        waiting: waiting.clone(),
-        patience,
+        lag_bytes_max,
+        runtime: runtime.clone(),
+        proposal_timeout,
         suspended: suspended.clone(),
     };
-    if let Err(error) = shard.join(Arc::new(agreement)) {
+    if let Err(error) = shard.join_group(Arc::new(consensus)) {
         // The node must not vote without a shard that applies its log. The first error is the cause, so a further one
         // is not reported.
         let _ = node.shutdown().await;
         return Err(error);
     }
-    drop(C::spawn(heartbeats::send(node.clone(), heartbeat, waiting.clone())));
-    drop(C::spawn(follow_lead(node.clone(), shard.clone(), patience, suspended, waiting)));
+    drop(C::spawn(heartbeats::send_heartbeats(node.clone(), heartbeat, runtime.clone())));
+    drop(C::spawn(maintain_epoch(
+        node.clone(),
+        shard.clone(),
+        proposal_timeout,
+        suspended,
+        runtime,
+    )));
     Ok(node)
 }
 
 /// Chooses the thread that syncs new entries. The leader sends them to the other nodes while another thread syncs
 /// them.
-pub(super) fn syncing(
-    waiting: impl Waiting,
-    leads: impl Fn() -> bool + Send + Sync + 'static,
-) -> Syncing {
-    Arc::new(move |bytes, sync| match leads() || bytes > SYNCED_HERE_BYTES_MAX {
-        true => waiting.block_later(sync),
-        false => waiting.sync_follower(sync),
+pub(super) fn sync_scheduler(
+    runtime: impl RaftRuntime,
+    is_leader: impl Fn() -> bool + Send + Sync + 'static,
+) -> SyncScheduler {
+    Arc::new(move |bytes, sync| match is_leader() || bytes > INLINE_SYNC_BYTES_MAX {
+        true => runtime.spawn_blocking_task(sync),
+        false => runtime.sync_follower(sync),
     })
 }
 
 /// Opens a write epoch whenever the node leads and has none, and closes it when the node stops leading. Ends when the
 /// node stops.
-async fn follow_lead<C: GroupTypes>(
-    node: Node<C>,
+async fn maintain_epoch<C: GroupTypes>(
+    node: RaftNode<C>,
     shard: Arc<Shard>,
-    patience: Duration,
+    proposal_timeout: Duration,
     suspended: Arc<Notify>,
-    waiting: impl Waiting,
+    runtime: impl RaftRuntime,
 ) {
     loop {
-        let leads = roles::leads(&node);
-        let mut pause = waiting.until_next(LOOK_AGAIN);
-        match (leads, shard.leads()) {
+        let is_leader = role_watch::is_leader(&node);
+        let mut pause = runtime.until_next_tick(EPOCH_CHECK_INTERVAL);
+        match (is_leader, shard.is_leader()) {
             (true, false) => {
                 // This fails if the leader has not heard from the other nodes for a moment. Retry as long as the node
                 // leads.
-                let opened = match opening(&shard) {
-                    Ok(command) => write(&node, command, patience).await,
+                let opened = match open_epoch_command(&shard) {
+                    Ok(command) => propose_command(&node, command, proposal_timeout).await,
                     Err(error) => Err(error),
                 };
-                if opened.is_err() || !shard.leads() {
-                    pause = OPEN_AGAIN;
+                if opened.is_err() || !shard.is_leader() {
+                    pause = EPOCH_RETRY_DELAY;
                 }
             }
             (false, true) => shard.close_epoch(),
             _ => {}
         }
-        let changed = pin!(roles::changed(&node, leads));
+        let changed = pin!(role_watch::leadership_changed(&node, is_leader));
         let suspended = pin!(suspended.notified());
         // Waiting for a change fails when the node has stopped.
         if let Ok(Either::Left((Err(_), _))) = C::timeout(pause, select(changed, suspended)).await {
@@ -402,6 +421,6 @@ async fn follow_lead<C: GroupTypes>(
     }
 }
 
-fn opening(shard: &Shard) -> Result<Command> {
-    Command::new(shard.opening_entry()?)
+fn open_epoch_command(shard: &Shard) -> Result<RaftCommand> {
+    RaftCommand::new(shard.open_epoch_entry()?)
 }

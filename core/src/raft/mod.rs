@@ -11,26 +11,26 @@
 //! | `state_transfer/` | copying and comparing the files of nodes |
 
 pub mod consensus;
-pub mod data;
-pub mod leading;
+pub mod leader;
 mod local_replica;
 mod log;
 pub mod membership;
+mod network_adapter;
 pub mod peer;
-mod piggyback;
-mod replica;
+mod state_machine;
+pub mod state_transfer;
 mod types;
 
-pub use data::missing::MissingEntries;
 pub use log::encoding::check_membership;
 pub use log::raft_log::{RaftLog, RaftLogOptions};
-pub use log::reader::LogReader;
+pub use log::reader::RaftLogReadHandle;
 pub use log::store::LogStore;
-pub use piggyback::Announced;
-pub use replica::Replica;
+pub use network_adapter::AnnouncedCommit;
+pub use state_machine::ShardStateMachine;
+pub use state_transfer::missing_entries::MissingEntries;
 pub use types::{
-    Command, CommittedLeaderId, Entry, GroupTypes, LeaderId, LogId, Member, Membership, NodeId,
-    Payload, TypeConfig, Vote,
+    CommittedLeaderId, GroupTypes, LeaderId, LogId, MemberAddresses, Membership, NodeId,
+    RaftCommand, RaftLogEntry, RaftPayload, TypeConfig, Vote,
 };
 
 #[cfg(test)]

@@ -10,17 +10,17 @@ use openraft::{ChangeMembers, RaftTypeConfig};
 
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::MEMBER_ADDRESS_BYTES_MAX;
-use crate::shard::replica::agreed::ENTRY_HEAD;
+use crate::shard::replica::raft_entry::ENTRY_HEADER;
 use crate::wal::PAYLOAD_BYTES_MAX;
 
 openraft::declare_raft_types!(
     /// The type configuration of all groups: standard leader ids and the tokio runtime. Applying a command returns
     /// nothing, because everything was decided before the command was logged.
     pub TypeConfig:
-        D = Command,
+        D = RaftCommand,
         R = (),
         NodeId = NodeId,
-        Node = Member,
+        Node = MemberAddresses,
         Term = u64,
         LeaderId = LeaderId,
 );
@@ -37,43 +37,43 @@ pub type LogId = openraft::LogId<CommittedLeaderId>;
 /// The vote of a node in a term.
 pub type Vote = openraft::Vote<LeaderId>;
 /// The members of a group.
-pub type Membership = openraft::Membership<NodeId, Member>;
+pub type Membership = openraft::Membership<NodeId, MemberAddresses>;
 /// The content of an entry.
-pub type Payload = openraft::EntryPayload<Command, Membership>;
+pub type RaftPayload = openraft::EntryPayload<RaftCommand, Membership>;
 /// An entry of a group's log.
-pub type Entry = openraft::Entry<CommittedLeaderId, Payload>;
+pub type RaftLogEntry = openraft::Entry<CommittedLeaderId, RaftPayload>;
 
 /// A type configuration that this module supports. Implemented for every matching configuration.
 pub trait GroupTypes:
     RaftTypeConfig<
-        D = Command,
+        D = RaftCommand,
         R = (),
         NodeId = NodeId,
-        Node = Member,
+        Node = MemberAddresses,
         Term = u64,
         LeaderId = LeaderId,
         Vote = Vote,
         Membership = Membership,
-        MembershipEdit = ChangeMembers<NodeId, Member>,
-        Payload = Payload,
-        Entry = Entry,
+        MembershipEdit = ChangeMembers<NodeId, MemberAddresses>,
+        Payload = RaftPayload,
+        Entry = RaftLogEntry,
     >
 {
 }
 
 impl<C> GroupTypes for C where
     C: RaftTypeConfig<
-            D = Command,
+            D = RaftCommand,
             R = (),
             NodeId = NodeId,
-            Node = Member,
+            Node = MemberAddresses,
             Term = u64,
             LeaderId = LeaderId,
             Vote = Vote,
             Membership = Membership,
-            MembershipEdit = ChangeMembers<NodeId, Member>,
-            Payload = Payload,
-            Entry = Entry,
+            MembershipEdit = ChangeMembers<NodeId, MemberAddresses>,
+            Payload = RaftPayload,
+            Entry = RaftLogEntry,
         >
 {
 }
@@ -81,16 +81,16 @@ impl<C> GroupTypes for C where
 /// An entry that a shard has proposed, as it is stored in the log and sent to other nodes. The constructor makes sure
 /// that it fits into a log frame, so the log never rejects it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Command(Bytes);
+pub struct RaftCommand(Bytes);
 
-impl Command {
-    /// Creates a command from an entry, which must begin with [`ENTRY_HEAD`].
+impl RaftCommand {
+    /// Creates a command from an entry, which must begin with [`ENTRY_HEADER`].
     pub fn new(entry: Bytes) -> Result<Self> {
-        if !entry.starts_with(&ENTRY_HEAD) {
+        if !entry.starts_with(&ENTRY_HEADER) {
             return Err(Error::new(Code::Internal, "the command is not an entry of a shard"));
         }
         check_limit("the size of a log entry in bytes", entry.len(), PAYLOAD_BYTES_MAX)?;
-        Ok(Command(entry))
+        Ok(RaftCommand(entry))
     }
 
     /// Returns the entry.
@@ -99,13 +99,13 @@ impl Command {
     }
 }
 
-impl fmt::Display for Command {
+impl fmt::Display for RaftCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} bytes", self.0.len())
     }
 }
 
-impl fmt::Debug for Command {
+impl fmt::Debug for RaftCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Command({self})")
     }
@@ -113,16 +113,18 @@ impl fmt::Debug for Command {
 
 /// Addresses of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Member {
+pub struct MemberAddresses {
     peer_address: String,
     client_address: String,
 }
 
-impl Member {
+impl MemberAddresses {
     /// Creates a node. Other nodes reach it at `peer_address`, and clients at `client_address`.
     pub fn new(peer_address: impl Into<String>, client_address: impl Into<String>) -> Result<Self> {
-        let member =
-            Member { peer_address: peer_address.into(), client_address: client_address.into() };
+        let member = MemberAddresses {
+            peer_address: peer_address.into(),
+            client_address: client_address.into(),
+        };
         for address in [&member.peer_address, &member.client_address] {
             let limit = "the length of a node's address in bytes";
             check_limit(limit, address.len(), MEMBER_ADDRESS_BYTES_MAX)?;

@@ -3,42 +3,48 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-use super::order::Number;
+use super::order::SchemaNumber;
 
 /// A bound of a number: `minimum`, `maximum` or their exclusive forms.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Bound {
-    pub(super) number: Number,
+pub(super) struct NumberBound {
+    pub(super) number: SchemaNumber,
     /// Whether the bound itself is excluded.
     pub(super) exclusive: bool,
 }
 
-impl Bound {
+impl NumberBound {
     /// Orders two lower bounds. The greater one is stricter.
-    pub(super) fn compare_minimum(self, other: Bound) -> Ordering {
+    pub(super) fn compare_minimum(self, other: NumberBound) -> Ordering {
         self.number.compare(other.number).then(self.exclusive.cmp(&other.exclusive))
     }
 
     /// Orders two upper bounds. The smaller one is stricter.
-    pub(super) fn compare_maximum(self, other: Bound) -> Ordering {
+    pub(super) fn compare_maximum(self, other: NumberBound) -> Ordering {
         self.number.compare(other.number).then(other.exclusive.cmp(&self.exclusive))
     }
 
     /// The stricter of two lower bounds.
-    pub(super) fn higher(one: Option<Bound>, other: Option<Bound>) -> Option<Bound> {
-        Bound::tighter(one, other, |one, other| one.compare_minimum(other).is_ge())
+    pub(super) fn stricter_minimum(
+        one: Option<NumberBound>,
+        other: Option<NumberBound>,
+    ) -> Option<NumberBound> {
+        NumberBound::tighter(one, other, |one, other| one.compare_minimum(other).is_ge())
     }
 
     /// The stricter of two upper bounds.
-    pub(super) fn lower(one: Option<Bound>, other: Option<Bound>) -> Option<Bound> {
-        Bound::tighter(one, other, |one, other| one.compare_maximum(other).is_le())
+    pub(super) fn stricter_maximum(
+        one: Option<NumberBound>,
+        other: Option<NumberBound>,
+    ) -> Option<NumberBound> {
+        NumberBound::tighter(one, other, |one, other| one.compare_maximum(other).is_le())
     }
 
     fn tighter(
-        one: Option<Bound>,
-        other: Option<Bound>,
-        is_tighter: impl Fn(Bound, Bound) -> bool,
-    ) -> Option<Bound> {
+        one: Option<NumberBound>,
+        other: Option<NumberBound>,
+        is_tighter: impl Fn(NumberBound, NumberBound) -> bool,
+    ) -> Option<NumberBound> {
         match (one, other) {
             (Some(one), Some(other)) if is_tighter(one, other) => Some(one),
             (one, None) => one,
@@ -47,13 +53,13 @@ impl Bound {
     }
 
     /// Whether `number` violates this lower bound.
-    pub(super) fn is_above(self, number: Number) -> bool {
+    pub(super) fn is_above(self, number: SchemaNumber) -> bool {
         let order = number.compare(self.number);
         order.is_lt() || (self.exclusive && order.is_eq())
     }
 
     /// Whether `number` violates this upper bound.
-    pub(super) fn is_below(self, number: Number) -> bool {
+    pub(super) fn is_below(self, number: SchemaNumber) -> bool {
         let order = number.compare(self.number);
         order.is_gt() || (self.exclusive && order.is_eq())
     }
@@ -69,7 +75,7 @@ impl Bound {
     }
 }
 
-impl fmt::Display for Bound {
+impl fmt::Display for NumberBound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.number, if self.exclusive { " (excluded)" } else { "" })
     }
@@ -77,25 +83,25 @@ impl fmt::Display for Bound {
 
 /// The allowed number of items, fields, code points or bytes. The default allows any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Count {
+pub(super) struct CountRange {
     pub(super) min: u64,
     /// `u64::MAX` without an upper bound.
     pub(super) max: u64,
 }
 
-impl Default for Count {
+impl Default for CountRange {
     fn default() -> Self {
-        Count::ANY
+        CountRange::ANY
     }
 }
 
-impl Count {
+impl CountRange {
     /// Any number.
-    pub(super) const ANY: Count = Count { min: 0, max: u64::MAX };
+    pub(super) const ANY: CountRange = CountRange { min: 0, max: u64::MAX };
 
     /// The counts that both allow.
-    pub(super) fn and(self, other: Count) -> Count {
-        Count { min: self.min.max(other.min), max: self.max.min(other.max) }
+    pub(super) fn intersect(self, other: CountRange) -> CountRange {
+        CountRange { min: self.min.max(other.min), max: self.max.min(other.max) }
     }
 }
 
@@ -108,10 +114,10 @@ struct Decimal {
 }
 
 impl Decimal {
-    fn of(number: Number) -> Decimal {
+    fn from_number(number: SchemaNumber) -> Decimal {
         let (digits, exponent) = match number {
-            Number::Integer(value) => (u128::from(value.unsigned_abs()), 0),
-            Number::Float(value) => {
+            SchemaNumber::Integer(value) => (u128::from(value.unsigned_abs()), 0),
+            SchemaNumber::Float(value) => {
                 let text = format!("{:e}", value.abs());
                 let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
                 let fraction = mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len());
@@ -124,9 +130,9 @@ impl Decimal {
 }
 
 /// Whether `number` is an integer multiple of `unit`, which must be greater than 0.
-pub(super) fn is_multiple(number: Number, unit: Number) -> bool {
-    let number = Decimal::of(number);
-    let unit = Decimal::of(unit);
+pub(super) fn is_multiple(number: SchemaNumber, unit: SchemaNumber) -> bool {
+    let number = Decimal::from_number(number);
+    let unit = Decimal::from_number(unit);
     if number.digits == 0 {
         return true;
     }
@@ -150,8 +156,8 @@ mod tests {
 
     #[test]
     fn multiples_are_those_of_the_written_decimals() {
-        let float = Number::Float;
-        let integer = Number::Integer;
+        let float = SchemaNumber::Float;
+        let integer = SchemaNumber::Integer;
         for (number, unit) in [
             (float(19.99), float(0.01)),
             (float(0.3), float(0.1)),
@@ -163,7 +169,7 @@ mod tests {
             (float(1e22), float(1e-300)),
         ] {
             // 10^300 is not divisible by 7.
-            let expected = !matches!(unit, Number::Integer(7_000_000_000_000_000_000));
+            let expected = !matches!(unit, SchemaNumber::Integer(7_000_000_000_000_000_000));
             assert_eq!(is_multiple(number, unit), expected, "{number} {unit}");
         }
         for (number, unit) in [
@@ -179,11 +185,17 @@ mod tests {
 
     #[test]
     fn an_excluded_number_is_the_tighter_bound() {
-        let bound = |number, exclusive| Some(Bound { number: Number::Integer(number), exclusive });
-        let higher = Bound::higher(bound(1, false), bound(1, true)).unwrap();
-        let lower = Bound::lower(bound(1, true), bound(1, false)).unwrap();
+        let bound = |number, exclusive| {
+            Some(NumberBound { number: SchemaNumber::Integer(number), exclusive })
+        };
+        let higher = NumberBound::stricter_minimum(bound(1, false), bound(1, true)).unwrap();
+        let lower = NumberBound::stricter_maximum(bound(1, true), bound(1, false)).unwrap();
         assert!(higher.exclusive && lower.exclusive);
-        assert!(higher.is_above(Number::Float(1.0)) && !higher.is_above(Number::Float(1.5)));
-        assert!(lower.is_below(Number::Integer(1)) && !lower.is_below(Number::Integer(0)));
+        assert!(
+            higher.is_above(SchemaNumber::Float(1.0)) && !higher.is_above(SchemaNumber::Float(1.5))
+        );
+        assert!(
+            lower.is_below(SchemaNumber::Integer(1)) && !lower.is_below(SchemaNumber::Integer(0))
+        );
     }
 }

@@ -2,13 +2,13 @@
 //! ignored, as the specification requires for unknown keywords.
 
 /// A list of supported keywords for messages.
-pub(super) const SUBSET: &str = "type, const, enum, allOf, anyOf, oneOf, not, properties, required, \
+pub(super) const SUPPORTED_KEYWORDS: &str = "type, const, enum, allOf, anyOf, oneOf, not, properties, required, \
     default, items, pattern, format, $ref and others of JSON Schema";
 
 /// Keywords of other schema languages. An author expects them to have an effect, so new schemas
 /// with them are refused. Stored schemas are still accepted, because these keywords were
 /// annotations before.
-const FOREIGN: &[(&str, &str)] = &[
+const FOREIGN_KEYWORDS: &[(&str, &str)] = &[
     ("$jsonSchema", "use only the schema inside it"),
     ("bsonType", "use type, and format for binary and timestamp"),
 ];
@@ -16,7 +16,7 @@ const FOREIGN: &[(&str, &str)] = &[
 /// Unsupported keywords that affect validation or the meaning of references: those of 2020-12, and
 /// those of earlier drafts that an author may still expect to work. Ignoring them would accept
 /// documents that the author wants to refuse.
-const REFUSED: &[(&str, &str)] = &[
+const REFUSED_KEYWORDS: &[(&str, &str)] = &[
     ("$anchor", "use $ref with a JSON pointer"),
     ("$dynamicAnchor", "use $ref with a JSON pointer"),
     ("$dynamicRef", "use $ref with a JSON pointer"),
@@ -41,14 +41,14 @@ const REFUSED: &[(&str, &str)] = &[
 
 /// The advice for a refused keyword, which is empty if there is no replacement. Returns `None` if
 /// the keyword is not refused.
-pub(super) fn refused(word: &str, is_new: bool) -> Option<&'static str> {
-    let foreign = FOREIGN.iter().filter(|_| is_new);
-    let mut words = REFUSED.iter().chain(foreign);
+pub(super) fn refusal_advice(word: &str, is_new_schema: bool) -> Option<&'static str> {
+    let foreign = FOREIGN_KEYWORDS.iter().filter(|_| is_new_schema);
+    let mut words = REFUSED_KEYWORDS.iter().chain(foreign);
     words.find(|(refused, _)| *refused == word).map(|(_, advice)| *advice)
 }
 
 /// All refused keywords.
 #[cfg(test)]
 pub(super) fn all_refused() -> impl Iterator<Item = &'static str> {
-    REFUSED.iter().chain(FOREIGN).map(|(word, _)| *word)
+    REFUSED_KEYWORDS.iter().chain(FOREIGN_KEYWORDS).map(|(word, _)| *word)
 }

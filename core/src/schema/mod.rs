@@ -33,22 +33,22 @@
 //!   only after the check.
 
 mod bound;
-mod check;
-mod compatible;
+mod compatibility;
 mod compile;
-mod declared;
-mod default;
-mod findings;
+mod data_subject;
+mod declared_fields;
+mod defaults;
 mod keyword;
-mod kinds;
 mod node;
 mod order;
 mod parse;
-mod part;
 pub(crate) mod pattern;
 mod reference;
 pub(crate) mod similar;
-mod subject;
+mod subschema;
+mod type_set;
+mod validate;
+mod violations;
 
 #[cfg(test)]
 #[cfg(not(explored))]
@@ -56,12 +56,12 @@ mod tests;
 
 use std::fmt;
 
-use self::compatible::Side;
-pub use self::declared::{DeclaredFields, Lookup};
-use self::findings::{Findings, Path};
-use self::kinds::Kinds;
-use self::node::{ANYTHING, Node, NodeId};
-pub use self::subject::SubjectMarks;
+use self::compatibility::SchemaGraph;
+pub use self::data_subject::SubjectMarks;
+pub use self::declared_fields::{DeclaredFields, FieldLookup};
+use self::node::{ACCEPT_ALL, SchemaNode, SchemaNodeId};
+use self::type_set::TypeSet;
+use self::violations::{ValuePath, ViolationList};
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result, Violation, check_limit};
 use crate::limits::{SCHEMA_BYTES_MAX, SCHEMA_DEPTH_MAX};
@@ -95,8 +95,8 @@ use crate::limits::{SCHEMA_BYTES_MAX, SCHEMA_DEPTH_MAX};
 /// ```
 pub struct Schema {
     source: Object,
-    nodes: Vec<Node>,
-    root: NodeId,
+    nodes: Vec<SchemaNode>,
+    root: SchemaNodeId,
 }
 
 impl Schema {
@@ -104,31 +104,36 @@ impl Schema {
     /// the invalid schema within `source`, the rule is its keyword. Returns `too_large` if a limit
     /// is exceeded.
     pub fn compile(source: &Object) -> Result<Schema> {
-        Schema::compile_as(source, true)
+        Schema::compile_source(source, true)
     }
 
     /// Compiles a schema that was accepted before, perhaps by an earlier version. Keywords that
     /// were annotations at that time remain annotations.
     pub fn compile_stored(source: &Object) -> Result<Schema> {
-        Schema::compile_as(source, false)
+        Schema::compile_source(source, false)
     }
 
-    fn compile_as(source: &Object, is_new: bool) -> Result<Schema> {
+    fn compile_source(source: &Object, is_new_schema: bool) -> Result<Schema> {
         check_size(source)?;
-        let mut faults = Findings::default();
-        let mut parts = parse::parse(source, is_new, &mut faults);
-        reference::resolve(&mut parts, &mut faults);
-        let mut nodes = compile::compile(&parts.list)?;
+        let mut violations = ViolationList::default();
+        let mut subschemas = parse::parse(source, is_new_schema, &mut violations);
+        reference::resolve(&mut subschemas, &mut violations);
+        let mut nodes = compile::compile(&subschemas.list)?;
         let root = &nodes.list[nodes.root];
-        if !root.kinds.meets(Kinds::OBJECT) {
-            faults.add("", root.kind_rule(Kinds::OBJECT), "a schema of an object", root.kinds);
+        if !root.types.intersects(TypeSet::OBJECT) {
+            violations.add(
+                "",
+                root.type_keyword(TypeSet::OBJECT),
+                "a schema of an object",
+                root.types,
+            );
         }
-        default::complete(&mut nodes, &parts.list, &mut faults);
-        if faults.total() > 0 {
-            return Err(faults.into_error(Code::InvalidArgument, "the schema cannot be used"));
+        defaults::complete_defaults(&mut nodes, &subschemas.list, &mut violations);
+        if violations.total() > 0 {
+            return Err(violations.into_error(Code::InvalidArgument, "the schema cannot be used"));
         }
-        if is_new {
-            subject::check_marks(source, &parts.list)?;
+        if is_new_schema {
+            data_subject::check_marks(source, &subschemas.list)?;
         }
         Ok(Schema { source: source.clone(), nodes: nodes.list, root: nodes.root })
     }
@@ -147,19 +152,19 @@ impl Schema {
     pub fn check(&self, document: Document) -> Result<Document> {
         let mut value = Value::Object(document.try_to_object()?);
         let bytes = document.len_bytes();
-        let filled = default::fill_document(&self.nodes, self.root, &mut value, bytes)?;
-        let mut findings = Findings::default();
-        check::check(&self.nodes, self.root, &value, &Path::Root, &mut findings);
-        if findings.has_given_up() {
+        let filled = defaults::fill_document(&self.nodes, self.root, &mut value, bytes)?;
+        let mut violations = ViolationList::default();
+        validate::check(&self.nodes, self.root, &value, &ValuePath::Root, &mut violations);
+        if violations.is_aborted() {
             return Err(Error::new(
                 Code::TooLarge,
                 "checking the document against anyOf, oneOf and not takes too many steps; nest them \
                  less, or let a const in each schema tell them apart",
             ));
         }
-        if findings.total() > 0 {
+        if violations.total() > 0 {
             return Err(
-                findings.into_error(Code::SchemaViolation, "the document breaks the schema")
+                violations.into_error(Code::SchemaViolation, "the document breaks the schema")
             );
         }
         match value {
@@ -180,16 +185,16 @@ impl Schema {
         if older.is_some_and(|older| older.source == newer.source) {
             return Vec::new();
         }
-        let anything = Node::constants();
+        let anything = SchemaNode::predefined();
         let older = match older {
-            Some(schema) => schema.side(),
-            None => Side { nodes: &anything, root: ANYTHING },
+            Some(schema) => schema.graph(),
+            None => SchemaGraph { nodes: &anything, root: ACCEPT_ALL },
         };
-        compatible::compare(older, newer.side())
+        compatibility::compare(older, newer.graph())
     }
 
-    fn side(&self) -> Side<'_> {
-        Side { nodes: &self.nodes, root: self.root }
+    fn graph(&self) -> SchemaGraph<'_> {
+        SchemaGraph { nodes: &self.nodes, root: self.root }
     }
 }
 
@@ -206,16 +211,18 @@ impl fmt::Debug for Schema {
 fn check_size(source: &Object) -> Result<()> {
     let bytes = Document::from_value(source)?.len_bytes();
     check_limit("the size of a schema in bytes", bytes, SCHEMA_BYTES_MAX)?;
-    let levels = 1 + source.iter().map(|(_, value)| levels(value)).max().unwrap_or(0);
+    let levels = 1 + source.iter().map(|(_, value)| nesting_depth(value)).max().unwrap_or(0);
     check_limit("the nesting of a schema", levels, SCHEMA_DEPTH_MAX)
 }
 
 /// The levels of arrays and objects in a value. The value must be one that documents can contain,
 /// so the recursion is limited.
-fn levels(value: &Value) -> usize {
+fn nesting_depth(value: &Value) -> usize {
     match value {
-        Value::Array(items) => 1 + items.iter().map(levels).max().unwrap_or(0),
-        Value::Object(fields) => 1 + fields.iter().map(|(_, v)| levels(v)).max().unwrap_or(0),
+        Value::Array(items) => 1 + items.iter().map(nesting_depth).max().unwrap_or(0),
+        Value::Object(fields) => {
+            1 + fields.iter().map(|(_, v)| nesting_depth(v)).max().unwrap_or(0)
+        }
         _ => 0,
     }
 }

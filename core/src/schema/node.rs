@@ -6,97 +6,97 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::bound::{Bound, Count};
-use super::kinds::Kinds;
-use super::order::{self, Number};
-use super::part::Choices;
-use super::pattern::Pattern;
+use super::bound::{CountRange, NumberBound};
+use super::order::{self, SchemaNumber};
+use super::pattern::RegexPattern;
+use super::subschema::EnumValues;
+use super::type_set::TypeSet;
 use crate::document::Value;
 
 /// The index of a node.
-pub(super) type NodeId = usize;
+pub(super) type SchemaNodeId = usize;
 /// The node that accepts everything.
-pub(super) const ANYTHING: NodeId = 0;
+pub(super) const ACCEPT_ALL: SchemaNodeId = 0;
 /// The node that accepts nothing.
-pub(super) const NOTHING: NodeId = 1;
+pub(super) const REJECT_ALL: SchemaNodeId = 1;
 
 /// The rules for a value. Each group of fields applies only to values of its type.
 #[derive(Debug, Default)]
-pub(super) struct Node {
+pub(super) struct SchemaNode {
     /// The types that `type` and `format` accept together.
-    pub(super) kinds: Kinds,
+    pub(super) types: TypeSet,
     /// The types that `type` alone accepts. String then includes binary and timestamp.
-    pub(super) typed: Kinds,
+    pub(super) declared_types: TypeSet,
     /// Whether `format` affects `kinds`.
-    pub(super) formatted: bool,
+    pub(super) has_format: bool,
     /// The length of strings in code points, and of binary data in bytes.
-    pub(super) length: Count,
-    pub(super) minimum: Option<Bound>,
-    pub(super) maximum: Option<Bound>,
-    pub(super) multiples_of: Vec<Number>,
-    pub(super) patterns: Vec<Arc<Pattern>>,
+    pub(super) length: CountRange,
+    pub(super) minimum: Option<NumberBound>,
+    pub(super) maximum: Option<NumberBound>,
+    pub(super) multiples_of: Vec<SchemaNumber>,
+    pub(super) patterns: Vec<Arc<RegexPattern>>,
     /// Sorted lists. Each must contain the value.
-    pub(super) choices: Vec<Choices>,
+    pub(super) enums: Vec<EnumValues>,
     /// The number of items in an array.
-    pub(super) item_count: Count,
-    pub(super) unique: bool,
+    pub(super) item_count: CountRange,
+    pub(super) unique_items: bool,
     /// The number of fields in an object.
-    pub(super) field_count: Count,
+    pub(super) field_count: CountRange,
     /// One entry per `anyOf` or `oneOf`, with a node for each of its schemas.
-    pub(super) unions: Vec<Union>,
+    pub(super) unions: Vec<SchemaUnion>,
     /// Nodes that must refuse the value.
-    pub(super) not: Vec<NodeId>,
+    pub(super) not: Vec<SchemaNodeId>,
     /// The named fields, in canonical order.
-    pub(super) edges: Vec<Edge>,
+    pub(super) edges: Vec<PropertyEdge>,
     /// The edges of required fields.
     pub(super) required: Vec<usize>,
     /// The edges of fields with a default.
     pub(super) defaults: Vec<usize>,
     /// The node for fields without an edge.
-    pub(super) additional: NodeId,
+    pub(super) additional: SchemaNodeId,
     /// Additional nodes for fields without an edge, selected by patterns.
-    pub(super) patterned: Vec<Patterned>,
+    pub(super) pattern_properties: Vec<PatternProperties>,
     /// The node for the names of all fields, as strings.
-    pub(super) names: NodeId,
+    pub(super) property_names: SchemaNodeId,
     /// The nodes for the first items of an array.
-    pub(super) prefix: Vec<NodeId>,
+    pub(super) prefix_items: Vec<SchemaNodeId>,
     /// The node for all other items of an array.
-    pub(super) items: NodeId,
+    pub(super) items: SchemaNodeId,
     /// Whether this node or any node below it has a default.
-    pub(super) fills: bool,
+    pub(super) has_defaults: bool,
 }
 
 /// The schemas of one `anyOf` or `oneOf`.
 #[derive(Clone, Debug)]
-pub(super) struct Union {
+pub(super) struct SchemaUnion {
     /// The keyword.
     pub(super) rule: &'static str,
-    pub(super) nodes: Vec<NodeId>,
+    pub(super) nodes: Vec<SchemaNodeId>,
 }
 
 /// The `patternProperties` of one subschema, with its `additionalProperties`.
 #[derive(Clone, Debug)]
-pub(super) struct Patterned {
-    pub(super) patterns: Vec<(Arc<Pattern>, NodeId)>,
+pub(super) struct PatternProperties {
+    pub(super) patterns: Vec<(Arc<RegexPattern>, SchemaNodeId)>,
     /// The node for fields that match no pattern.
-    pub(super) additional: NodeId,
+    pub(super) additional: SchemaNodeId,
 }
 
 /// A named field of an object.
 #[derive(Debug)]
-pub(super) struct Edge {
+pub(super) struct PropertyEdge {
     pub(super) name: Arc<str>,
     /// The node for the field's value.
-    pub(super) node: NodeId,
+    pub(super) node: SchemaNodeId,
     pub(super) required: bool,
-    /// The keyword to report if `node` is [`NOTHING`].
+    /// The keyword to report if `node` is [`REJECT_ALL`].
     pub(super) refused_by: &'static str,
-    pub(super) default: Option<Filling>,
+    pub(super) default: Option<DefaultValue>,
 }
 
 /// A default that includes the defaults of its own fields.
 #[derive(Clone, Debug)]
-pub(super) struct Filling {
+pub(super) struct DefaultValue {
     pub(super) value: Arc<Value>,
     /// The minimum length of its encoding.
     pub(super) bytes_min: usize,
@@ -104,72 +104,80 @@ pub(super) struct Filling {
     pub(super) height: usize,
 }
 
-impl Node {
+impl SchemaNode {
     /// A node that accepts all values of `kinds`.
-    pub(super) fn of(kinds: Kinds) -> Node {
-        Node { kinds, typed: kinds, ..Node::default() }
+    pub(super) fn with_types(types: TypeSet) -> SchemaNode {
+        SchemaNode { types, declared_types: types, ..SchemaNode::default() }
     }
 
-    /// The predefined nodes [`ANYTHING`] and [`NOTHING`].
-    pub(super) fn constants() -> Vec<Node> {
-        vec![Node::of(Kinds::ALL), Node::of(Kinds::NONE)]
+    /// The predefined nodes [`ACCEPT_ALL`] and [`REJECT_ALL`].
+    pub(super) fn predefined() -> Vec<SchemaNode> {
+        vec![SchemaNode::with_types(TypeSet::ALL), SchemaNode::with_types(TypeSet::NONE)]
     }
 
     /// The violated keyword for a value whose type `kind` is not in `kinds`.
-    pub(super) fn kind_rule(&self, kind: Kinds) -> &'static str {
-        if self.formatted && self.typed.meets(kind) { "format" } else { "type" }
+    pub(super) fn type_keyword(&self, kind: TypeSet) -> &'static str {
+        if self.has_format && self.declared_types.intersects(kind) { "format" } else { "type" }
     }
 
-    /// The nodes for the field `name`, each with the keyword to report if it is [`NOTHING`]. There
+    /// The nodes for the field `name`, each with the keyword to report if it is [`REJECT_ALL`]. There
     /// is one if an edge has the name; otherwise patterns can add more.
-    pub(super) fn children(&self, name: &str) -> Vec<(NodeId, &'static str)> {
+    pub(super) fn children(&self, name: &str) -> Vec<(SchemaNodeId, &'static str)> {
         let edge = self.edges.binary_search_by(|edge| order::compare_names(&edge.name, name));
         match edge {
             Ok(at) => vec![(self.edges[at].node, self.edges[at].refused_by)],
             Err(_) => {
                 let mut children = vec![(self.additional, "additionalProperties")];
-                self.patterned.iter().for_each(|each| children.extend(each.children(name)));
+                self.pattern_properties
+                    .iter()
+                    .for_each(|each| children.extend(each.children(name)));
                 children
             }
         }
     }
 
     /// The node for the item at `index` of an array.
-    pub(super) fn item(&self, index: usize) -> NodeId {
-        self.prefix.get(index).copied().unwrap_or(self.items)
+    pub(super) fn item(&self, index: usize) -> SchemaNodeId {
+        self.prefix_items.get(index).copied().unwrap_or(self.items)
     }
 
     /// All nodes for fields and items.
-    pub(super) fn below(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn child_nodes(&self) -> impl Iterator<Item = SchemaNodeId> {
         let patterned = self
-            .patterned
+            .pattern_properties
             .iter()
             .flat_map(|each| each.patterns.iter().map(|(_, node)| *node).chain([each.additional]));
         let edges = self.edges.iter().map(|edge| edge.node);
-        let items = self.prefix.iter().copied().chain([self.additional, self.items]);
+        let items = self.prefix_items.iter().copied().chain([self.additional, self.items]);
         edges.chain(patterned).chain(items)
     }
 
     /// Whether the node accepts every string.
     pub(super) fn accepts_all_text(&self) -> bool {
-        self.kinds.meets(Kinds::STRING) && self.refuses_kinds_alone()
+        self.types.intersects(TypeSet::STRING) && self.checks_only_types()
     }
 
     /// Whether the node has no rules except for types.
-    pub(super) fn refuses_kinds_alone(&self) -> bool {
-        let texts = self.length == Count::ANY && self.patterns.is_empty();
+    pub(super) fn checks_only_types(&self) -> bool {
+        let texts = self.length == CountRange::ANY && self.patterns.is_empty();
         let numbers =
             self.minimum.is_none() && self.maximum.is_none() && self.multiples_of.is_empty();
-        let counts = self.item_count == Count::ANY && self.field_count == Count::ANY;
-        let others = self.choices.is_empty() && self.unions.is_empty() && self.not.is_empty();
-        let below = self.below().chain([self.names]).all(|node| node == ANYTHING);
-        texts && numbers && counts && others && !self.unique && below && self.required.is_empty()
+        let counts = self.item_count == CountRange::ANY && self.field_count == CountRange::ANY;
+        let others = self.enums.is_empty() && self.unions.is_empty() && self.not.is_empty();
+        let below = self.child_nodes().chain([self.property_names]).all(|node| node == ACCEPT_ALL);
+        texts
+            && numbers
+            && counts
+            && others
+            && !self.unique_items
+            && below
+            && self.required.is_empty()
     }
 }
 
-impl Patterned {
-    /// The nodes for the field `name`, as in [`Node::children`].
-    pub(super) fn children(&self, name: &str) -> Vec<(NodeId, &'static str)> {
+impl PatternProperties {
+    /// The nodes for the field `name`, as in [`SchemaNode::children`].
+    pub(super) fn children(&self, name: &str) -> Vec<(SchemaNodeId, &'static str)> {
         let matching = self.patterns.iter().filter(|(pattern, _)| pattern.is_found_in(name));
         let mut nodes: Vec<_> = matching.map(|(_, node)| (*node, "patternProperties")).collect();
         if nodes.is_empty() {
@@ -181,19 +189,19 @@ impl Patterned {
 
 /// Finds the edges of an object's fields in canonical order. Each search starts where the previous
 /// one ended.
-pub(super) struct EdgeCursor<'n>(&'n [Edge]);
+pub(super) struct EdgeCursor<'n>(&'n [PropertyEdge]);
 
 impl<'n> EdgeCursor<'n> {
-    pub(super) fn new(node: &'n Node) -> Self {
+    pub(super) fn new(node: &'n SchemaNode) -> Self {
         EdgeCursor(&node.edges)
     }
 
     /// The edge of the field `name`. Names must be passed in ascending order.
-    pub(super) fn find(&mut self, name: &str) -> Option<&'n Edge> {
+    pub(super) fn find(&mut self, name: &str) -> Option<&'n PropertyEdge> {
         let order = order::compare_names(&self.0.first()?.name, name);
         if order.is_lt() {
-            let passed = |edge: &Edge| order::compare_names(&edge.name, name).is_lt();
-            self.0 = &self.0[self.0.partition_point(passed)..];
+            let is_before = |edge: &PropertyEdge| order::compare_names(&edge.name, name).is_lt();
+            self.0 = &self.0[self.0.partition_point(is_before)..];
         }
         let (edge, rest) = self.0.split_first()?;
         if *edge.name != *name {
@@ -205,11 +213,11 @@ impl<'n> EdgeCursor<'n> {
 }
 
 /// A length with its unit, for messages.
-pub(super) struct Length(pub(super) u64, pub(super) Kinds);
+pub(super) struct DisplayLength(pub(super) u64, pub(super) TypeSet);
 
-impl fmt::Display for Length {
+impl fmt::Display for DisplayLength {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let unit = if self.1 == Kinds::BINARY { "byte" } else { "character" };
+        let unit = if self.1 == TypeSet::BINARY { "byte" } else { "character" };
         write!(f, "{} {unit}{}", self.0, if self.0 == 1 { "" } else { "s" })
     }
 }

@@ -5,338 +5,402 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::bound::{Bound, Count};
-use super::findings::{Findings, Found};
+use super::bound::{CountRange, NumberBound};
+use super::data_subject::SUBJECT_KEYWORD;
 use super::keyword;
-use super::kinds::Kinds;
-use super::order::{self, Number};
-use super::part::{Choices, Part, PartId, Place, Pointer, Step};
-use super::pattern::{Pattern, Patterns};
-use super::subject::MARK;
+use super::order::{self, SchemaNumber};
+use super::pattern::{PatternCompiler, RegexPattern};
+use super::subschema::{
+    EnumValues, JsonPointer, PointerStep, SchemaLocation, Subschema, SubschemaId,
+};
+use super::type_set::TypeSet;
+use super::violations::{DisplayValue, ViolationList};
 use crate::document::{Object, Value};
 use crate::sorting::ColdSort;
 
 /// The subschemas of a source, the root first.
-pub(super) struct Parts<'s> {
-    pub(super) list: Vec<Part<'s>>,
+pub(super) struct Subschemas<'s> {
+    pub(super) list: Vec<Subschema<'s>>,
     /// The subschema at each location, for resolving JSON pointers.
-    pub(super) children: HashMap<Place<'s>, PartId>,
+    pub(super) children: HashMap<SchemaLocation<'s>, SubschemaId>,
 }
 
-/// Reads `source`; the faults are added to `faults`.
-pub(super) fn parse<'s>(source: &'s Object, is_new: bool, faults: &mut Findings) -> Parts<'s> {
-    let parts = Parts { list: vec![Part::default()], children: HashMap::new() };
-    let mut reader =
-        Reader { parts, faults, is_new, names: HashMap::new(), patterns: Patterns::new() };
-    reader.read(0, source);
-    reader.parts
+/// Reads `source`; the faults are added to `violations`.
+pub(super) fn parse<'s>(
+    source: &'s Object,
+    is_new_schema: bool,
+    violations: &mut ViolationList,
+) -> Subschemas<'s> {
+    let subschemas = Subschemas { list: vec![Subschema::default()], children: HashMap::new() };
+    let mut parser = SchemaParser {
+        subschemas,
+        violations,
+        is_new_schema,
+        interned_names: HashMap::new(),
+        patterns: PatternCompiler::new(),
+    };
+    parser.read(0, source);
+    parser.subschemas
 }
 
-struct Reader<'s, 'f> {
-    parts: Parts<'s>,
-    faults: &'f mut Findings,
-    is_new: bool,
-    names: HashMap<&'s str, Arc<str>>,
-    patterns: Patterns<'s>,
+struct SchemaParser<'s, 'f> {
+    subschemas: Subschemas<'s>,
+    violations: &'f mut ViolationList,
+    is_new_schema: bool,
+    interned_names: HashMap<&'s str, Arc<str>>,
+    patterns: PatternCompiler<'s>,
 }
 
-impl<'s> Reader<'s, '_> {
-    fn read(&mut self, at: PartId, source: &'s Object) {
+impl<'s> SchemaParser<'s, '_> {
+    fn read(&mut self, id: SubschemaId, source: &'s Object) {
         // Store each keyword in the subschema `at`. An invalid value is recorded as a fault, and the
         // loop continues.
         for (word, value) in source.iter() {
             match word {
-                "type" => self.types(at, value),
-                "properties" => self.properties(at, value),
-                "$defs" => drop(self.schemas(at, "$defs", value)),
-                "definitions" => drop(self.schemas(at, "definitions", value)),
+                "type" => self.types(id, value),
+                "properties" => self.properties(id, value),
+                "$defs" => drop(self.schema_map(id, "$defs", value)),
+                "definitions" => drop(self.schema_map(id, "definitions", value)),
                 "additionalProperties" => {
-                    let place = Place::new(at, "additionalProperties", Step::Only);
-                    let additional = self.schema(place, value);
-                    self.parts.list[at].additional = Some(additional);
+                    let location =
+                        SchemaLocation::new(id, "additionalProperties", PointerStep::Single);
+                    let additional = self.schema(location, value);
+                    self.subschemas.list[id].additional = Some(additional);
                 }
                 "items" if matches!(value, Value::Array(_)) => {
                     let expected = "one schema for all items (an array is refused, as prefixItems)";
-                    self.fault(at, word, expected, value);
+                    self.add_violation(id, word, expected, value);
                 }
                 "items" => {
-                    self.parts.list[at].items =
-                        Some(self.schema(Place::new(at, "items", Step::Only), value));
+                    self.subschemas.list[id].items = Some(
+                        self.schema(SchemaLocation::new(id, "items", PointerStep::Single), value),
+                    );
                 }
-                "prefixItems" => self.parts.list[at].prefix = self.array(at, "prefixItems", value),
-                "allOf" => self.parts.list[at].all_of = self.array(at, "allOf", value),
-                "anyOf" => self.parts.list[at].any_of = self.array(at, "anyOf", value),
-                "oneOf" => self.parts.list[at].one_of = self.array(at, "oneOf", value),
+                "prefixItems" => {
+                    self.subschemas.list[id].prefix_items =
+                        self.schema_array(id, "prefixItems", value)
+                }
+                "allOf" => self.subschemas.list[id].all_of = self.schema_array(id, "allOf", value),
+                "anyOf" => self.subschemas.list[id].any_of = self.schema_array(id, "anyOf", value),
+                "oneOf" => self.subschemas.list[id].one_of = self.schema_array(id, "oneOf", value),
                 "not" => {
-                    self.parts.list[at].not =
-                        Some(self.schema(Place::new(at, "not", Step::Only), value));
+                    self.subschemas.list[id].not = Some(
+                        self.schema(SchemaLocation::new(id, "not", PointerStep::Single), value),
+                    );
                 }
                 "propertyNames" => {
-                    let names = self.schema(Place::new(at, "propertyNames", Step::Only), value);
-                    self.parts.list[at].names = Some(names);
+                    let names = self.schema(
+                        SchemaLocation::new(id, "propertyNames", PointerStep::Single),
+                        value,
+                    );
+                    self.subschemas.list[id].property_names = Some(names);
                 }
-                "patternProperties" => self.patterned(at, value),
+                "patternProperties" => self.pattern_properties(id, value),
                 "minItems" | "maxItems" => {
-                    let count = self.parts.list[at].item_count;
-                    self.parts.list[at].item_count = self.count(at, word, value, count);
+                    let count = self.subschemas.list[id].item_count;
+                    self.subschemas.list[id].item_count = self.count(id, word, value, count);
                 }
                 "minProperties" | "maxProperties" => {
-                    let count = self.parts.list[at].field_count;
-                    self.parts.list[at].field_count = self.count(at, word, value, count);
+                    let count = self.subschemas.list[id].field_count;
+                    self.subschemas.list[id].field_count = self.count(id, word, value, count);
                 }
                 "uniqueItems" => match value {
-                    Value::Bool(unique) => self.parts.list[at].unique = *unique,
-                    _ => self.fault(at, word, "true or false", value),
+                    Value::Bool(unique) => self.subschemas.list[id].unique_items = *unique,
+                    _ => self.add_violation(id, word, "true or false", value),
                 },
-                "required" => self.required(at, value),
+                "required" => self.required(id, value),
                 "minLength" | "maxLength" => {
-                    let count = self.parts.list[at].length;
-                    self.parts.list[at].length = self.count(at, word, value, count);
+                    let count = self.subschemas.list[id].length;
+                    self.subschemas.list[id].length = self.count(id, word, value, count);
                 }
                 "minimum" | "exclusiveMinimum" => {
-                    let bound = self.bound(at, word, value);
-                    let part = &mut self.parts.list[at];
-                    part.minimum = Bound::higher(part.minimum, bound);
+                    let bound = self.bound(id, word, value);
+                    let subschema = &mut self.subschemas.list[id];
+                    subschema.minimum = NumberBound::stricter_minimum(subschema.minimum, bound);
                 }
                 "maximum" | "exclusiveMaximum" => {
-                    let bound = self.bound(at, word, value);
-                    let part = &mut self.parts.list[at];
-                    part.maximum = Bound::lower(part.maximum, bound);
+                    let bound = self.bound(id, word, value);
+                    let subschema = &mut self.subschemas.list[id];
+                    subschema.maximum = NumberBound::stricter_maximum(subschema.maximum, bound);
                 }
-                "multipleOf" => match Number::of(value) {
-                    Some(unit) if unit.compare(Number::Integer(0)).is_gt() => {
-                        self.parts.list[at].multiple_of = Some(unit);
+                "multipleOf" => match SchemaNumber::from_value(value) {
+                    Some(unit) if unit.compare(SchemaNumber::Integer(0)).is_gt() => {
+                        self.subschemas.list[id].multiple_of = Some(unit);
                     }
-                    _ => self.fault(at, word, "a number greater than 0", value),
+                    _ => self.add_violation(id, word, "a number greater than 0", value),
                 },
-                "pattern" => self.parts.list[at].pattern = self.pattern(at, "pattern", value),
+                "pattern" => self.subschemas.list[id].pattern = self.pattern(id, "pattern", value),
                 "const" => {
-                    let only = Choices { rule: "const", values: [value.clone()].into() };
-                    self.parts.list[at].choices.push(only);
+                    let only = EnumValues { rule: "const", values: [value.clone()].into() };
+                    self.subschemas.list[id].enums.push(only);
                 }
-                "enum" => self.choices(at, value),
-                "$ref" => self.parts.list[at].reference_text = self.text(at, word, value),
-                "default" => self.parts.list[at].default = Some(Arc::new(value.clone())),
-                MARK if self.is_new && !matches!(value, Value::Bool(_)) => {
-                    self.fault(at, MARK, "true or false, without quotes", value);
+                "enum" => self.enum_values(id, value),
+                "$ref" => self.subschemas.list[id].reference_text = self.text(id, word, value),
+                "default" => self.subschemas.list[id].default = Some(Arc::new(value.clone())),
+                SUBJECT_KEYWORD if self.is_new_schema && !matches!(value, Value::Bool(_)) => {
+                    self.add_violation(id, SUBJECT_KEYWORD, "true or false, without quotes", value);
                 }
-                MARK => self.parts.list[at].is_subject = *value == Value::Bool(true),
-                _ => self.other(at, word, value),
+                SUBJECT_KEYWORD => {
+                    self.subschemas.list[id].is_subject = *value == Value::Bool(true)
+                }
+                _ => self.unknown_keyword(id, word, value),
             }
         }
         // The loop has read `type`, which `format` can change.
         if let Some(value) = source.get("format") {
-            self.format(at, source.get("type"), value);
+            self.format(id, source.get("type"), value);
         }
     }
 
-    fn types(&mut self, at: PartId, value: &'s Value) {
-        let Some(kinds) = kinds_of_type(value) else {
+    fn types(&mut self, id: SubschemaId, value: &'s Value) {
+        let Some(types) = parse_type(value) else {
             let expected = "null, boolean, integer, number, string, array, object, or an array of \
                             these, each once; binary and timestamp are words of format";
-            return self.fault(at, "type", expected, value);
+            return self.add_violation(id, "type", expected, value);
         };
-        let part = &mut self.parts.list[at];
-        part.kinds = kinds;
-        part.typed = kinds;
-        if kinds.meets(Kinds::STRING) {
-            part.typed = kinds.or(Kinds::BINARY).or(Kinds::TIMESTAMP);
+        let subschema = &mut self.subschemas.list[id];
+        subschema.types = types;
+        subschema.declared_types = types;
+        if types.intersects(TypeSet::STRING) {
+            subschema.declared_types = types.or(TypeSet::BINARY).or(TypeSet::TIMESTAMP);
         }
     }
 
     /// Binary and timestamp replace the type string, or all types if `type` is absent.
-    fn format(&mut self, at: PartId, written_type: Option<&Value>, value: &'s Value) {
-        let Some(word) = self.text(at, "format", value) else { return };
-        let part = &mut self.parts.list[at];
+    fn format(&mut self, id: SubschemaId, written_type: Option<&Value>, value: &'s Value) {
+        let Some(word) = self.text(id, "format", value) else { return };
+        let subschema = &mut self.subschemas.list[id];
         // Generators of schemas describe a time like this, because JSON has no other type for it.
-        if word == "date-time" && part.kinds.meets(Kinds::STRING) {
-            part.kinds = part.kinds.or(Kinds::TIMESTAMP);
+        if word == "date-time" && subschema.types.intersects(TypeSet::STRING) {
+            subschema.types = subschema.types.or(TypeSet::TIMESTAMP);
         }
-        let Some(kind) = Kinds::of_format(word) else { return };
-        if !part.kinds.meets(Kinds::STRING) {
+        let Some(kind) = TypeSet::from_format(word) else { return };
+        if !subschema.types.intersects(TypeSet::STRING) {
             let expected = "type string, or no type, with a format of binary or timestamp";
             let found = written_type.unwrap_or(value);
-            return self.fault(at, "format", expected, found);
+            return self.add_violation(id, "format", expected, found);
         }
-        part.formatted = true;
-        part.kinds = match written_type {
-            Some(_) => part.kinds.without(Kinds::STRING).or(kind),
+        subschema.has_format = true;
+        subschema.types = match written_type {
+            Some(_) => subschema.types.without(TypeSet::STRING).or(kind),
             None => kind,
         };
     }
 
-    fn properties(&mut self, at: PartId, value: &'s Value) {
-        let named = self.schemas(at, "properties", value);
-        let named = named.into_iter().map(|(name, part)| (self.name(name), part)).collect();
-        self.parts.list[at].properties = named;
+    fn properties(&mut self, id: SubschemaId, value: &'s Value) {
+        let named = self.schema_map(id, "properties", value);
+        let named = named
+            .into_iter()
+            .map(|(name, subschema)| (self.intern_name(name), subschema))
+            .collect();
+        self.subschemas.list[id].properties = named;
     }
 
-    fn required(&mut self, at: PartId, value: &'s Value) {
+    fn required(&mut self, id: SubschemaId, value: &'s Value) {
         let names = value.as_array().and_then(|names| names.iter().map(Value::as_str).collect());
         let names: Option<Vec<&'s str>> = names;
         let mut names = names.unwrap_or_else(|| {
-            self.fault(at, "required", "an array of field names", value);
+            self.add_violation(id, "required", "an array of field names", value);
             Vec::new()
         });
-        let written = names.len();
+        let count_before = names.len();
         names.cold_sort_by(|a, b| order::compare_names(a, b));
         names.dedup();
-        if names.len() < written {
-            self.fault(at, "required", "each field name once", value);
+        if names.len() < count_before {
+            self.add_violation(id, "required", "each field name once", value);
         }
-        self.parts.list[at].required = names.into_iter().map(|name| self.name(name)).collect();
+        self.subschemas.list[id].required =
+            names.into_iter().map(|name| self.intern_name(name)).collect();
     }
 
-    fn choices(&mut self, at: PartId, value: &Value) {
+    fn enum_values(&mut self, id: SubschemaId, value: &Value) {
         let Some(values) = value.as_array().filter(|values| !values.is_empty()) else {
-            return self.fault(at, "enum", "an array of at least one value", value);
+            return self.add_violation(id, "enum", "an array of at least one value", value);
         };
         let mut values = values.to_vec();
         values.cold_sort_by(order::compare);
         values.dedup_by(|a, b| order::compare(a, b).is_eq());
-        self.parts.list[at].choices.push(Choices { rule: "enum", values: values.into() });
+        self.subschemas.list[id].enums.push(EnumValues { rule: "enum", values: values.into() });
     }
 
-    fn patterned(&mut self, at: PartId, value: &'s Value) {
-        for (text, part) in self.schemas(at, "patternProperties", value) {
-            let pattern = self.compiled(at, "patternProperties", text);
-            self.parts.list[at].patterned.extend(pattern.map(|pattern| (pattern, part)));
+    fn pattern_properties(&mut self, id: SubschemaId, value: &'s Value) {
+        for (text, subschema) in self.schema_map(id, "patternProperties", value) {
+            let pattern = self.compile_pattern(id, "patternProperties", text);
+            self.subschemas.list[id]
+                .pattern_properties
+                .extend(pattern.map(|pattern| (pattern, subschema)));
         }
     }
 
-    fn pattern(&mut self, at: PartId, word: &str, value: &'s Value) -> Option<Arc<Pattern>> {
-        let text = self.text(at, word, value)?;
-        self.compiled(at, word, text)
+    fn pattern(
+        &mut self,
+        id: SubschemaId,
+        word: &str,
+        value: &'s Value,
+    ) -> Option<Arc<RegexPattern>> {
+        let text = self.text(id, word, value)?;
+        self.compile_pattern(id, word, text)
     }
 
-    fn compiled(&mut self, at: PartId, word: &str, text: &'s str) -> Option<Arc<Pattern>> {
-        match self.patterns.get(text) {
+    fn compile_pattern(
+        &mut self,
+        id: SubschemaId,
+        word: &str,
+        text: &'s str,
+    ) -> Option<Arc<RegexPattern>> {
+        match self.patterns.get_or_compile(text) {
             Ok(pattern) => Some(pattern),
             Err(reason) => {
                 let expected = "a regular expression without look-around and back-references";
-                self.faults.add(Pointer(&self.parts.list, at), word, expected, reason);
+                self.violations.add(JsonPointer(&self.subschemas.list, id), word, expected, reason);
                 None
             }
         }
     }
 
-    fn length(&mut self, at: PartId, word: &str, value: &Value, absent: u64) -> u64 {
+    fn length(&mut self, id: SubschemaId, word: &str, value: &Value, fallback: u64) -> u64 {
         // `2.0` is an integer, too (JSON Schema Core, section 4.2.3).
-        let whole = value.as_i64().or_else(|| {
+        let integer = value.as_i64().or_else(|| {
             let float = value.as_f64().filter(|float| float.fract() == 0.0)?;
             (float.abs() < 2_f64.powi(53)).then_some(float as i64)
         });
-        let length = whole.and_then(|length| u64::try_from(length).ok());
+        let length = integer.and_then(|length| u64::try_from(length).ok());
         length.unwrap_or_else(|| {
-            self.fault(at, word, "an integer of at least 0", value);
-            absent
+            self.add_violation(id, word, "an integer of at least 0", value);
+            fallback
         })
     }
 
     /// `count` with the bound that `word` gives.
-    fn count(&mut self, at: PartId, word: &str, value: &Value, count: Count) -> Count {
+    fn count(
+        &mut self,
+        id: SubschemaId,
+        word: &str,
+        value: &Value,
+        count: CountRange,
+    ) -> CountRange {
         match word.starts_with("min") {
-            true => Count { min: self.length(at, word, value, 0), ..count },
-            false => Count { max: self.length(at, word, value, u64::MAX), ..count },
+            true => CountRange { min: self.length(id, word, value, 0), ..count },
+            false => CountRange { max: self.length(id, word, value, u64::MAX), ..count },
         }
     }
 
-    fn bound(&mut self, at: PartId, word: &str, value: &Value) -> Option<Bound> {
-        let number = Number::of(value);
+    fn bound(&mut self, id: SubschemaId, word: &str, value: &Value) -> Option<NumberBound> {
+        let number = SchemaNumber::from_value(value);
         if number.is_none() {
-            self.fault(at, word, "a number", value);
+            self.add_violation(id, word, "a number", value);
         }
-        number.map(|number| Bound { number, exclusive: word.starts_with("exclusive") })
+        number.map(|number| NumberBound { number, exclusive: word.starts_with("exclusive") })
     }
 
-    fn text(&mut self, at: PartId, word: &str, value: &'s Value) -> Option<&'s str> {
+    fn text(&mut self, id: SubschemaId, word: &str, value: &'s Value) -> Option<&'s str> {
         let text = value.as_str();
         if text.is_none() {
-            self.fault(at, word, "a string", value);
+            self.add_violation(id, word, "a string", value);
         }
         text
     }
 
     /// Reports unsupported keywords. Annotations are ignored.
-    fn other(&mut self, at: PartId, word: &str, value: &Value) {
-        if word == "$id" && at != 0 {
+    fn unknown_keyword(&mut self, id: SubschemaId, word: &str, value: &Value) {
+        if word == "$id" && id != 0 {
             let expected = "$id only at the root, because $ref begins there";
-            self.fault(at, word, expected, value);
-        } else if let Some(advice) = keyword::refused(word, self.is_new) {
+            self.add_violation(id, word, expected, value);
+        } else if let Some(advice) = keyword::refusal_advice(word, self.is_new_schema) {
             let advice = if advice.is_empty() { String::new() } else { format!(" ({advice})") };
-            let expected = format!("one of the keywords {}", keyword::SUBSET);
+            let expected = format!("one of the keywords {}", keyword::SUPPORTED_KEYWORDS);
             let found = format_args!("an unsupported keyword{advice}");
-            self.faults.add(Pointer(&self.parts.list, at), word, expected, found);
+            self.violations.add(JsonPointer(&self.subschemas.list, id), word, expected, found);
         }
     }
 
     /// The schemas of a map from names to schemas; empty for any other value.
-    fn schemas(
+    fn schema_map(
         &mut self,
-        at: PartId,
+        id: SubschemaId,
         keyword: &'static str,
         value: &'s Value,
-    ) -> Vec<(&'s str, PartId)> {
+    ) -> Vec<(&'s str, SubschemaId)> {
         let Value::Object(map) = value else {
-            self.fault(at, keyword, "an object that maps names to schemas", value);
+            self.add_violation(id, keyword, "an object that maps names to schemas", value);
             return Vec::new();
         };
         map.iter()
             .map(|(name, value)| {
-                (name, self.schema(Place::new(at, keyword, Step::Name(name)), value))
+                (
+                    name,
+                    self.schema(SchemaLocation::new(id, keyword, PointerStep::Name(name)), value),
+                )
             })
             .collect()
     }
 
     /// The schemas of an array; empty for any other value.
-    fn array(&mut self, at: PartId, keyword: &'static str, value: &'s Value) -> Vec<PartId> {
+    fn schema_array(
+        &mut self,
+        id: SubschemaId,
+        keyword: &'static str,
+        value: &'s Value,
+    ) -> Vec<SubschemaId> {
         let Some(schemas) = value.as_array().filter(|schemas| !schemas.is_empty()) else {
-            self.fault(at, keyword, "an array of at least one schema", value);
+            self.add_violation(id, keyword, "an array of at least one schema", value);
             return Vec::new();
         };
-        let places = schemas.iter().enumerate();
-        places
-            .map(|(index, each)| self.schema(Place::new(at, keyword, Step::Index(index)), each))
+        let items = schemas.iter().enumerate();
+        items
+            .map(|(index, each)| {
+                self.schema(SchemaLocation::new(id, keyword, PointerStep::Index(index)), each)
+            })
             .collect()
     }
 
-    fn schema(&mut self, place: Place<'s>, value: &'s Value) -> PartId {
-        let at = self.parts.list.len();
-        self.parts.list.push(Part { place: Some(place), ..Part::default() });
-        self.parts.children.insert(place, at);
+    fn schema(&mut self, location: SchemaLocation<'s>, value: &'s Value) -> SubschemaId {
+        let id = self.subschemas.list.len();
+        self.subschemas.list.push(Subschema { location: Some(location), ..Subschema::default() });
+        self.subschemas.children.insert(location, id);
         match value {
-            Value::Object(source) => self.read(at, source),
-            Value::Bool(accepts) => self.parts.list[at].never = !accepts,
-            _ => self.fault(at, place.keyword, "a schema: an object, true or false", value),
+            Value::Object(source) => self.read(id, source),
+            Value::Bool(accepts) => self.subschemas.list[id].rejects_all = !accepts,
+            _ => self.add_violation(
+                id,
+                location.keyword,
+                "a schema: an object, true or false",
+                value,
+            ),
         }
-        at
+        id
     }
 
-    fn name(&mut self, name: &'s str) -> Arc<str> {
-        self.names.entry(name).or_insert_with(|| name.into()).clone()
+    fn intern_name(&mut self, name: &'s str) -> Arc<str> {
+        self.interned_names.entry(name).or_insert_with(|| name.into()).clone()
     }
 
-    fn fault(&mut self, at: PartId, rule: &str, expected: &str, found: &Value) {
-        self.faults.add(Pointer(&self.parts.list, at), rule, expected, Found(found));
+    fn add_violation(&mut self, id: SubschemaId, rule: &str, expected: &str, found: &Value) {
+        self.violations.add(
+            JsonPointer(&self.subschemas.list, id),
+            rule,
+            expected,
+            DisplayValue(found),
+        );
     }
 }
 
 /// The types that a valid `type` admits.
-fn kinds_of_type(value: &Value) -> Option<Kinds> {
+fn parse_type(value: &Value) -> Option<TypeSet> {
     match value {
-        Value::String(word) => Kinds::of_type(word),
+        Value::String(word) => TypeSet::from_type_name(word),
         Value::Array(words) if !words.is_empty() => {
             let mut seen: Vec<&str> = Vec::with_capacity(words.len().min(7));
-            let mut kinds = Kinds::NONE;
+            let mut types = TypeSet::NONE;
             for word in words {
                 let word = word.as_str()?;
                 if seen.contains(&word) {
                     return None;
                 }
-                kinds = kinds.or(Kinds::of_type(word)?);
+                types = types.or(TypeSet::from_type_name(word)?);
                 seen.push(word);
             }
-            Some(kinds)
+            Some(types)
         }
         _ => None,
     }

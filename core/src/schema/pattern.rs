@@ -19,18 +19,21 @@ use crate::limits::{
 
 /// A compiled pattern.
 #[derive(Debug)]
-pub(crate) struct Pattern {
+pub(crate) struct RegexPattern {
     text: String,
     regex: Regex,
     /// Look-aheads at the beginning, and whether each must match.
-    ahead: Vec<(bool, Regex)>,
+    look_aheads: Vec<(bool, Regex)>,
 }
 
-impl Pattern {
+impl RegexPattern {
     /// Whether the pattern is found anywhere in `text`.
     pub(crate) fn is_found_in(&self, text: &str) -> bool {
         self.regex.is_match(text)
-            && self.ahead.iter().all(|(wanted, ahead)| ahead.is_match(text) == *wanted)
+            && self
+                .look_aheads
+                .iter()
+                .all(|(must_match, ahead)| ahead.is_match(text) == *must_match)
     }
 
     /// The text of the pattern.
@@ -40,76 +43,77 @@ impl Pattern {
 }
 
 /// Compiles the patterns of one schema. Equal patterns are compiled once, and all share one budget.
-pub(crate) struct Patterns<'s> {
-    known: HashMap<&'s str, Result<Arc<Pattern>, String>>,
-    budget: usize,
+pub(crate) struct PatternCompiler<'s> {
+    cache: HashMap<&'s str, Result<Arc<RegexPattern>, String>>,
+    budget_bytes: usize,
     bytes_left: usize,
     /// `schema` or `filter`, for error messages.
-    owner: &'static str,
+    context: &'static str,
 }
 
-impl<'s> Patterns<'s> {
+impl<'s> PatternCompiler<'s> {
     pub(super) fn new() -> Self {
-        Self::of("schema", SCHEMA_PATTERN_PROGRAM_BYTES_MAX)
+        Self::with_budget("schema", SCHEMA_PATTERN_PROGRAM_BYTES_MAX)
     }
 
     /// For the patterns of one filter.
-    pub(crate) fn of_filter() -> Self {
-        Self::of("filter", FILTER_PATTERN_PROGRAM_BYTES_MAX)
+    pub(crate) fn for_filter() -> Self {
+        Self::with_budget("filter", FILTER_PATTERN_PROGRAM_BYTES_MAX)
     }
 
-    fn of(owner: &'static str, budget: usize) -> Self {
-        Patterns { known: HashMap::new(), budget, bytes_left: budget, owner }
+    fn with_budget(context: &'static str, budget_bytes: usize) -> Self {
+        PatternCompiler { cache: HashMap::new(), budget_bytes, bytes_left: budget_bytes, context }
     }
 
     /// Returns the compiled pattern, or one line that describes the fault in `text`.
-    pub(super) fn get(&mut self, text: &'s str) -> Result<Arc<Pattern>, String> {
-        if let Some(known) = self.known.get(text) {
-            return known.clone();
+    pub(super) fn get_or_compile(&mut self, text: &'s str) -> Result<Arc<RegexPattern>, String> {
+        if let Some(cached) = self.cache.get(text) {
+            return cached.clone();
         }
-        let made = self.compile(text);
-        self.known.insert(text, made.clone());
-        made
+        let compiled = self.compile(text);
+        self.cache.insert(text, compiled.clone());
+        compiled
     }
 
-    /// Like [`Patterns::get`], without keeping the result.
-    pub(crate) fn compile(&mut self, text: &str) -> Result<Arc<Pattern>, String> {
+    /// Like [`PatternCompiler::get_or_compile`], without keeping the result.
+    pub(crate) fn compile(&mut self, text: &str) -> Result<Arc<RegexPattern>, String> {
         if text.len() > SCHEMA_PATTERN_BYTES_MAX {
             return Err(format!("{} bytes, the limit is {SCHEMA_PATTERN_BYTES_MAX}", text.len()));
         }
-        let (ahead, rest) = split_ahead(text).unwrap_or_else(|| (Vec::new(), text.to_owned()));
-        let regex = self.program(&rest)?;
-        let programs = ahead
-            .into_iter()
-            .map(|(wanted, text)| self.program(&text).map(|program| (wanted, program)));
-        let ahead = programs.collect::<Result<_, String>>()?;
-        Ok(Arc::new(Pattern { text: text.to_owned(), regex, ahead }))
+        let (look_aheads, rest) =
+            split_look_aheads(text).unwrap_or_else(|| (Vec::new(), text.to_owned()));
+        let regex = self.compile_regex(&rest)?;
+        let programs = look_aheads.into_iter().map(|(must_match, text)| {
+            self.compile_regex(&text).map(|program| (must_match, program))
+        });
+        let look_aheads = programs.collect::<Result<_, String>>()?;
+        Ok(Arc::new(RegexPattern { text: text.to_owned(), regex, look_aheads }))
     }
 
     /// The crate does not report the size of a compiled pattern, only whether it is within a limit.
     /// So this tries increasing limits. Failed attempts take time too, so they use up the budget.
-    fn program(&mut self, text: &str) -> Result<Regex, String> {
-        let translated = translate(text);
+    fn compile_regex(&mut self, text: &str) -> Result<Regex, String> {
+        let translated = translate_ecma_classes(text);
         let mut limit = SCHEMA_PATTERN_PROGRAM_BYTES_MAX / 512;
         while self.bytes_left > 0 {
             let bytes = limit.min(self.bytes_left);
-            let made = RegexBuilder::new(&translated)
+            let compiled = RegexBuilder::new(&translated)
                 .size_limit(bytes)
                 .dfa_size_limit(SCHEMA_PATTERN_CACHE_BYTES_MAX)
                 .nest_limit(SCHEMA_DEPTH_MAX as u32)
                 .build();
-            match made {
+            match compiled {
                 Err(regex::Error::CompiledTooBig(_)) if limit < self.bytes_left => limit *= 2,
                 Err(regex::Error::CompiledTooBig(_)) => self.bytes_left = 0,
                 other => {
                     self.bytes_left -= bytes;
-                    return other.map_err(|error| reason(&error.to_string()));
+                    return other.map_err(|error| error_summary(&error.to_string()));
                 }
             }
         }
-        let Patterns { budget, owner, .. } = self;
+        let PatternCompiler { budget_bytes, context, .. } = self;
         Err(format!(
-            "more than the {budget} bytes that the programs of all patterns of a {owner} may take"
+            "more than the {budget_bytes} bytes that the programs of all patterns of a {context} may take"
         ))
     }
 }
@@ -117,18 +121,18 @@ impl<'s> Patterns<'s> {
 /// Splits `^(?!a)(?=b)c` into the look-aheads `^(?:a)` (must not match) and `^(?:b)` (must match), and
 /// the rest `^c`. All of them begin at the start of the text, so they can be matched separately.
 /// Returns `None` if the pattern has another form.
-fn split_ahead(text: &str) -> Option<(Vec<(bool, String)>, String)> {
+fn split_look_aheads(text: &str) -> Option<(Vec<(bool, String)>, String)> {
     let mut rest = text.strip_prefix('^')?;
     let mut ahead = Vec::new();
     loop {
-        let wanted = match rest.get(..3) {
+        let must_match = match rest.get(..3) {
             Some("(?!") => false,
             Some("(?=") => true,
             _ => break,
         };
         let (end, _) = group_end(&rest[3..]);
         let end = 3 + end?;
-        ahead.push((wanted, format!("^(?:{})", &rest[3..end])));
+        ahead.push((must_match, format!("^(?:{})", &rest[3..end])));
         rest = &rest[end + 1..];
     }
     // The look-aheads would not apply to a second alternative on the outer level.
@@ -161,21 +165,21 @@ fn group_end(text: &str) -> (Option<usize>, bool) {
 
 /// Replaces classes that have another meaning in ECMA-262 by sets of the right characters. In a set, `.` is a plain
 /// character and stays. A boundary in a set is still refused.
-fn translate(text: &str) -> String {
+fn translate_ecma_classes(text: &str) -> String {
     let mut translated = String::with_capacity(text.len());
     let mut rest = text.chars().peekable();
     // How many sets are open. The crate allows sets in sets.
-    let mut sets = 0_usize;
+    let mut set_depth = 0_usize;
     let keeps_dots = has_dot_flag(text);
     while let Some(char) = rest.next() {
         if char != '\\' {
             match char {
-                '.' if sets == 0 && !keeps_dots => {
+                '.' if set_depth == 0 && !keeps_dots => {
                     translated.push_str(r"[^\n\r\u{2028}\u{2029}]");
                     continue;
                 }
-                '[' => sets += 1,
-                ']' => sets = sets.saturating_sub(1),
+                '[' => set_depth += 1,
+                ']' => set_depth = set_depth.saturating_sub(1),
                 _ => {}
             }
             translated.push(char);
@@ -218,8 +222,8 @@ fn has_dot_flag(text: &str) -> bool {
 }
 
 /// Extracts the last line, which describes the fault. The lines before it show the pattern with a marker.
-fn reason(drawing: &str) -> String {
-    let last = drawing.lines().next_back().unwrap_or("not a regular expression").trim();
+fn error_summary(message: &str) -> String {
+    let last = message.lines().next_back().unwrap_or("not a regular expression").trim();
     last.strip_prefix("error: ").unwrap_or(last).to_owned()
 }
 
@@ -229,7 +233,7 @@ mod tests {
     use super::*;
 
     fn matches(pattern: &str, text: &str) -> bool {
-        Patterns::new().get(pattern).unwrap().is_found_in(text)
+        PatternCompiler::new().get_or_compile(pattern).unwrap().is_found_in(text)
     }
 
     #[test]
@@ -265,7 +269,7 @@ mod tests {
             assert!(matches(pattern, yes) && !matches(pattern, no), "{pattern}");
         }
         for refused in [r"[\b]", r"a\", r"\1", "(?=a)", "(?<!a)", "[z-a]", "a**b)", "\\z{"] {
-            assert!(Patterns::new().get(refused).is_err(), "{refused}");
+            assert!(PatternCompiler::new().get_or_compile(refused).is_err(), "{refused}");
         }
     }
 
@@ -284,25 +288,29 @@ mod tests {
             assert!(matches(pattern, yes) && !matches(pattern, no), "{pattern}");
         }
         for refused in ["^(?!a)b|c", "^a(?!b)", "(?!a)b", "^(?!a", "^(?!(?!a))b"] {
-            assert!(Patterns::new().get(refused).is_err(), "{refused}");
+            assert!(PatternCompiler::new().get_or_compile(refused).is_err(), "{refused}");
         }
     }
 
     #[test]
     fn programs_share_one_budget() {
-        let share = SCHEMA_PATTERN_PROGRAM_BYTES_MAX / 512;
+        let pattern_bytes = SCHEMA_PATTERN_PROGRAM_BYTES_MAX / 512;
         let texts: Vec<String> = (0..20).map(|at| format!("^a{at}$")).collect();
-        let mut patterns = Patterns::new();
-        assert!(texts[..5].iter().all(|text| patterns.get(text).is_ok()));
-        assert_eq!(patterns.bytes_left, 507 * share, "512 small patterns fit");
+        let mut patterns = PatternCompiler::new();
+        assert!(texts[..5].iter().all(|text| patterns.get_or_compile(text).is_ok()));
+        assert_eq!(patterns.bytes_left, 507 * pattern_bytes, "512 small patterns fit");
         // Compiling all of them takes seconds.
-        patterns.bytes_left = 5 * share;
-        assert!(texts[5..10].iter().all(|text| patterns.get(text).is_ok()));
-        assert!(texts[10..].iter().all(|text| patterns.get(text).is_err()));
-        assert!(patterns.get(&texts[0]).is_ok(), "what is compiled stays");
-        assert!(Patterns::new().get(r"^\p{L}{1,255}$").is_ok());
-        let mut patterns = Patterns { bytes_left: 8 * share, ..Patterns::new() };
-        assert!(patterns.get(r"((\p{L}{99}){99}){99}").is_err());
-        assert!(patterns.get("a").unwrap_err().contains("all patterns"), "trying has its price");
+        patterns.bytes_left = 5 * pattern_bytes;
+        assert!(texts[5..10].iter().all(|text| patterns.get_or_compile(text).is_ok()));
+        assert!(texts[10..].iter().all(|text| patterns.get_or_compile(text).is_err()));
+        assert!(patterns.get_or_compile(&texts[0]).is_ok(), "what is compiled stays");
+        assert!(PatternCompiler::new().get_or_compile(r"^\p{L}{1,255}$").is_ok());
+        let mut patterns =
+            PatternCompiler { bytes_left: 8 * pattern_bytes, ..PatternCompiler::new() };
+        assert!(patterns.get_or_compile(r"((\p{L}{99}){99}){99}").is_err());
+        assert!(
+            patterns.get_or_compile("a").unwrap_err().contains("all patterns"),
+            "trying has its price"
+        );
     }
 }

@@ -4,100 +4,120 @@
 
 use std::borrow::Cow;
 
-use super::findings::{Findings, shorten};
-use super::parse::Parts;
-use super::part::{PartId, Place, Pointer, Step};
+use super::parse::Subschemas;
+use super::subschema::{JsonPointer, PointerStep, SchemaLocation, SubschemaId};
+use super::violations::{ViolationList, shorten};
 use crate::limits::{SCHEMA_DEPTH_MAX, VIOLATION_FOUND_CHARS_MAX};
 
 /// Resolves every `$ref`. Invalid ones are reported and then treated as absent.
-pub(super) fn resolve(parts: &mut Parts<'_>, faults: &mut Findings) {
-    for at in 0..parts.list.len() {
-        let Some(text) = parts.list[at].reference_text else { continue };
-        match target(parts, text) {
-            Ok(reference) => parts.list[at].reference = Some(reference),
-            Err(expected) => faults.add(Pointer(&parts.list, at), "$ref", expected, quoted(text)),
+pub(super) fn resolve(subschemas: &mut Subschemas<'_>, violations: &mut ViolationList) {
+    for id in 0..subschemas.list.len() {
+        let Some(text) = subschemas.list[id].reference_text else { continue };
+        match resolve_pointer(subschemas, text) {
+            Ok(reference) => subschemas.list[id].reference = Some(reference),
+            Err(expected) => {
+                violations.add(JsonPointer(&subschemas.list, id), "$ref", expected, quoted(text))
+            }
         }
     }
-    let mut is_first = true;
+    let mut is_first_pass = true;
     loop {
-        let walk = Walk::over(parts);
-        let wrong: Vec<PartId> = (0..parts.list.len())
-            .filter(|at| parts.list[*at].reference.is_some())
-            .filter(|at| walk.returns[*at] || walk.height[*at] > SCHEMA_DEPTH_MAX)
+        let cycles = CycleCheck::run(subschemas);
+        let invalid: Vec<SubschemaId> = (0..subschemas.list.len())
+            .filter(|id| subschemas.list[*id].reference.is_some())
+            .filter(|id| cycles.is_on_cycle[*id] || cycles.chain_length[*id] > SCHEMA_DEPTH_MAX)
             .collect();
-        if !walk.has_circle && wrong.is_empty() {
+        if !cycles.has_cycle && invalid.is_empty() {
             return;
         }
-        for at in &wrong {
-            if walk.returns[*at] {
+        for id in &invalid {
+            if cycles.is_on_cycle[*id] {
                 let expected = "a reference that does not lead back to itself";
-                report(parts, *at, expected, faults);
+                report(subschemas, *id, expected, violations);
             } else {
                 let expected = format!("at most {SCHEMA_DEPTH_MAX} references in a row");
-                report(parts, *at, &expected, faults);
+                report(subschemas, *id, &expected, violations);
             }
         }
         // The schema is already invalid. References are removed so that the next passes end and can
         // find further errors.
-        for (at, part) in parts.list.iter_mut().enumerate() {
-            if !is_first || walk.returns[at] || walk.height[at] > SCHEMA_DEPTH_MAX {
-                part.reference = None;
+        for (id, subschema) in subschemas.list.iter_mut().enumerate() {
+            if !is_first_pass
+                || cycles.is_on_cycle[id]
+                || cycles.chain_length[id] > SCHEMA_DEPTH_MAX
+            {
+                subschema.reference = None;
             }
         }
-        is_first = false;
+        is_first_pass = false;
     }
 }
 
 /// A walk along all references that stay at the same value: `$ref`, `allOf`, `anyOf`, `oneOf`,
 /// `not`.
-struct Walk {
+struct CycleCheck {
     /// The length of the longest chain that starts at each subschema.
-    height: Vec<usize>,
+    chain_length: Vec<usize>,
     /// Whether a subschema is on a cycle. If cycles share subschemas, at least one of them is found.
-    returns: Vec<bool>,
-    has_circle: bool,
+    is_on_cycle: Vec<bool>,
+    has_cycle: bool,
 }
 
-impl Walk {
-    fn over(parts: &Parts<'_>) -> Walk {
-        let count = parts.list.len();
-        let mut walk =
-            Walk { height: vec![0; count], returns: vec![false; count], has_circle: false };
+impl CycleCheck {
+    fn run(subschemas: &Subschemas<'_>) -> CycleCheck {
+        let count = subschemas.list.len();
+        let mut cycles = CycleCheck {
+            chain_length: vec![0; count],
+            is_on_cycle: vec![false; count],
+            has_cycle: false,
+        };
         // The position of each subschema on the current path, and whether it is finished.
-        let mut place = vec![usize::MAX; count];
+        let mut stack_index = vec![usize::MAX; count];
         let mut done = vec![false; count];
         for start in 0..count {
             if done[start] {
                 continue;
             }
-            let mut way = vec![(start, parts.list[start].in_place().collect::<Vec<PartId>>())];
-            place[start] = 0;
-            while let Some((at, open)) = way.last_mut() {
-                let at = *at;
-                let Some(next) = open.pop() else {
-                    let below = parts.list[at].in_place().map(|next| walk.height[next] + 1);
-                    walk.height[at] = below.max().unwrap_or(0);
-                    place[at] = usize::MAX;
-                    done[at] = true;
-                    way.pop();
+            let mut stack = vec![(
+                start,
+                subschemas.list[start].in_place_applicators().collect::<Vec<SubschemaId>>(),
+            )];
+            stack_index[start] = 0;
+            while let Some((id, unvisited)) = stack.last_mut() {
+                let id = *id;
+                let Some(next) = unvisited.pop() else {
+                    let chain_lengths = subschemas.list[id]
+                        .in_place_applicators()
+                        .map(|next| cycles.chain_length[next] + 1);
+                    cycles.chain_length[id] = chain_lengths.max().unwrap_or(0);
+                    stack_index[id] = usize::MAX;
+                    done[id] = true;
+                    stack.pop();
                     continue;
                 };
-                if place[next] != usize::MAX {
-                    walk.has_circle = true;
-                    way[place[next]..].iter().for_each(|(on, _)| walk.returns[*on] = true);
+                if stack_index[next] != usize::MAX {
+                    cycles.has_cycle = true;
+                    stack[stack_index[next]..]
+                        .iter()
+                        .for_each(|(member, _)| cycles.is_on_cycle[*member] = true);
                 } else if !done[next] {
-                    place[next] = way.len();
-                    way.push((next, parts.list[next].in_place().collect()));
+                    stack_index[next] = stack.len();
+                    stack.push((next, subschemas.list[next].in_place_applicators().collect()));
                 }
             }
         }
-        walk
+        cycles
     }
 }
 
-fn report(parts: &Parts<'_>, at: PartId, expected: &str, faults: &mut Findings) {
-    let text = parts.list[at].reference_text.unwrap_or_default();
-    faults.add(Pointer(&parts.list, at), "$ref", expected, quoted(text));
+fn report(
+    subschemas: &Subschemas<'_>,
+    id: SubschemaId,
+    expected: &str,
+    violations: &mut ViolationList,
+) {
+    let text = subschemas.list[id].reference_text.unwrap_or_default();
+    violations.add(JsonPointer(&subschemas.list, id), "$ref", expected, quoted(text));
 }
 
 fn quoted(text: &str) -> String {
@@ -105,40 +125,45 @@ fn quoted(text: &str) -> String {
 }
 
 /// The subschema to which a reference refers, or a description of the expected text.
-fn target(parts: &Parts<'_>, text: &str) -> Result<PartId, &'static str> {
-    const LOCAL: &str = "a reference into this schema: # or #/ and a JSON pointer";
-    const SYNTAX: &str = "a JSON pointer: ~ only in ~0 and ~1, % only before two hex digits of \
+fn resolve_pointer(subschemas: &Subschemas<'_>, text: &str) -> Result<SubschemaId, &'static str> {
+    const EXPECTED_LOCAL: &str = "a reference into this schema: # or #/ and a JSON pointer";
+    const EXPECTED_SYNTAX: &str = "a JSON pointer: ~ only in ~0 and ~1, % only before two hex digits of \
                           UTF-8";
-    const PLACE: &str = "the location of a schema: $defs, definitions, properties or patternProperties \
+    const EXPECTED_LOCATION: &str = "the location of a schema: $defs, definitions, properties or patternProperties \
                          and a name; allOf, anyOf, oneOf or prefixItems and an index; items, \
                          additionalProperties, propertyNames or not";
-    let fragment = text.strip_prefix('#').ok_or(LOCAL)?;
-    let pointer = percent_decoded(fragment).ok_or(SYNTAX)?;
+    let fragment = text.strip_prefix('#').ok_or(EXPECTED_LOCAL)?;
+    let pointer = percent_decoded(fragment).ok_or(EXPECTED_SYNTAX)?;
     if pointer.is_empty() {
         return Ok(0);
     }
-    let mut tokens = pointer.strip_prefix('/').ok_or(LOCAL)?.split('/');
-    let mut at = 0;
+    let mut tokens = pointer.strip_prefix('/').ok_or(EXPECTED_LOCAL)?.split('/');
+    let mut id = 0;
     while let Some(keyword) = tokens.next() {
-        let keyword = unescaped(keyword).ok_or(SYNTAX)?;
+        let keyword = unescaped(keyword).ok_or(EXPECTED_SYNTAX)?;
         let find = |words: &[&'static str]| words.iter().find(|word| **word == keyword).copied();
         if let Some(keyword) = find(&["items", "additionalProperties", "propertyNames", "not"]) {
-            at = *parts.children.get(&Place::new(at, keyword, Step::Only)).ok_or(PLACE)?;
+            id = *subschemas
+                .children
+                .get(&SchemaLocation::new(id, keyword, PointerStep::Single))
+                .ok_or(EXPECTED_LOCATION)?;
             continue;
         }
         let map = find(&["$defs", "definitions", "properties", "patternProperties"]);
         let array = find(&["allOf", "anyOf", "oneOf", "prefixItems"]);
-        let name = unescaped(tokens.next().ok_or(PLACE)?).ok_or(SYNTAX)?;
-        let place = match (map, array) {
-            (Some(map), _) => Place::new(at, map, Step::Name(name.as_ref())),
-            (_, Some(array)) => {
-                Place::new(at, array, Step::Index(name.parse().map_err(|_| PLACE)?))
-            }
-            (None, None) => return Err(PLACE),
+        let name = unescaped(tokens.next().ok_or(EXPECTED_LOCATION)?).ok_or(EXPECTED_SYNTAX)?;
+        let location = match (map, array) {
+            (Some(map), _) => SchemaLocation::new(id, map, PointerStep::Name(name.as_ref())),
+            (_, Some(array)) => SchemaLocation::new(
+                id,
+                array,
+                PointerStep::Index(name.parse().map_err(|_| EXPECTED_LOCATION)?),
+            ),
+            (None, None) => return Err(EXPECTED_LOCATION),
         };
-        at = *parts.children.get(&place).ok_or(PLACE)?;
+        id = *subschemas.children.get(&location).ok_or(EXPECTED_LOCATION)?;
     }
-    Ok(at)
+    Ok(id)
 }
 
 fn percent_decoded(text: &str) -> Option<Cow<'_, str>> {

@@ -1,17 +1,17 @@
 //! Recognizes a misspelt name of a field, for the suggestions in errors and warnings.
 
 /// Shorter names often differ in one letter, as `date` and `data` do.
-const SLIP_CHARS_MIN: usize = 5;
+const TYPO_CHARS_MIN: usize = 5;
 
 /// Whether two names differ only in case and separators, and in one letter or the order of two. A digit makes
 /// another name.
-pub fn is_near(a: &str, b: &str) -> bool {
+pub fn is_similar_name(a: &str, b: &str) -> bool {
     let is_kept = |it: &char| it.is_alphanumeric() || *it == '.';
     let [a, b] = [a, b].map(|it| Vec::from_iter(it.to_lowercase().chars().filter(is_kept)));
     let start = a.iter().zip(&b).take_while(|(a, b)| a == b).count();
     let ends = a[start..].iter().rev().zip(b[start..].iter().rev());
     let end = ends.take_while(|(a, b)| a == b).count();
-    let is_long = a.len().max(b.len()) >= SLIP_CHARS_MIN;
+    let is_long = a.len().max(b.len()) >= TYPO_CHARS_MIN;
     match (&a[start..a.len() - end], &b[start..b.len() - end]) {
         ([], []) => true,
         (a, b) if !is_long || a.iter().chain(b).any(|it| it.is_numeric()) => false,

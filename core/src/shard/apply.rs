@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use crate::collection::descriptor::SchemaVersion;
-use crate::collection::{CollectionId, Descriptor, Status};
+use crate::collection::{CollectionId, CollectionStatus, Descriptor};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
@@ -16,24 +16,24 @@ use crate::host::sync::atomic::Ordering;
 use crate::proof::{LeafKind, Positions};
 use crate::schema::Schema;
 use crate::shard::Shard;
-use crate::shard::commit::checkpoints::apply_signed;
-use crate::shard::commit::stage::Staged;
+use crate::shard::commit::signing_entry::apply_signing_entry;
+use crate::shard::commit::stage::StagedEntry;
 use crate::shard::commit::state::CommitState;
-use crate::shard::derived::KINDS;
-use crate::shard::entry::requests::Mark;
-use crate::shard::entry::{Batch, Entry, Part, Seal, unknown};
-use crate::shard::index::{Index, IndexSink, enter_recovered};
+use crate::shard::derived::DERIVED_KINDS;
+use crate::shard::entry::idempotency::IdempotencyKey;
+use crate::shard::entry::{BatchPart, BlockSeal, LogEntry, WriteBatch, unknown};
 use crate::shard::open_collection::{CompiledSchema, OpenCollection, SealJob};
-use crate::shard::pending::PendingPart;
-use crate::shard::state::directory::Listing;
-use crate::shard::state::{ShardState, View};
+use crate::shard::pending_records::PendingPart;
+use crate::shard::secondary_index::{IndexSink, SecondaryIndex, index_recovered_record};
+use crate::shard::state::directory::DirectoryRecord;
+use crate::shard::state::{CollectionView, ShardState};
 
 impl Shard {
     /// Applies a logged group and publishes the result as one snapshot.
     pub(in crate::shard) fn apply_group(
         &self,
         commit_state: &mut CommitState,
-        entries: Vec<Staged>,
+        entries: Vec<StagedEntry>,
     ) -> Result<()> {
         match entries.is_empty() {
             true => Ok(()),
@@ -47,17 +47,22 @@ impl Shard {
     pub fn replay(
         &self,
         index: u64,
-        entry: Entry,
-        request: Option<Mark>,
-        log_end: crate::wal::Position,
+        entry: LogEntry,
+        request: Option<IdempotencyKey>,
+        log_end: crate::wal::WalPosition,
     ) -> Result<()> {
         let mut commit_state = self.committer.lock_state();
         assert!(commit_state.log().is_none(), "the log is opened after its replay");
         debug_assert_eq!(index, commit_state.state.applied + 1, "recovery refuses gaps");
-        commit_state.note_generation(log_end.generation, index);
+        commit_state.track_segment(log_end.generation, index);
         let mut state = ShardState::clone(&commit_state.state);
         state.applied = index;
-        self.apply_all(&mut commit_state, state, vec![Staged::of(entry, request, log_end)], false)
+        self.apply_all(
+            &mut commit_state,
+            state,
+            vec![StagedEntry::from_entry(entry, request, log_end)],
+            false,
+        )
     }
 
     /// Applies `entries` to `state` and publishes the result. If `advances_index`, each entry has its own log index,
@@ -66,37 +71,39 @@ impl Shard {
         &self,
         commit_state: &mut CommitState,
         mut state: ShardState,
-        entries: Vec<Staged>,
-        counted: bool,
+        entries: Vec<StagedEntry>,
+        advances_index: bool,
     ) -> Result<()> {
-        let mut ended = Vec::new();
+        let mut finished_txns = Vec::new();
         for entry in entries {
-            state.applied += u64::from(counted);
+            state.applied += u64::from(advances_index);
             if let Some(time_us) = entry.time_us() {
                 state.last_time_us = state.last_time_us.max(time_us);
             }
             match entry {
-                Staged::Batch { batch, request } => self.apply_batch(&mut state, batch, request)?,
-                Staged::Seals { seals, log_end } => {
+                StagedEntry::Batch { batch, request } => {
+                    self.apply_batch(&mut state, batch, request)?
+                }
+                StagedEntry::Seals { seals, log_end } => {
                     for seal in seals {
                         self.apply_seal(&mut state, seal, log_end)?;
                     }
                 }
-                Staged::TwoPhase { step, holder } => {
-                    ended.extend(self.participant().apply_step(&mut state, step, holder)?);
+                StagedEntry::TwoPhase { step, holder } => {
+                    finished_txns.extend(self.participant().apply_step(&mut state, step, holder)?);
                 }
-                Staged::Answers(answers) => state.requests.merge(&answers),
-                Staged::Signed(all) => {
-                    apply_signed(&mut state, &all, self.opening.is_running())?;
+                StagedEntry::RequestResults(results) => state.request_results.merge(&results),
+                StagedEntry::Checkpoints(checkpoints) => {
+                    apply_signing_entry(&mut state, &checkpoints, self.recovery.is_running())?;
                 }
             }
         }
         #[cfg(test)]
-        if let Some(act) = self.committer.before_publish.lock().take() {
-            act();
+        if let Some(hook) = self.committer.before_publish.lock().take() {
+            hook();
         }
         self.publish(commit_state, state);
-        self.participant().let_go(&ended);
+        self.participant().release_locks(&finished_txns);
         Ok(())
     }
 
@@ -105,8 +112,8 @@ impl Shard {
         debug_assert!(state.last_time_us >= commit_state.state.last_time_us);
         commit_state.state = Arc::new(state);
         self.state.store(commit_state.state.clone());
-        self.env.published.notify();
-        self.env.note_published();
+        self.env.publish_signal.notify();
+        self.env.on_published();
     }
 
     /// Replaces the memtables of `ids` by empty ones if no records were added since the last block. Otherwise the next
@@ -119,10 +126,10 @@ impl Shard {
         for id in ids {
             let Some(view) = commit_state.state.collections.get(id) else { continue };
             let progress = *view.collection.progress.lock();
-            let at_a_block = progress.next_seq == progress.unsealed_first;
-            if at_a_block && view.collection.rotate(progress.next_seq) {
-                self.tables.queue_flush(*id);
-                self.env.work.notify();
+            let at_block_boundary = progress.next_seq == progress.first_unsealed_seq;
+            if at_block_boundary && view.collection.rotate_memtables(progress.next_seq) {
+                self.table_workers.queue_flush(*id);
+                self.env.work_signal.notify();
             }
         }
         Ok(())
@@ -131,20 +138,20 @@ impl Shard {
     pub(in crate::shard) fn apply_batch(
         &self,
         state: &mut ShardState,
-        batch: Batch,
-        request: Option<Mark>,
+        batch: WriteBatch,
+        request: Option<IdempotencyKey>,
     ) -> Result<()> {
         if let Some(request) = request {
-            state.requests.note(&request, &batch);
+            state.request_results.record(&request, &batch);
         }
-        let Batch { time_us, txn, parts, payload } = batch;
+        let WriteBatch { time_us, txn, parts, payload } = batch;
         for part in parts {
-            let system = part.collection == state.system;
+            let is_system = part.collection == state.system_id;
             let applied = self.apply_part(state, time_us, txn, part, &payload)?;
             if bug!("publish_halves") {
                 self.state.store(Arc::new(state.clone()));
             }
-            if let Some(part) = applied.filter(|_| system) {
+            if let Some(part) = applied.filter(|_| is_system) {
                 self.apply_descriptors(state, &part)?;
             }
         }
@@ -157,7 +164,7 @@ impl Shard {
         state: &mut ShardState,
         time_us: i64,
         txn: Option<[u8; 16]>,
-        mut part: Part,
+        mut part: BatchPart,
         payload: &bytes::Bytes,
     ) -> Result<Option<Arc<PendingPart>>> {
         let id = part.collection;
@@ -168,7 +175,7 @@ impl Shard {
         if part.first_seq != progress.next_seq {
             return match part.first_seq + count <= progress.next_seq {
                 true => Ok(None),
-                false => Err(hole(id, part.first_seq, progress.next_seq)),
+                false => Err(gap_error(id, part.first_seq, progress.next_seq)),
             };
         }
         let tables = collection.tables.load();
@@ -206,20 +213,20 @@ impl Shard {
             index_part(&indexes, &mut part, payload)?;
         }
         // Keep the records in memory until their block is in the ledger.
-        if progress.next_seq == progress.unsealed_first {
+        if progress.next_seq == progress.first_unsealed_seq {
             progress.unsealed_since_us = now_us;
-            self.sealer.note_pending(&self.env, state, id, now_us);
+            self.sealer.schedule_seal(&self.env, state, id, now_us);
         }
         progress.next_seq += count;
         let pending =
-            PendingPart { index: state.applied, time_us, txn, payload: payload.clone(), part };
+            PendingPart { log_index: state.applied, time_us, txn, payload: payload.clone(), part };
         progress.unsealed_bytes += pending.bytes();
-        self.env.pending.add(pending.bytes());
+        self.env.pending_memory.add(pending.bytes());
         if collection.memtable_since_us.load(Ordering::Relaxed) == 0 {
             collection.memtable_since_us.store(now_us.max(1), Ordering::Relaxed);
         }
-        let of_indexes: u64 = indexes.iter().map(|index| index.memtable_bytes()).sum();
-        collection.count_memtable(&self.env, memtable.bytes() + of_indexes);
+        let index_bytes: u64 = indexes.iter().map(|index| index.memtable_bytes()).sum();
+        collection.charge_memtable(&self.env, memtable.bytes() + index_bytes);
         let pending = collection.pending.push(pending);
         // Extend the view that readers get with the next snapshot.
         let view = state.collections.get_mut(&id).expect("looked up above");
@@ -237,16 +244,16 @@ impl Shard {
     fn apply_erasures(
         &self,
         collection: &OpenCollection,
-        part: &Part,
+        part: &BatchPart,
         payload: &bytes::Bytes,
     ) -> Result<()> {
         for (slot, seq) in part.slots.iter().zip(part.first_seq..) {
             match (slot.kind, slot.prev_seq(payload)) {
                 (LeafKind::Erasure, _) => {
-                    collection.erase(seq, slot.body_bytes(payload))?;
-                    self.removals.note(&self.env, collection.id);
+                    collection.apply_erasure(seq, slot.body_bytes(payload))?;
+                    self.removals.schedule(&self.env, collection.id);
                 }
-                (LeafKind::Record, Some(prev_seq)) => collection.note_revision(prev_seq),
+                (LeafKind::Record, Some(prev_seq)) => collection.track_revision(prev_seq),
                 _ => {}
             }
         }
@@ -256,45 +263,45 @@ impl Shard {
     fn apply_seal(
         &self,
         state: &mut ShardState,
-        seal: Seal,
-        log_end: crate::wal::Position,
+        seal: BlockSeal,
+        log_end: crate::wal::WalPosition,
     ) -> Result<()> {
         let view =
             state.collections.get_mut(&seal.collection).ok_or_else(|| unknown(seal.collection))?;
         let collection = view.collection.clone();
         let mut progress = collection.progress.lock();
-        if seal.first_seq < progress.unsealed_first {
+        if seal.first_seq < progress.first_unsealed_seq {
             return Ok(());
         }
-        if seal.first_seq != progress.unsealed_first
+        if seal.first_seq != progress.first_unsealed_seq
             || seal.first_seq + seal.count != progress.next_seq
         {
-            return Err(hole(seal.collection, seal.first_seq, progress.unsealed_first));
+            return Err(gap_error(seal.collection, seal.first_seq, progress.first_unsealed_seq));
         }
-        let mut sealing = collection.sealing.lock();
+        let mut seal_queue = collection.seal_queue.lock();
         let follows = |last: &SealJob| last.first_seq + last.count + 1 == seal.first_seq;
-        debug_assert!(sealing.back().is_none_or(follows), "only a header is between two blocks");
-        sealing.push_back(SealJob {
+        debug_assert!(seal_queue.back().is_none_or(follows), "only a header is between two blocks");
+        seal_queue.push_back(SealJob {
             first_seq: seal.first_seq,
             count: seal.count,
             timestamp_us: seal.timestamp_us,
-            head: seal.head,
+            recent_header: seal.recent_header,
             log_end,
         });
-        drop(sealing);
+        drop(seal_queue);
         progress.next_seq += 1;
-        progress.unsealed_first = progress.next_seq;
+        progress.first_unsealed_seq = progress.next_seq;
         progress.unsealed_bytes = 0;
         view.end_seq = progress.next_seq;
-        self.sealer.note_sealed(collection.id);
+        self.sealer.queue_block(collection.id);
         // Memtables change only at block boundaries, so a table never refers to a record that is in no block.
         if (collection.memtable_is_full(&self.env, &view.descriptor.settings)
-            || collection.rotate_wanted.load(Ordering::Relaxed))
-            && collection.rotate(progress.next_seq)
+            || collection.rotation_requested.load(Ordering::Relaxed))
+            && collection.rotate_memtables(progress.next_seq)
         {
-            self.tables.queue_flush(collection.id);
+            self.table_workers.queue_flush(collection.id);
         }
-        self.env.work.notify();
+        self.env.work_signal.notify();
         Ok(())
     }
 
@@ -308,9 +315,11 @@ impl Shard {
                 Some(key) if Descriptor::is_key(key) => {
                     self.apply_descriptor(state, Descriptor::from_document(&body()?)?)?;
                 }
-                Some(key) if Listing::is_key(key) => state.apply_listing(seq, key, &body()?)?,
-                Some(key) if self.env.levels.is_key(key) => {
-                    self.env.levels.apply(&body()?, self.env.read_only)?
+                Some(key) if DirectoryRecord::is_key(key) => {
+                    state.apply_directory_record(seq, key, &body()?)?
+                }
+                Some(key) if self.env.feature_levels.is_key(key) => {
+                    self.env.feature_levels.apply(&body()?, self.env.read_only)?
                 }
                 _ => {}
             }
@@ -327,27 +336,33 @@ impl Shard {
     ) -> Result<()> {
         let id = descriptor.id;
         let status = descriptor.status;
-        if let Some(light) = state.light.as_mut().filter(|_| id != state.system) {
-            Arc::make_mut(light).note(descriptor);
+        if let Some(light) = state.light_catalog.as_mut().filter(|_| id != state.system_id) {
+            Arc::make_mut(light).update(descriptor);
             return Ok(());
         }
-        self.departed.note(id, (status == Status::Moved).then_some(state.applied));
-        if status == Status::Moved
+        self.moved_collections
+            .set_moved_at(id, (status == CollectionStatus::Moved).then_some(state.applied));
+        if status == CollectionStatus::Moved
             && state.collections.get(&id).is_none()
-            && !self.opening.expects(id)
+            && !self.recovery.expects(id)
         {
             return Ok(());
         }
         // Update the background jobs that depend on the status.
         let descriptor = Arc::new(descriptor);
-        let before = state.collections.get(&id).map(|view| view.descriptor.status);
-        self.purges.note_dropped(before == Some(Status::Dropped), status == Status::Dropped);
-        if status == Status::Purged && before.is_some_and(|before| before != Status::Purged) {
-            self.purges.note_agreed(self, id);
+        let old_status = state.collections.get(&id).map(|view| view.descriptor.status);
+        self.purger.update_dropped_count(
+            old_status == Some(CollectionStatus::Dropped),
+            status == CollectionStatus::Dropped,
+        );
+        if status == CollectionStatus::Purged
+            && old_status.is_some_and(|old_status| old_status != CollectionStatus::Purged)
+        {
+            self.purger.queue_replicated(self, id);
         }
         let expires = Descriptor::awaits_expiry;
         let had_expiring = state.collections.get(&id).is_some_and(|view| expires(&view.descriptor));
-        self.expiring.note(had_expiring, expires(&descriptor));
+        self.expiry.update_count(had_expiring, expires(&descriptor));
         // Update an open collection, or open a new one.
         let old = state.collections.get(&id).map(|view| view.descriptor.clone());
         match state.collections.get_mut(&id) {
@@ -362,35 +377,35 @@ impl Shard {
                 view.descriptor = descriptor.clone();
             }
             None => {
-                let (durable, signed) = self.opening.take(id);
-                let position = self.opening.end_of_ledger(&self.env, id, &descriptor, durable)?;
+                let (durable, signed_head) = self.recovery.take_durable_state(id);
+                let position = self.recovery.end_of_ledger(&self.env, id, &descriptor, durable)?;
                 let collection = OpenCollection::new(&self.env, id, &descriptor.settings, position);
-                if let Some(counters) = self.sealer.statistics.of(id) {
+                if let Some(counters) = self.sealer.statistics.counters(id) {
                     collection.operations.restore(&counters);
                 }
                 apply_schema(&collection, None, &descriptor)?;
-                self.opening.load(self, &collection, &descriptor)?;
+                self.recovery.load(self, &collection, &descriptor)?;
                 debug_assert!(
-                    status.is_emptied() || collection.tables.load().memtables().len() == 1
+                    status.is_data_deleted() || collection.tables.load().memtables().len() == 1
                 );
                 apply_maps(&collection.indexes.load(), &descriptor)?;
                 if position != durable && !self.env.read_only {
-                    collection.ledger.note_unsynced(&durable)?;
-                    self.sealer.note_dirty([id]);
+                    collection.ledger.mark_unsynced(&durable)?;
+                    self.sealer.mark_dirty([id]);
                 }
                 let progress = *collection.progress.lock();
                 let erased_keys = collection.erasures.load().keys;
                 if !collection.removals.lock().is_empty() {
-                    self.removals.note(&self.env, id);
+                    self.removals.schedule(&self.env, id);
                 }
-                let view = View {
+                let view = CollectionView {
                     collection: Arc::new(collection),
                     descriptor: descriptor.clone(),
-                    signed,
+                    signed_head,
                     end_seq: progress.next_seq,
-                    is_past: false,
+                    is_historical: false,
                     shows_all_revisions: false,
-                    doubts: None,
+                    mismatches: None,
                     keys: progress.keys,
                     erased_keys,
                     records: progress.records,
@@ -401,21 +416,24 @@ impl Shard {
         }
         if let Some(view) = state.collections.get(&id) {
             // Readers that have begun can finish while a collection leaves.
-            let has_ended = matches!(status, Status::Dropped | Status::Purged | Status::Moved);
-            view.collection.moved.store(status == Status::Moved, Ordering::Release);
-            view.collection.dropped.store(has_ended, Ordering::Release);
+            let is_gone = matches!(
+                status,
+                CollectionStatus::Dropped | CollectionStatus::Purged | CollectionStatus::Moved
+            );
+            view.collection.moved.store(status == CollectionStatus::Moved, Ordering::Release);
+            view.collection.dropped.store(is_gone, Ordering::Release);
         }
-        if status == Status::Live {
+        if status == CollectionStatus::Live {
             state.names.insert(descriptor.name.clone(), id);
         }
         if let Some(view) = state.collections.get(&id) {
-            self.tables.queue_builds(&self.env, &view.collection, &descriptor);
-            for kind in KINDS {
-                kind.note_descriptor(&self.env, &view.collection, old.as_deref(), &descriptor);
+            self.table_workers.queue_builds(&self.env, &view.collection, &descriptor);
+            for kind in DERIVED_KINDS {
+                kind.on_descriptor(&self.env, &view.collection, old.as_deref(), &descriptor);
             }
         }
         // This also wakes the thread that deletes a collection that has moved.
-        self.rendering.note_stale(&self.env, id);
+        self.toml_renderer.mark_stale(&self.env, id);
         Ok(())
     }
 
@@ -424,15 +442,15 @@ impl Shard {
     fn apply_indexes(&self, collection: &OpenCollection, descriptor: &Descriptor) -> Result<()> {
         let running = collection.indexes.load_full();
         let mut next = Vec::new();
-        for wanted in descriptor.indexes.iter().filter(|index| index.is_live()) {
-            next.push(match running.iter().find(|index| index.id == wanted.id) {
+        for declared in descriptor.indexes.iter().filter(|index| index.is_live()) {
+            next.push(match running.iter().find(|index| index.id == declared.id) {
                 Some(index) => index.clone(),
-                None => self.opening.bring_up_index(&self.env, collection, wanted)?,
+                None => self.recovery.open_index(&self.env, collection, declared)?,
             });
         }
         for index in running.iter() {
             if !next.iter().any(|kept| kept.id == index.id) {
-                self.tables.forget(collection.id, index.clone());
+                self.table_workers.add_dropped_index(collection.id, index.clone());
             }
         }
         // This precedes the store of the new list, by which writers detect the change.
@@ -445,17 +463,17 @@ impl Shard {
 /// Hides the records of a part that arrive from another group without their documents. Their block then gets only
 /// their commitments. The leaves that have erased them arrive later.
 #[cold]
-fn hide_erased(collection: &OpenCollection, part: &Part) {
+fn hide_erased(collection: &OpenCollection, part: &BatchPart) {
     let erased = part.slots.iter().zip(part.first_seq..).filter(|(slot, _)| slot.is_erased());
     collection.ledger.hide(&Positions::from_runs(erased.map(|(_, seq)| (seq, seq))));
 }
 
 /// Gives the provable ones of `indexes` their maps, and lets those of a follower accept every value.
-fn apply_maps(indexes: &[Arc<Index>], descriptor: &Descriptor) -> Result<()> {
-    for wanted in &descriptor.indexes {
-        if let Some(index) = indexes.iter().find(|index| index.id == wanted.id) {
-            index.map.store(wanted.definition()?.map(Arc::new));
-            index.accepts_all.store(descriptor.journal.is_some(), Ordering::Release);
+fn apply_maps(indexes: &[Arc<SecondaryIndex>], descriptor: &Descriptor) -> Result<()> {
+    for declared in &descriptor.indexes {
+        if let Some(index) = indexes.iter().find(|index| index.id == declared.id) {
+            index.map.store(declared.map_definition()?.map(Arc::new));
+            index.allows_overflow.store(descriptor.journal.is_some(), Ordering::Release);
         }
     }
     Ok(())
@@ -465,12 +483,12 @@ fn apply_maps(indexes: &[Arc<Index>], descriptor: &Descriptor) -> Result<()> {
 fn apply_schema(
     collection: &OpenCollection,
     before: Option<&Descriptor>,
-    now: &Descriptor,
+    descriptor: &Descriptor,
 ) -> Result<()> {
-    if before.is_some_and(|before| before.schema == now.schema) {
+    if before.is_some_and(|before| before.schema == descriptor.schema) {
         return Ok(());
     }
-    let compiled = match &now.schema {
+    let compiled = match &descriptor.schema {
         Some(SchemaVersion { version, source, .. }) => {
             let schema = Schema::compile_stored(source)?;
             Some(Arc::new(CompiledSchema { version: *version, schema }))
@@ -484,28 +502,32 @@ fn apply_schema(
 /// Adds the records of a part to the memtables of the indexes. It uses the index keys computed when the write was
 /// evaluated. For a part read from the log, it computes them again. Records older than an index are skipped, because
 /// the index builder adds them.
-fn index_part(indexes: &[Arc<Index>], part: &mut Part, payload: &bytes::Bytes) -> Result<()> {
-    let into: Vec<_> = indexes.iter().map(IndexSink::active).collect();
+fn index_part(
+    indexes: &[Arc<SecondaryIndex>],
+    part: &mut BatchPart,
+    payload: &bytes::Bytes,
+) -> Result<()> {
+    let targets: Vec<_> = indexes.iter().map(IndexSink::active).collect();
     let computed = std::mem::take(&mut part.index_keys);
     let keys_of = |at: usize| computed.get(at).and_then(Option::as_ref);
     let records = part.slots.iter().zip(part.first_seq..).enumerate();
     let records =
         records.filter(|(_, (slot, _))| slot.kind == LeafKind::Record && !slot.is_erased());
     for (_, (slot, seq)) in records.clone().filter(|(at, _)| keys_of(*at).is_none()) {
-        enter_recovered(&into, seq, &slot.body_bytes(payload), slot.actor(payload))?;
+        index_recovered_record(&targets, seq, &slot.body_bytes(payload), slot.actor(payload))?;
     }
-    for IndexSink { index, memtable, first_seq } in &into {
+    for IndexSink { index, memtable, first_seq } in &targets {
         let keys = records.clone().filter(|(_, (_, seq))| seq >= first_seq);
         let keys = keys.filter_map(|(at, (_, seq))| {
             let (_, keys) = keys_of(at)?.iter().find(|(id, _)| *id == index.id)?;
             Some((keys, seq))
         });
-        Index::insert_all(memtable, part.slots.len(), keys);
+        SecondaryIndex::insert_all(memtable, part.slots.len(), keys);
     }
     Ok(())
 }
 
-fn hole(id: CollectionId, found: u64, expected: u64) -> Error {
+fn gap_error(id: CollectionId, found: u64, expected: u64) -> Error {
     Error::new(
         Code::Corrupt,
         format!("collection {id}: gap in the log: expected leaf {expected}, found {found}"),

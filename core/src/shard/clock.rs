@@ -1,46 +1,49 @@
-//! Connects a shard with its trusted time (`host/trusted.rs`). It stores a distrusted clock jump in the restart point,
+//! Connects a shard with its trusted time (`host/trusted_clock.rs`). It stores a distrusted clock jump in the restart point,
 //! and passes on the clock readings of a cluster.
 
-use crate::disk::Access;
-use crate::disk::found::found;
+use crate::disk::FileAccess;
+use crate::disk::if_exists::if_exists;
 use crate::error::{Result, Storage};
 use crate::host::bugs::bug;
 use crate::host::sync::ArcSwap;
-use crate::host::trusted::{ClockMark, TrustedTimes};
-use crate::limits::CLOCK_APART_MS_MAX;
+use crate::host::trusted_clock::{ClockRecord, TrustedTimes};
+use crate::limits::CLOCK_SKEW_MS_MAX;
 use crate::shard::Shard;
 use crate::shard::background::sealer::Sealer;
-use crate::shard::environment::Environment;
+use crate::shard::environment::ShardEnv;
 use crate::shard::state::ShardState;
 
 /// The file with the last reading of the steady clock. Only apps have it. It needs no sync, because it is only valid
 /// until the machine is started again.
 pub(crate) const CLOCK_FILE: &str = "CLOCK";
 
-impl Environment {
+impl ShardEnv {
     /// Lets commit times continue from the last opening. Returns how far they are ahead of the clock, in milliseconds.
-    pub(crate) fn continue_clock(&self) -> Result<i64> {
+    pub(crate) fn resume_clock(&self) -> Result<i64> {
         let path = self.dir.join(CLOCK_FILE);
         match self.read_file(&path)? {
-            Some(saved) => self.times.resume(&String::from_utf8_lossy(&saved)),
+            Some(saved) => self.commit_clock.resume(&String::from_utf8_lossy(&saved)),
             None => drop(self.host.vfs.create(&path, false).during("create", &path)?),
         }
         self.save_clock()?;
-        Ok(self.times.now_us().saturating_sub(self.host.clock.wall_us()) / 1_000)
+        Ok(self.commit_clock.now_us().saturating_sub(self.host.clock.wall_us()) / 1_000)
     }
 
     /// Updates [`CLOCK_FILE`], if the database has it.
     fn save_clock(&self) -> Result<()> {
         let path = self.dir.join(CLOCK_FILE);
-        let file = found(self.host.vfs.open(&path, Access::ReadWrite)).during("open", &path)?;
-        let Some((file, line)) = file.zip(self.times.saved()) else { return Ok(()) };
+        let file =
+            if_exists(self.host.vfs.open(&path, FileAccess::ReadWrite)).during("open", &path)?;
+        let Some((file, line)) = file.zip(self.commit_clock.encode_reading()) else {
+            return Ok(());
+        };
         let written = file.write_all_at(line.as_bytes(), 0);
         written.and_then(|()| file.set_len(line.len() as u64)).during("write", &path)
     }
 
     /// The mark of the clock for a restart point or a backup whose last commit has this time.
-    pub(crate) fn clock_mark(&self, last_commit_us: i64) -> Option<ClockMark> {
-        let mark = self.trusted.mark(last_commit_us, self.times.now_us());
+    pub(crate) fn clock_mark(&self, last_commit_us: i64) -> Option<ClockRecord> {
+        let mark = self.trusted_clock.record_to_store(last_commit_us, self.commit_clock.now_us());
         mark.filter(|_| !bug!("clock_doubt_forgotten"))
     }
 }
@@ -48,7 +51,7 @@ impl Environment {
 /// Compares the machine's clock with the last run and with the other nodes, and decides which times are trusted.
 pub struct ClockGuard<'a> {
     /// Has the machine's clock, the steady clock and the trusted one.
-    env: &'a Environment,
+    env: &'a ShardEnv,
     /// The published state of the shard. Only the time of its last commit is read here.
     state: &'a ArcSwap<ShardState>,
     /// Its restart point stores a distrusted clock jump.
@@ -64,20 +67,24 @@ impl Shard {
 
 impl ClockGuard<'_> {
     /// Compares the clock with the last run, and stores a distrusted jump. Must be called before the first commit.
-    pub(crate) fn check(&self) -> Result<()> {
+    pub(crate) fn check_at_open(&self) -> Result<()> {
         let stored = self.sealer.lock().clock;
-        self.env.trusted.open(stored, self.state.load().last_time_us, self.env.times.now_us());
+        self.env.trusted_clock.open(
+            stored,
+            self.state.load().last_time_us,
+            self.env.commit_clock.now_us(),
+        );
         if self.env.read_only { Ok(()) } else { self.store_mark() }
     }
 
     /// Trusts the clock of this machine again, and lets commit times follow it at once. Does nothing if the clocks of
     /// a cluster decide.
     pub(crate) fn confirm(&self) -> Result<()> {
-        if self.env.trusted.has_voters() {
+        if self.env.trusted_clock.has_voters() {
             return Ok(());
         }
-        self.env.times.restart();
-        self.env.trusted.confirm();
+        self.env.commit_clock.reset_to_wall();
+        self.env.trusted_clock.confirm();
         self.env.save_clock()?;
         self.store_mark()
     }
@@ -94,23 +101,26 @@ impl ClockGuard<'_> {
 
     /// Records the current wall times of those of the group's `voters` that have responded, including this node if it
     /// votes. If most of them agree and the local clock differs, commit times follow the majority.
-    pub fn note_clocks(&self, times_us: &[i64], voters: usize) {
-        let Some(time_us) = self.env.trusted.note_clocks(times_us, voters) else { return };
+    pub fn record_voter_clocks(&self, times_us: &[i64], voters: usize) {
+        let Some(time_us) = self.env.trusted_clock.update_voter_times(times_us, voters) else {
+            return;
+        };
         let offset_us = time_us.saturating_sub(self.env.host.clock.wall_us());
-        let is_wrong = offset_us.saturating_abs() > CLOCK_APART_MS_MAX * 1_000;
-        self.env.times.set_offset(if is_wrong { offset_us } else { 0 });
+        let is_wrong = offset_us.saturating_abs() > CLOCK_SKEW_MS_MAX * 1_000;
+        self.env.commit_clock.set_offset(if is_wrong { offset_us } else { 0 });
     }
 
     /// The times by which records may be destroyed. `None` on a replica that does not know the clocks of the others
     /// yet.
     pub fn trusted_times(&self) -> Option<TrustedTimes> {
-        self.env.trusted.times(self.env.times.now_us())
+        self.env.trusted_clock.times(self.env.commit_clock.now_us())
     }
 
     /// Returns by how many milliseconds the time of a commit made now would be ahead of the machine's clock. The value
     /// is negative if the clock has jumped forward and the database did not follow.
     pub fn times_ahead_ms(&self) -> i64 {
-        let next_us = self.env.times.now_us().max(self.state.load().last_time_us.saturating_add(1));
+        let next_us =
+            self.env.commit_clock.now_us().max(self.state.load().last_time_us.saturating_add(1));
         next_us.saturating_sub(self.env.host.clock.wall_us()) / 1_000
     }
 }

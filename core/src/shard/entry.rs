@@ -10,14 +10,14 @@
 //!   zero.
 //! - 7, signed checkpoints: see `shard/entry/signed.rs`.
 //! - 8, a batch with an erasure: the same as kind 1. Versions that do not know erasures refuse it.
-//! - 9, results of requests that move here with a collection: see `Requests` in `requests.rs`.
+//! - 9, results of requests that move here with a collection: see `RequestResults` in `idempotency.rs`.
 
 mod batch;
 mod batch_builder;
+pub mod idempotency;
 mod proposal;
 mod reader;
 mod record;
-pub mod requests;
 mod seal;
 pub mod signed;
 
@@ -26,39 +26,39 @@ use bytes::Bytes;
 use crate::collection::{CollectionId, Descriptor};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::shard::entry::requests::Requests;
-use crate::shard::entry::signed::Signed;
+use crate::shard::entry::idempotency::RequestResults;
+use crate::shard::entry::signed::TreeHead;
 use crate::shard::prepared;
-use crate::shard::prepared::Step;
+use crate::shard::prepared::TwoPhaseStep;
 
-pub use batch::{Batch, Part};
+pub use batch::{BatchPart, WriteBatch};
 pub(in crate::shard) use batch::{decode_batch, first_collection};
 pub use batch_builder::{Actor, BatchBuilder};
 pub use proposal::Proposal;
-pub(in crate::shard) use reader::{Reader, malformed};
-pub use record::{NewRecord, Slot, own_seq};
-pub use seal::{Seal, encode_seals};
+pub(in crate::shard) use reader::{EntryReader, malformed};
+pub use record::{NewRecord, RecordSlot, relative_seq};
+pub use seal::{BlockSeal, encode_seals};
 
 const TAG_BATCH: u8 = 1;
 const TAG_SEAL: u8 = 2;
 /// Kinds 3 to 6 are defined in `shard/prepared/step.rs`.
 pub(in crate::shard) const TAG_SIGNED: u8 = 7;
 const TAG_ERASING: u8 = 8;
-pub(in crate::shard) const TAG_ANSWERS: u8 = 9;
+pub(in crate::shard) const TAG_REQUEST_RESULTS: u8 = 9;
 
 /// A log entry.
 #[derive(Debug)]
-pub enum Entry {
+pub enum LogEntry {
     /// Records of one operation or transaction, in one or more collections.
-    Batch(Batch),
+    Batch(WriteBatch),
     /// Ends of blocks.
-    Seals(Vec<Seal>),
+    Seals(Vec<BlockSeal>),
     /// A step of two-phase commit.
-    TwoPhase(Step),
+    TwoPhase(TwoPhaseStep),
     /// Checkpoints that are about to be signed.
-    Signed(Vec<(CollectionId, Signed)>),
+    Checkpoints(Vec<(CollectionId, TreeHead)>),
     /// Stored results of requests that another group has executed.
-    Answers(Requests),
+    RequestResults(RequestResults),
 }
 
 /// Whether an entry orders that records are erased.
@@ -67,41 +67,44 @@ pub(in crate::shard) fn is_erasing(payload: &[u8]) -> bool {
 }
 
 /// Returns the version of the log that a reader must know to apply this entry.
-pub(in crate::shard) fn apply_version(payload: &[u8]) -> u8 {
+pub(in crate::shard) fn required_version(payload: &[u8]) -> u8 {
     if is_erasing(payload) { 2 } else { 1 }
 }
 
 /// Returns an entry with only the records, seals or checkpoints of one reserved collection. Returns `None` if it has
 /// none.
-pub(in crate::shard) fn part_of(payload: &Bytes, id: CollectionId) -> Result<Option<Bytes>> {
-    let mut reader = Reader { bytes: payload, at: 0 };
+pub(in crate::shard) fn filter_collection(
+    payload: &Bytes,
+    id: CollectionId,
+) -> Result<Option<Bytes>> {
+    let mut reader = EntryReader { bytes: payload, offset: 0 };
     Ok(match reader.get()? {
-        TAG_BATCH | TAG_ERASING => batch::only_part(payload, id)?,
+        TAG_BATCH | TAG_ERASING => batch::extract_part(payload, id)?,
         TAG_SEAL => {
             let mut seals = seal::decode_seals(&mut reader)?;
             seals.retain(|seal| seal.collection == id);
             (!seals.is_empty()).then(|| encode_seals(&seals).into())
         }
         TAG_SIGNED => {
-            let mut all = signed::decode_signed(&mut reader)?;
-            all.retain(|(collection, _)| *collection == id);
-            (!all.is_empty()).then(|| signed::encode_signed(&all).into())
+            let mut checkpoints = signed::decode_signing_entry(&mut reader)?;
+            checkpoints.retain(|(collection, _)| *collection == id);
+            (!checkpoints.is_empty()).then(|| signed::encode_signing_entry(&checkpoints).into())
         }
         // Reserved collections neither move nor take part in transactions.
-        tag if tag == TAG_ANSWERS || prepared::is_tag(tag) => None,
+        tag if tag == TAG_REQUEST_RESULTS || prepared::is_tag(tag) => None,
         tag => return Err(malformed(&format!("unknown entry kind {tag}"))),
     })
 }
 
 /// Decodes the payload of a log frame. `txn` is the transaction id in the frame.
-pub fn decode(payload: Bytes, txn: Option<[u8; 16]>) -> Result<Entry> {
-    let mut reader = Reader { bytes: &payload, at: 0 };
+pub fn decode(payload: Bytes, txn: Option<[u8; 16]>) -> Result<LogEntry> {
+    let mut reader = EntryReader { bytes: &payload, offset: 0 };
     let entry = match reader.get()? {
-        TAG_BATCH | TAG_ERASING => Entry::Batch(decode_batch(payload.clone(), txn)?),
-        TAG_SEAL => Entry::Seals(seal::decode_seals(&mut reader)?),
-        TAG_SIGNED => Entry::Signed(signed::decode_signed(&mut reader)?),
-        TAG_ANSWERS => Entry::Answers(reader.get()?),
-        tag if prepared::is_tag(tag) => Entry::TwoPhase(Step::decode(payload.clone())?),
+        TAG_BATCH | TAG_ERASING => LogEntry::Batch(decode_batch(payload.clone(), txn)?),
+        TAG_SEAL => LogEntry::Seals(seal::decode_seals(&mut reader)?),
+        TAG_SIGNED => LogEntry::Checkpoints(signed::decode_signing_entry(&mut reader)?),
+        TAG_REQUEST_RESULTS => LogEntry::RequestResults(reader.get()?),
+        tag if prepared::is_tag(tag) => LogEntry::TwoPhase(TwoPhaseStep::decode(payload.clone())?),
         tag => return Err(malformed(&format!("unknown entry kind {tag}"))),
     };
     Ok(entry)
@@ -125,7 +128,7 @@ pub(crate) fn orders_erasure(payload: &Bytes, system: CollectionId) -> Result<bo
     for slot in records.flat_map(|part| &part.slots) {
         if slot.key(payload).is_some_and(Descriptor::is_key) {
             let body = Document::from_canonical(slot.body_bytes(payload))?;
-            if Descriptor::from_document(&body)?.status.is_emptied() {
+            if Descriptor::from_document(&body)?.status.is_data_deleted() {
                 return Ok(true);
             }
         }

@@ -5,12 +5,12 @@
 //! in the ledger yet. The rest is reserved for temporary buffers. The cache also uses the memory that memtables do not
 //! need at the moment.
 
-pub mod column_queue;
-pub mod level;
-pub mod paced;
+pub mod context;
+pub mod feature_level;
+pub mod paced_queue;
 pub mod repair_scope;
-pub mod resources;
-pub mod workers;
+pub mod shared_resources;
+pub mod worker_health;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -18,25 +18,25 @@ use std::time::Duration;
 
 use crate::archive::Archive;
 use crate::collection::CollectionId;
-use crate::disk::found::read_found;
+use crate::disk::if_exists::read_if_exists;
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::Host;
 use crate::host::cancel::{Cancel, CancelFlag};
-use crate::host::keys::KeySource;
-use crate::host::steady::SteadyClock;
-use crate::host::suspension::{self, Resumable};
+use crate::host::key_generator::KeyGenerator;
+use crate::host::slewed_clock::SlewedClock;
+use crate::host::suspension::{self, ResumableCall};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::host::sync::{Condvar, Mutex};
-use crate::host::trusted::TrustedClock;
+use crate::host::trusted_clock::TrustedClock;
 use crate::lsm::{BlockCache, CompactionOptions};
-use crate::shard::environment::column_queue::ColumnWork;
-use crate::shard::environment::level::Levels;
-use crate::shard::environment::paced::PacedQueue;
+use crate::shard::environment::context::ColumnContext;
+use crate::shard::environment::feature_level::FeatureLevels;
+use crate::shard::environment::paced_queue::PacedQueue;
 use crate::shard::environment::repair_scope::RepairScope;
-use crate::shard::environment::resources::{Resources, Usage};
-use crate::shard::environment::workers::WorkerHealth;
-use crate::shard::operations::Efforts;
+use crate::shard::environment::shared_resources::{MemoryUsage, SharedResources};
+use crate::shard::environment::worker_health::WorkerHealth;
+use crate::shard::metrics::ShardMetrics;
 
 /// When an acknowledged write is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -113,15 +113,15 @@ impl Tuning {
 
 /// Resources shared by all collections of a shard.
 #[derive(Debug, blockdb_derive::ThreadSafe)]
-pub struct Environment {
+pub struct ShardEnv {
     /// File system, clock and random numbers.
     pub host: Host,
     /// Generates keys for documents that are inserted without one.
-    pub keys: KeySource,
+    pub key_source: KeyGenerator,
     /// Clock for stored times: those of commits and of administrative operations.
-    pub times: SteadyClock,
+    pub commit_clock: SlewedClock,
     /// Clock for decisions that destroy records.
-    pub trusted: TrustedClock,
+    pub trusted_clock: TrustedClock,
     /// Number of the shard. An embedded database has one shard, number 0.
     pub shard_number: u32,
     /// Number of the Raft group that replicates the shard. 0 for a single database.
@@ -137,13 +137,13 @@ pub struct Environment {
     /// Where closed segments move.
     pub archive: Arc<Archive>,
     /// The feature levels that the nodes of the cluster support.
-    pub levels: Arc<Levels>,
+    pub feature_levels: Arc<FeatureLevels>,
     /// Cache of decompressed blocks.
     pub cache: Arc<BlockCache>,
     /// The collections whose columns have to be made or deleted.
-    pub columns: Arc<ColumnWork>,
+    pub columns: Arc<ColumnContext>,
     /// The collections whose maps need a step.
-    pub maps: PacedQueue,
+    pub map_queue: PacedQueue,
     /// Sizes and limits.
     pub tuning: Tuning,
     /// When acknowledged writes are durable.
@@ -151,10 +151,10 @@ pub struct Environment {
     /// Whether the database was opened read-only.
     pub read_only: bool,
     /// Whether this is a read-only view while another process writes to the database.
-    pub beside_writer: bool,
+    pub has_external_writer: bool,
     /// Whether the files are as a complete close has left them: durable, and in agreement with each other. Otherwise a
     /// crash may have left older versions of some files.
-    pub is_untouched: bool,
+    pub was_closed_cleanly: bool,
     /// When the database was opened, in microseconds since the epoch.
     pub opened_us: i64,
     /// Whether the last writer has closed its log, but has not synced all ledgers. They are complete then, unless a
@@ -163,15 +163,15 @@ pub struct Environment {
     /// The collections whose tables and indexes are rebuilt from their ledgers while the database is opened.
     pub repair: Option<RepairScope>,
     /// The cache, memory and file handles that the shard shares with other shards; `None` if it shares nothing.
-    pub resources: Option<Arc<Resources>>,
+    pub resources: Option<Arc<SharedResources>>,
     /// Memory of applied records that are not in the ledger yet.
-    pub pending: Usage,
+    pub pending_memory: MemoryUsage,
     /// Memory of all memtables.
-    pub memtables: Usage,
+    pub memtable_memory: MemoryUsage,
     /// Whether folders of collections were created that the next restart point has to make durable.
     pub has_new_folders: AtomicBool,
     /// Whether the log holds writes that no sync covers (mode `interval`).
-    pub unsynced: AtomicBool,
+    pub has_unsynced_wal: AtomicBool,
     /// Whether each write ends its block. A program that writes once and then closes the database needs one sync less.
     pub seals_each_write: bool,
     /// Whether the files of the database are in memory.
@@ -180,7 +180,7 @@ pub struct Environment {
     /// opening.
     pub stopping: CancelFlag,
     /// Metrics of background work, and of the time callers had to wait for it.
-    pub efforts: Efforts,
+    pub metrics: ShardMetrics,
     /// State of the worker threads, for callers that wait for them.
     pub workers: WorkerHealth,
     /// Code and text of the failure that disabled all writes.
@@ -189,14 +189,14 @@ pub struct Environment {
     /// never cleared.
     poisoned: AtomicBool,
     /// Notified when background work has made progress.
-    pub progress: Signal,
+    pub progress_signal: EventCount,
     /// Wakes the background workers.
-    pub work: Arc<Signal>,
+    pub work_signal: Arc<EventCount>,
     /// Notified when a new state is published.
-    pub published: Signal,
+    pub publish_signal: EventCount,
 }
 
-impl Environment {
+impl ShardEnv {
     /// Creates the environment. All counters are zero. Without `resources`, the shard has its own.
     pub fn new(
         host: Host,
@@ -205,32 +205,38 @@ impl Environment {
         tuning: Tuning,
         durability: Durability,
         read_only: bool,
-        resources: Option<Arc<Resources>>,
+        resources: Option<Arc<SharedResources>>,
     ) -> Self {
         // Use the shared resources, or create them for this shard alone.
         let vfs = host.vfs.clone();
-        let (pool, cache, work, pending, memtables) = match &resources {
+        let (pool, cache, work_signal, pending_memory, memtable_memory) = match &resources {
             None => (
                 Arc::new(FilePool::new(vfs, tuning.file_handles_max)),
                 Arc::new(BlockCache::new(tuning.cache_bytes())),
-                Signal::default(),
-                Usage::default(),
-                Usage::default(),
+                EventCount::default(),
+                MemoryUsage::default(),
+                MemoryUsage::default(),
             ),
             Some(shared) => (
-                shared.handles.pool(vfs),
+                shared.handles.new_pool(vfs),
                 shared.cache.clone(),
-                Signal::part_of(shared.work.clone()),
+                EventCount::with_parent(shared.work_signal.clone()),
                 shared.pending(),
                 shared.memtables(),
             ),
         };
-        let work = Arc::new(work);
-        let signal = (!read_only).then(|| work.clone());
-        let env = Environment {
+        let work_signal = Arc::new(work_signal);
+        let signal = (!read_only).then(|| work_signal.clone());
+        let env = ShardEnv {
             // Maps take at most half of the time of one worker.
-            maps: PacedQueue::new(host.clock.clone(), 1, signal.clone()),
-            columns: Arc::new(ColumnWork::new(pool.clone(), cache.clone(), &host, &tuning, signal)),
+            map_queue: PacedQueue::new(host.clock.clone(), 1, signal.clone()),
+            columns: Arc::new(ColumnContext::new(
+                pool.clone(),
+                cache.clone(),
+                &host,
+                &tuning,
+                signal,
+            )),
             pool,
             archive: Arc::new(Archive::new(
                 &host,
@@ -239,13 +245,13 @@ impl Environment {
                 Default::default(),
                 None,
             )),
-            levels: Arc::default(),
+            feature_levels: Arc::default(),
             cache,
-            times: SteadyClock::new(host.clock.clone()),
-            trusted: TrustedClock::new(host.clock.clone()),
+            commit_clock: SlewedClock::new(host.clock.clone()),
+            trusted_clock: TrustedClock::new(host.clock.clone()),
             opened_us: host.clock.wall_us(),
             host,
-            keys: KeySource::default(),
+            key_source: KeyGenerator::default(),
             shard_number: 0,
             group: 0,
             dir: dir.to_owned(),
@@ -254,31 +260,31 @@ impl Environment {
             tuning,
             durability,
             read_only,
-            beside_writer: false,
-            is_untouched: false,
+            has_external_writer: false,
+            was_closed_cleanly: false,
             has_unsynced_ledgers: false,
             repair: None,
             resources,
-            pending,
-            memtables,
+            pending_memory,
+            memtable_memory,
             has_new_folders: AtomicBool::new(false),
-            unsynced: AtomicBool::new(false),
+            has_unsynced_wal: AtomicBool::new(false),
             seals_each_write: false,
             is_in_memory: false,
             stopping: CancelFlag::default(),
-            efforts: Efforts::default(),
+            metrics: ShardMetrics::default(),
             workers: WorkerHealth::default(),
             poison: Mutex::new(None),
             poisoned: AtomicBool::new(false),
-            progress: Signal::default(),
-            work,
-            published: Signal::default(),
+            progress_signal: EventCount::default(),
+            work_signal,
+            publish_signal: EventCount::default(),
         };
         // Give the unused memory of the memtables to the cache, and let new damage wake the
         // workers.
         env.lend_memory();
-        let work = env.work.clone();
-        env.pool.damages().listen(Arc::new(move || work.notify()));
+        let work_signal = env.work_signal.clone();
+        env.pool.damages().set_listener(Arc::new(move || work_signal.notify()));
         env
     }
 
@@ -290,8 +296,8 @@ impl Environment {
 
     /// Lends the memory that memtables do not need to the block cache. Called after their size has changed.
     pub fn lend_memory(&self) {
-        let used = self.memtables.total_bytes();
-        self.cache.lend(self.tuning.memtable_bytes_max().saturating_sub(used));
+        let used = self.memtable_memory.total_bytes();
+        self.cache.set_lent_bytes(self.tuning.memtable_bytes_max().saturating_sub(used));
     }
 
     /// Frees the files and the cache of a closed database that was in memory. The rest is free when it is dropped.
@@ -315,8 +321,8 @@ impl Environment {
             self.poisoned.store(true, Ordering::Release);
         }
         // This can start the threads of a database in memory, and call this function again if that fails.
-        self.progress.notify();
-        self.work.notify();
+        self.progress_signal.notify();
+        self.work_signal.notify();
     }
 
     /// Disables all writes after a panic, because it may have left the state in memory incomplete.
@@ -353,7 +359,7 @@ impl Environment {
 
     /// Reads a small file. Returns `None` if it does not exist.
     pub fn read_file(&self, path: &Path) -> Result<Option<Vec<u8>>> {
-        read_found(&*self.host.vfs, path, usize::MAX)
+        read_if_exists(&*self.host.vfs, path, usize::MAX)
     }
 
     /// Creates a folder and syncs its parent.
@@ -368,32 +374,32 @@ impl Environment {
 /// A counter that only grows, and on which threads can wait. A thread reads the counter, then checks its condition,
 /// then waits for a change of the counter. So it never misses a notification between the check and the wait.
 #[derive(Debug, Default)]
-pub struct Signal {
+pub struct EventCount {
     /// Released before threads and calls are woken, because waking a call runs its callback.
-    state: Mutex<SignalState>,
+    state: Mutex<EventCountState>,
     /// Wakes all waiting threads after the counter has grown.
     changed: Condvar,
     /// Each notification is forwarded to this counter.
-    whole: Option<Arc<Signal>>,
+    parent: Option<Arc<EventCount>>,
 }
 
-/// The counter and its suspended calls, guarded by `Signal::state`.
+/// The counter and its suspended calls, guarded by `EventCount::state`.
 #[derive(Debug, Default)]
-struct SignalState {
+struct EventCountState {
     /// The number of notifications so far.
     count: u64,
     /// Calls that wait without a thread.
-    suspended: Vec<Weak<Resumable>>,
+    suspended: Vec<Weak<ResumableCall>>,
 }
 
-impl Signal {
+impl EventCount {
     /// Creates a signal that also notifies `parent`.
-    pub fn part_of(whole: Arc<Signal>) -> Self {
-        Signal { whole: Some(whole), ..Signal::default() }
+    pub fn with_parent(parent: Arc<EventCount>) -> Self {
+        EventCount { parent: Some(parent), ..EventCount::default() }
     }
 
     /// Returns the counter. Call this before checking the condition.
-    pub fn seen(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.state.lock().count
     }
 
@@ -408,13 +414,13 @@ impl Signal {
         if !suspended.is_empty() {
             suspended.into_iter().filter_map(|call| call.upgrade()).for_each(|call| call.wake());
         }
-        if let Some(whole) = &self.whole {
-            whole.notify();
+        if let Some(parent) = &self.parent {
+            parent.notify();
         }
     }
 
     /// Wakes `call` at the next notification, unless it is dropped before.
-    pub fn wake_next(&self, call: &Arc<Resumable>) {
+    pub fn wake_next(&self, call: &Arc<ResumableCall>) {
         self.state.lock().suspended.push(Arc::downgrade(call));
     }
 
@@ -432,10 +438,10 @@ impl Signal {
         }
     }
 
-    /// Like [`Signal::wait`]. A call that can wait without a thread gets an error instead of waiting, and is woken
+    /// Like [`EventCount::wait`]. A call that can wait without a thread gets an error instead of waiting, and is woken
     /// later (`host/suspension.rs`).
     pub fn wait_or_suspend(&self, seen: u64, timeout: Duration) -> Result<()> {
-        let Some(call) = suspension::here() else {
+        let Some(call) = suspension::current_call() else {
             self.wait(seen, Some(timeout));
             return Ok(());
         };

@@ -1,7 +1,7 @@
 //! Write epochs. In each epoch, one node evaluates all writes of a shard.
 //!
 //! A write is first checked against the current state and logged later. In a cluster, another node could start to
-//! write in between, and both could insert the same key. So each write needs a [`Permit`], which the writer obtains
+//! write in between, and both could insert the same key. So each write needs a [`WritePermit`], which the writer obtains
 //! before it asks for its locks and reads the state. The permit contains the epoch. A batch cannot be built without a
 //! permit, and the committer rejects a batch whose permit belongs to an older epoch. A shard with its own log is
 //! always in epoch 0.
@@ -12,53 +12,53 @@ use crate::host::bugs::bug;
 use crate::host::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Value for "no epoch": this node evaluates no writes.
-const NONE: u64 = u64::MAX;
+const NO_EPOCH: u64 = u64::MAX;
 
 /// Permission to evaluate writes in one epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Permit(u64);
+pub struct WritePermit(u64);
 
-impl Permit {
+impl WritePermit {
     /// Returns a permit for readers. The committer rejects writes with it.
-    pub fn to_read() -> Self {
-        Permit(NONE)
+    pub fn read_only() -> Self {
+        WritePermit(NO_EPOCH)
     }
 }
 
 /// The newest epoch and its next batch number. All replicas have the same value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Epoch {
+pub struct WriteEpoch {
     /// Log index of the entry that opened the epoch. 0 for a shard with its own log.
     pub id: u64,
     /// Number of the next batch in this epoch.
-    pub next: u32,
+    pub next_batch: u32,
 }
-fields!(Epoch { id, next });
+fields!(WriteEpoch { id, next_batch });
 
 /// The epoch in which this node evaluates writes, if any.
 #[derive(Debug, Default)]
-pub struct OwnEpoch {
-    /// The open epoch, or `NONE`. `begin` stores it after `term`, and writers read it without a
+pub struct LocalEpoch {
+    /// The open epoch, or `NO_EPOCH`. `begin` stores it after `term`, and writers read it without a
     /// lock for their permits.
     id: AtomicU64,
     /// The Raft term of the entry that opened the epoch.
     term: AtomicU64,
     /// Whether the shard is a replica, so that other nodes may write too.
-    is_shared: AtomicBool,
-    /// See [`OwnEpoch::reads_as_leader`].
-    reads_as_leader: AtomicU64,
+    is_replicated: AtomicBool,
+    /// See [`LocalEpoch::leader_read_count`].
+    leader_read_count: AtomicU64,
 }
 
-impl OwnEpoch {
+impl LocalEpoch {
     /// Makes the shard a replica. From now on it needs an epoch that the replicas have agreed on.
-    pub(in crate::shard) fn share(&self) {
-        self.is_shared.store(true, Ordering::Release);
+    pub(in crate::shard) fn mark_replicated(&self) {
+        self.is_replicated.store(true, Ordering::Release);
         self.end();
     }
 
     /// Whether the shard is a replica.
-    pub(in crate::shard) fn is_shared(&self) -> bool {
-        self.is_shared.load(Ordering::Acquire)
+    pub(in crate::shard) fn is_replicated(&self) -> bool {
+        self.is_replicated.load(Ordering::Acquire)
     }
 
     /// Starts to evaluate writes in epoch `id`, which an entry of the Raft term `term` has opened.
@@ -71,31 +71,31 @@ impl OwnEpoch {
 
     /// Stops evaluating writes.
     pub(in crate::shard) fn end(&self) {
-        self.id.store(NONE, Ordering::Release);
+        self.id.store(NO_EPOCH, Ordering::Release);
     }
 
-    pub(in crate::shard) fn permit(&self) -> Result<Permit> {
+    pub(in crate::shard) fn permit(&self) -> Result<WritePermit> {
         match self.id.load(Ordering::Acquire) {
-            NONE => Err(not_leader()),
-            id => Ok(Permit(id)),
+            NO_EPOCH => Err(not_leader()),
+            id => Ok(WritePermit(id)),
         }
     }
 
     /// Whether this node has an epoch. Unlike a refused permit, this allocates nothing.
     pub(in crate::shard) fn is_open(&self) -> bool {
-        self.id.load(Ordering::Acquire) != NONE
+        self.id.load(Ordering::Acquire) != NO_EPOCH
     }
 
     /// Returns the Raft term in which this node became the leader that got `permit`, or `None` if its epoch has ended.
-    pub fn term_of(&self, permit: Permit) -> Option<u64> {
-        let is_open = || permit.0 != NONE && self.id.load(Ordering::Acquire) == permit.0;
+    pub fn term_of(&self, permit: WritePermit) -> Option<u64> {
+        let is_open = || permit.0 != NO_EPOCH && self.id.load(Ordering::Acquire) == permit.0;
         // The term belongs to this epoch if the epoch was open before and after the term was read.
         let term = is_open().then(|| self.term.load(Ordering::Acquire))?;
         is_open().then_some(term)
     }
 
     /// Rejects a write that was evaluated in another epoch.
-    pub(in crate::shard) fn check(&self, permit: Permit) -> Result<()> {
+    pub(in crate::shard) fn check(&self, permit: WritePermit) -> Result<()> {
         match self.permit()? == permit || bug!("permit_not_checked") {
             true => Ok(()),
             false => Err(not_leader()),
@@ -103,14 +103,14 @@ impl OwnEpoch {
     }
 
     /// Records a read that is complete only if no other node leads.
-    pub(crate) fn note_read_as_leader(&self) {
-        self.reads_as_leader.fetch_add(1, Ordering::AcqRel);
+    pub(crate) fn count_leader_read(&self) {
+        self.leader_read_count.fetch_add(1, Ordering::AcqRel);
     }
 
     /// The number of reads that were complete only if no other node led. A replaced leader may not know that it was
     /// replaced. So if the number changes during a call, the server confirms its leadership before it responds.
-    pub fn reads_as_leader(&self) -> u64 {
-        self.reads_as_leader.load(Ordering::Acquire)
+    pub fn leader_read_count(&self) -> u64 {
+        self.leader_read_count.load(Ordering::Acquire)
     }
 }
 
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_permit_has_the_term_of_its_epoch_until_the_epoch_ends() {
-        let epoch = OwnEpoch::default();
+        let epoch = LocalEpoch::default();
         epoch.begin(7, 2);
         let first = epoch.permit().unwrap();
         assert_eq!(epoch.term_of(first), Some(2));
@@ -134,6 +134,6 @@ mod tests {
         let second = epoch.permit().unwrap();
         assert_eq!((epoch.term_of(first), epoch.term_of(second)), (None, Some(4)));
         epoch.end();
-        assert_eq!((epoch.term_of(second), epoch.term_of(Permit::to_read())), (None, None));
+        assert_eq!((epoch.term_of(second), epoch.term_of(WritePermit::read_only())), (None, None));
     }
 }

@@ -43,11 +43,11 @@
 //!
 //! Lock order:
 //! 1. key locks (`transaction::locks`)
-//! 2. `admin` or `access_admin`
+//! 2. `admin_lock` or `access_admin_lock`
 //! 3. a collection's lock (`gate`)
 //! 4. the committer's queue, then the commit state
 //! 5. a collection's `progress`
-//! 6. `sealing`, `pending` and `table_work`
+//! 6. `sealing`, `pending_records` and `lsm_state`
 //!
 //! The build locks of a collection's columns and maps are taken after its `removal_lock`, and before its `removals`.
 //!
@@ -67,25 +67,25 @@ pub mod entry;
 pub mod environment;
 pub mod epoch;
 pub mod erasure;
-pub mod incarnation;
-pub mod index;
-pub mod load;
+pub mod load_collection;
+pub mod log_generation;
 pub mod maps;
 pub mod member;
+pub mod metrics;
 pub mod open_collection;
-mod opening;
-pub mod operations;
-pub mod pending;
+pub mod open_transactions;
+pub mod pending_records;
 pub mod placement;
 pub mod prepared;
 pub mod read;
+mod recovery;
 pub mod repair;
 pub mod replica;
 pub mod restart_point;
-pub mod sessions;
+pub mod retention_stats;
+pub mod secondary_index;
 pub mod signing;
 pub mod state;
-pub mod trace;
 pub mod two_phase;
 
 use std::sync::Arc;
@@ -94,36 +94,36 @@ use crate::collection::{CollectionId, Descriptor};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::host::sync::{ArcSwap, Mutex};
-use crate::shard::background::departed;
-use crate::shard::background::departed::Departed;
-use crate::shard::background::jobs::Jobs;
-use crate::shard::background::rendering::Rendering;
-use crate::shard::background::scope::Turns;
+use crate::shard::background::jobs::JobsState;
+use crate::shard::background::move_cleanup;
+use crate::shard::background::move_cleanup::MovedCollections;
+use crate::shard::background::scope::JobPermits;
 use crate::shard::background::sealer::Sealer;
 use crate::shard::background::table_workers::TableWorkers;
-use crate::shard::commit::committer::{Committer, Work};
-use crate::shard::context::Context;
-use crate::shard::environment::Environment;
-use crate::shard::epoch::{Epoch, OwnEpoch, Permit};
-use crate::shard::erasure::expiry::Expiring;
-use crate::shard::erasure::log::LogCleaner;
-use crate::shard::erasure::purge::Purges;
-use crate::shard::erasure::removal::Removals;
-use crate::shard::member::Trail;
+use crate::shard::background::toml_files::TomlRenderer;
+use crate::shard::commit::committer::{CommitWork, Committer};
+use crate::shard::context::ShardContext;
+use crate::shard::environment::ShardEnv;
+use crate::shard::epoch::{LocalEpoch, WriteEpoch, WritePermit};
+use crate::shard::erasure::expiry::RecordExpiry;
+use crate::shard::erasure::log_cleaner::LogCleaner;
+use crate::shard::erasure::purge::Purger;
+use crate::shard::erasure::removal::RemovalQueue;
+use crate::shard::member::MemberHistory;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::opening::Opening;
-use crate::shard::repair::heal::Heals;
+use crate::shard::open_transactions::SessionRegistry;
+use crate::shard::recovery::ShardRecovery;
+use crate::shard::repair::online_rebuild::RepairQueue;
 use crate::shard::restart_point::RestartPoint;
-use crate::shard::sessions::Sessions;
 use crate::shard::state::ShardState;
-use crate::shard::state::collections::Collections;
-use crate::shard::two_phase::{Machinery, Participant, Readers};
+use crate::shard::state::collections::CollectionViews;
+use crate::shard::two_phase::{LocalTwoPhase, Participant, PreparedBarrier};
 
 /// One sequence of log entries and its collections.
 #[derive(blockdb_derive::ThreadSafe)]
 pub struct Shard {
     /// Resources shared by all collections of the shard.
-    pub env: Arc<Environment>,
+    pub env: Arc<ShardEnv>,
     /// The newest published snapshot. It is replaced under the lock of the commit state, and
     /// readers load it without a lock.
     state: ArcSwap<ShardState>,
@@ -132,44 +132,44 @@ pub struct Shard {
     /// Writes sealed blocks to the ledgers, and makes restart points.
     pub(crate) sealer: Sealer,
     /// The queues of flushes, compactions and index builds.
-    pub(crate) tables: TableWorkers,
+    pub(crate) table_workers: TableWorkers,
     /// Signs checkpoints, and remembers which collections wait for a signature.
-    pub signing: signing::Signing,
+    pub signing: signing::ShardSigner,
     /// The open transactions.
-    pub(crate) sessions: Sessions,
+    pub(crate) sessions: SessionRegistry,
     /// Lets one idempotent request at a time run on each request slot.
-    requests: commit::deduplication::Turns,
+    request_slots: commit::deduplication::RequestSlotLocks,
     /// Schedules the expiry of records and the purges of dropped collections.
-    pub(crate) purges: Purges,
+    pub(crate) purger: Purger,
     /// Removes erased documents from the log.
-    pub(crate) erasure: LogCleaner,
+    pub(crate) log_cleaner: LogCleaner,
     /// The progress of the current round of expiry.
-    expiring: Expiring,
+    expiry: RecordExpiry,
     /// Counts expired records and purged collections.
-    pub trace: trace::Trace,
+    pub retention_stats: retention_stats::RetentionStats,
     /// The collections whose erased documents still have to be removed from their files.
-    pub(crate) removals: Removals,
+    pub(crate) removals: RemovalQueue,
     /// The damaged files that wait to be corrected or rebuilt.
-    heals: Heals,
+    repair_queue: RepairQueue,
     /// The collections that have moved to another group, and whose files have to be deleted.
-    pub(crate) departed: departed::Departed,
+    pub(crate) moved_collections: move_cleanup::MovedCollections,
     /// Moves segments to the archive.
     pub archiver: archive::Archiver,
     /// The state of the background jobs that have no field of their own.
-    pub(crate) jobs: Jobs,
+    pub(crate) jobs: JobsState,
     /// Keeps the TOML files that describe the collections up to date.
-    pub(crate) rendering: Rendering,
+    pub(crate) toml_renderer: TomlRenderer,
     /// The progress of recovery, and the parts of the restart point that the collections have not
     /// taken yet.
-    pub(crate) opening: Opening,
+    pub(crate) recovery: ShardRecovery,
     /// Held while an administrative operation is evaluated and logged, so that these run one at a time.
-    admin: Mutex<()>,
+    admin_lock: Mutex<()>,
     /// The same for changes of tokens, roles and tenants.
-    access_admin: Mutex<()>,
+    access_admin_lock: Mutex<()>,
     /// Held by the worker that makes optional files.
-    optional_turn: Turns,
+    optional_build_permits: JobPermits,
     /// The parts of two-phase commit that are not replicated, such as lock owners.
-    two_phase: Machinery,
+    two_phase: LocalTwoPhase,
 }
 
 impl std::fmt::Debug for Shard {
@@ -180,51 +180,52 @@ impl std::fmt::Debug for Shard {
 
 impl Shard {
     /// Creates a shard as of a restart point. It has no collections and no log yet.
-    pub fn new(env: Arc<Environment>, restart: RestartPoint) -> Self {
-        let opening = Opening::new(&restart);
+    pub fn new(env: Arc<ShardEnv>, restart: RestartPoint) -> Self {
+        let recovery = ShardRecovery::new(&restart);
         let state = Arc::new(ShardState {
             applied: restart.applied,
             last_time_us: restart.last_time_us,
-            epoch: restart.member.as_ref().map_or(Epoch::default(), |member| member.epoch),
-            system: env.database_id,
-            collections: Collections::default(),
+            epoch: restart.member.as_ref().map_or(WriteEpoch::default(), |member| member.epoch),
+            system_id: env.database_id,
+            collections: CollectionViews::default(),
             names: imbl::OrdMap::new(),
             two_phase: Arc::new(restart.two_phase.clone()),
-            requests: restart.requests.clone(),
+            request_results: restart.requests.clone(),
             directory: None,
-            is_part: restart.part_of.is_some() && restart.member.is_some(),
-            light: restart.is_light.then(Arc::default),
+            is_secondary_group: restart.parent.is_some() && restart.member.is_some(),
+            light_catalog: restart.is_light.then(Arc::default),
         });
-        let two_phase = Machinery::default();
-        let trail = restart.member.as_ref().map(|member| Trail::new(member, restart.applied));
-        let committer = Committer::new(state.clone(), trail);
+        let two_phase = LocalTwoPhase::default();
+        let member_history =
+            restart.member.as_ref().map(|member| MemberHistory::new(member, restart.applied));
+        let committer = Committer::new(state.clone(), member_history);
         if restart.member.is_some() {
-            committer.epoch.share();
-            env.trusted.await_voters();
+            committer.epoch.mark_replicated();
+            env.trusted_clock.await_voters();
         }
         Shard {
             env,
             state: ArcSwap::new(state),
             committer,
             sealer: Sealer::new(restart),
-            tables: TableWorkers::default(),
-            signing: signing::Signing::default(),
-            sessions: Sessions::default(),
-            requests: commit::deduplication::Turns::default(),
-            purges: Purges::default(),
-            expiring: Expiring::default(),
-            trace: trace::Trace::default(),
-            erasure: LogCleaner::default(),
-            removals: Removals::default(),
-            heals: Heals::default(),
-            departed: Departed::default(),
+            table_workers: TableWorkers::default(),
+            signing: signing::ShardSigner::default(),
+            sessions: SessionRegistry::default(),
+            request_slots: commit::deduplication::RequestSlotLocks::default(),
+            purger: Purger::default(),
+            expiry: RecordExpiry::default(),
+            retention_stats: retention_stats::RetentionStats::default(),
+            log_cleaner: LogCleaner::default(),
+            removals: RemovalQueue::default(),
+            repair_queue: RepairQueue::default(),
+            moved_collections: MovedCollections::default(),
             archiver: archive::Archiver::default(),
-            jobs: Jobs::default(),
-            rendering: Rendering::default(),
-            opening,
-            admin: Mutex::new(()),
-            access_admin: Mutex::new(()),
-            optional_turn: Turns::default(),
+            jobs: JobsState::default(),
+            toml_renderer: TomlRenderer::default(),
+            recovery,
+            admin_lock: Mutex::new(()),
+            access_admin_lock: Mutex::new(()),
+            optional_build_permits: JobPermits::default(),
             two_phase,
         }
     }
@@ -240,22 +241,22 @@ impl Shard {
     }
 
     /// Returns a permit to evaluate writes. Fails with `not_leader` if another node evaluates them.
-    pub fn permit(&self) -> Result<Permit> {
+    pub fn write_permit(&self) -> Result<WritePermit> {
         self.committer.epoch.permit()
     }
 
     /// Whether this node evaluates writes. Always true for a database that is not replicated.
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.committer.epoch.is_open()
     }
 
     /// Whether this shard is one of several replicas.
     pub fn is_replica(&self) -> bool {
-        self.committer.epoch.is_shared()
+        self.committer.epoch.is_replicated()
     }
 
     /// Returns the epoch in which this node evaluates writes.
-    pub fn epoch(&self) -> &OwnEpoch {
+    pub fn epoch(&self) -> &LocalEpoch {
         &self.committer.epoch
     }
 
@@ -266,19 +267,19 @@ impl Shard {
 
     /// Returns the reads that wait for prepared transactions.
     #[inline]
-    pub fn readers(&self) -> Readers<'_> {
-        Readers { shard: self }
+    pub fn prepared_barrier(&self) -> PreparedBarrier<'_> {
+        PreparedBarrier { shard: self }
     }
 
     /// Returns the restricted access for background work that adds no entries.
-    pub(crate) fn context(&self) -> Context<'_> {
-        Context { env: &self.env, state: &self.state, committer: &self.committer }
+    pub(crate) fn context(&self) -> ShardContext<'_> {
+        ShardContext { env: &self.env, state: &self.state, committer: &self.committer }
     }
 
     /// Registers the collections found when the database is opened. Those named by the restart point are loaded from
     /// disk.
     pub fn register(&self, descriptors: Vec<Descriptor>) -> Result<()> {
-        assert!(self.opening.is_running(), "later collections come from log entries");
+        assert!(self.recovery.is_running(), "later collections come from log entries");
         let mut commit_state = self.committer.lock_state();
         let mut state = ShardState::clone(&commit_state.state);
         for descriptor in descriptors {
@@ -286,24 +287,24 @@ impl Shard {
         }
         commit_state.state = Arc::new(state);
         self.state.store(commit_state.state.clone());
-        self.env.note_published();
+        self.env.on_published();
         Ok(())
     }
 
     /// Seals the pending records of a collection. The block may not be in the ledger yet when this returns.
     pub fn seal(&self, id: CollectionId) -> Result<()> {
-        self.commit(Work::Seal(vec![id])).map(drop)
+        self.commit(CommitWork::Seal(vec![id])).map(drop)
     }
 
     /// Seals the pending records of all collections with one entry.
     pub fn seal_all(&self) -> Result<()> {
-        let ids = self.current().unsealed();
+        let ids = self.current().unsealed_collections();
         self.seal_each(ids)
     }
 
     /// Seals the pending records of these collections with one entry.
     fn seal_each(&self, ids: Vec<CollectionId>) -> Result<()> {
-        if ids.is_empty() { Ok(()) } else { self.commit(Work::Seal(ids)).map(drop) }
+        if ids.is_empty() { Ok(()) } else { self.commit(CommitWork::Seal(ids)).map(drop) }
     }
 
     /// Writes all blocks that are sealed at the time of the call to their ledgers. Returns their number.
@@ -325,16 +326,16 @@ impl Shard {
     /// node cannot write. The sync also reports data that the disk has lost since the last one.
     pub fn probe_write(&self) -> Result<()> {
         self.env.check_healthy()?;
-        if self.leads() {
-            self.commit(Work::Seal(Vec::new()))?;
+        if self.is_leader() {
+            self.commit(CommitWork::Seal(Vec::new()))?;
         }
         let commit_state = self.committer.lock_state();
         let handle = commit_state.log().map(|log| log.sync_handle());
-        let agreement = commit_state.agreement();
+        let consensus = commit_state.consensus();
         drop(commit_state);
-        let synced = match (handle, agreement) {
+        let synced = match (handle, consensus) {
             (Some(handle), _) => handle.sync().map(drop),
-            (None, Some(agreement)) => agreement.sync_log(),
+            (None, Some(consensus)) => consensus.sync_log(),
             (None, None) => Ok(()),
         };
         synced.inspect_err(|error| {
@@ -354,9 +355,9 @@ impl Shard {
     }
 
     /// Replaces the memtable of a collection by an empty one, and queues the old one to be flushed.
-    pub fn rotate(&self, id: CollectionId) -> Result<()> {
-        if self.leads() {
-            return self.commit(Work::Rotate(id)).map(drop);
+    pub fn rotate_memtable(&self, id: CollectionId) -> Result<()> {
+        if self.is_leader() {
+            return self.commit(CommitWork::Rotate(id)).map(drop);
         }
         // Memtables change only at block boundaries, and only the leader ends blocks. So the memtable is replaced now
         // if the last block has just ended, or else at the next block boundary.
@@ -364,31 +365,34 @@ impl Shard {
         // After a failure, the memtable may contain a part of an entry.
         self.env.check_healthy()?;
         if let Some(view) = commit_state.state.collections.get(&id) {
-            view.collection.rotate_wanted.store(true, Ordering::Relaxed);
+            view.collection.rotation_requested.store(true, Ordering::Relaxed);
         }
         self.rotate_group(&mut commit_state, &[id])
     }
 
     /// Ends the log, and waits for administrative operations, which also change other files. After that, calls that
     /// are still running change nothing. Must be called before another process can open the folder.
-    pub fn end_writes(&self) {
+    pub fn stop_writes(&self) {
         drop(self.committer.lock_state().take_log());
-        drop((commit::acts::wait_for(&self.admin), commit::acts::wait_for(&self.access_admin)));
+        drop((
+            commit::admin_op::lock_admin(&self.admin_lock),
+            commit::admin_op::lock_admin(&self.access_admin_lock),
+        ));
     }
 
     /// Completes the hourly round of expiry and purges on the caller's thread, if it is due or has begun.
     pub fn run_expiry(&self) -> Result<()> {
-        self.purges.finish_round(self)
+        self.purger.finish_round(self)
     }
 
     /// Waits until all records are in the ledger, all frozen memtables are flushed and no compaction is needed. Then
     /// makes a restart point that covers everything.
-    pub fn settle(&self) -> Result<()> {
+    pub fn quiesce(&self) -> Result<()> {
         self.seal_all()?;
-        self.removals.hurry();
-        let look = || Ok((self.sealer.is_idle() && self.tables_idle()).then_some(()));
+        self.removals.expedite();
+        let poll = || Ok((self.sealer.is_idle() && self.tables_idle()).then_some(()));
         let wait =
-            || self.env.wait_for_workers("all background work", look, || self.run_background());
+            || self.env.wait_for_workers("all background work", poll, || self.run_background());
         wait()?;
         // The sealer may still be writing its last block, which can cause further work.
         self.sealer.wait_for_block();
@@ -397,14 +401,14 @@ impl Shard {
     }
 
     fn tables_idle(&self) -> bool {
-        derived::queues(&self.env).filter(|queue| !queue.hurry()).count() == 0
-            && self.tables.is_idle()
-            && self.heals.is_idle()
+        derived::queues(&self.env).filter(|queue| !queue.expedite()).count() == 0
+            && self.table_workers.is_idle()
+            && self.repair_queue.is_idle()
             && self.removals.is_idle()
             && !self.env.pool.damages().has_new()
             && self.snapshot().collections.values().all(|view| {
-                view.collection.flushing.lock().units.is_empty()
-                    && view.collection.table_work.lock().busy.is_empty()
+                view.collection.flush_queue.lock().units.is_empty()
+                    && view.collection.lsm_state.lock().compacting.is_empty()
             })
     }
 }

@@ -1,45 +1,45 @@
 //! The state of one collection at run time: ledger, tables, pending records, and how far each has come.
 //!
-//! Readers use `tables`, `pending` and `ledger`. `progress` is changed by the thread that applies entries, `sealing`
+//! Readers use `tables`, `pending` and `ledger`. `progress` is changed by the thread that applies entries, `seal_queue`
 //! and the end of the ledger by the sealer, and `manifest` by the table workers.
 
+pub(crate) mod checkpoint_file;
 pub mod cosigned;
-mod gate;
 mod leaves;
-pub(crate) mod note_file;
+mod lock;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-pub use self::gate::Gate;
+pub use self::lock::CollectionLock;
 use crate::collection::settings::BLOCK_BYTES_MAX;
-use crate::collection::{CollectionId, Settings};
+use crate::collection::{CollectionId, CollectionSettings};
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use crate::host::sync::{ArcSwap, ArcSwapOption, Mutex};
 use crate::ledger::{Ledger, LedgerOptions, LedgerPosition};
-use crate::lsm::{Manifest, MemTable, TableFiles, TableSet};
+use crate::lsm::{MemTable, TableFiles, TableManifest, TableSet};
 use crate::proof::{Erasures, Hash, Positions};
 use crate::schema::Schema;
-use crate::shard::columns::Columns;
+use crate::shard::columns::CollectionColumns;
 use crate::shard::entry::signed::SignedNote;
-use crate::shard::environment::Environment;
-use crate::shard::index::Index;
-use crate::shard::maps::Maps;
-use crate::shard::open_collection::cosigned::Cosigned;
-use crate::shard::operations::Operations;
-use crate::shard::pending::Pending;
-use crate::wal::Position;
+use crate::shard::environment::ShardEnv;
+use crate::shard::maps::CollectionMaps;
+use crate::shard::metrics::OperationCounters;
+use crate::shard::open_collection::cosigned::CosignedFile;
+use crate::shard::pending_records::PendingRecords;
+use crate::shard::secondary_index::SecondaryIndex;
+use crate::wal::WalPosition;
 
 /// Position of a collection in the sequence of entries, with its totals.
 /// The mutex `OpenCollection::progress` guards it.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Progress {
+pub struct ApplyProgress {
     /// Sequence number of the next leaf.
     pub next_seq: u64,
     /// First leaf not yet in a block.
-    pub unsealed_first: u64,
+    pub first_unsealed_seq: u64,
     /// Bytes of leaves not yet in a block.
     pub unsealed_bytes: u64,
     /// When the oldest leaf without a block was added, in monotonic microseconds.
@@ -62,19 +62,19 @@ pub struct SealJob {
     /// Time of the seal, in microseconds since the epoch.
     pub timestamp_us: i64,
     /// Id and hash of an earlier block header, copied from the seal entry. The sealer compares it with its own header.
-    pub head: Option<(u64, Hash)>,
+    pub recent_header: Option<(u64, Hash)>,
     /// End of the seal's frame in the log. The log is synced up to here before the block is written.
-    pub log_end: Position,
+    pub log_end: WalPosition,
 }
 
 /// The manifest and the tables that are being compacted. The lock of this value is held while a manifest is written to
 /// disk, so no code in the write path may take it.
 #[derive(Debug, Default)]
-pub struct TableWork {
+pub struct LsmState {
     /// The stored manifest. Only `next_number` may be ahead of the file.
-    pub manifest: Manifest,
+    pub manifest: TableManifest,
     /// Numbers of the tables that a running compaction reads.
-    pub busy: BTreeSet<u32>,
+    pub compacting: BTreeSet<u32>,
     /// Whether tables are damaged. They are rebuilt, and not compacted before.
     pub are_damaged: bool,
 }
@@ -94,23 +94,23 @@ pub struct FlushUnit {
     /// Maps keys to sequence numbers.
     pub primary: Arc<MemTable>,
     /// Maps indexed values to sequence numbers, one memtable per index.
-    pub indexes: Vec<(Arc<Index>, Arc<MemTable>)>,
+    pub indexes: Vec<(Arc<SecondaryIndex>, Arc<MemTable>)>,
     /// The first sequence number after the contents of these memtables.
     pub end_seq: u64,
     /// The erasures in the leaves before `end_seq`.
     pub erasures: Arc<Erasures>,
     /// Their share of the memory budget. The thread that returns the share sets this to 0.
-    pub counted_bytes: Arc<AtomicU64>,
+    pub charged_bytes: Arc<AtomicU64>,
 }
 
 /// Memtables that wait to be flushed.
-/// The mutex `OpenCollection::flushing` guards them.
+/// The mutex `OpenCollection::flush_queue` guards them.
 #[derive(Debug, Default)]
-pub struct Flushing {
+pub struct FlushQueue {
     /// The memtables, oldest first.
     pub units: VecDeque<FlushUnit>,
     /// Whether a worker is flushing one of them. Memtables of one collection are flushed in order.
-    pub running: bool,
+    pub is_running: bool,
 }
 
 /// The state of one collection at run time.
@@ -125,19 +125,19 @@ pub struct OpenCollection {
     /// Blocks on disk.
     pub ledger: Ledger,
     /// Applied records that are not in the ledger yet.
-    pub pending: Pending,
+    pub pending: PendingRecords,
     /// Memtables and tables of the primary map.
     pub tables: ArcSwap<TableSet>,
     /// Back-pressure value: [`OpenCollection::level0_tables`] plus the memtables that will become such tables.
     pub unmerged_tables: AtomicUsize,
     /// The table files of the primary map.
-    pub files: Arc<TableFiles>,
+    pub table_files: Arc<TableFiles>,
     /// The maintained indexes: those being built and those that are ready.
-    pub indexes: ArcSwap<Vec<Arc<Index>>>,
+    pub indexes: ArcSwap<Vec<Arc<SecondaryIndex>>>,
     /// The column files, and the fields that queries use.
-    pub columns: Columns,
+    pub columns: CollectionColumns,
     /// The sorted Merkle trees for completeness proofs.
-    pub maps: Maps,
+    pub maps: CollectionMaps,
     /// The compiled schema that new records are checked against.
     pub schema: ArcSwapOption<CompiledSchema>,
     /// The erasures in the leaves that were applied.
@@ -145,33 +145,33 @@ pub struct OpenCollection {
     /// The erasures whose documents may still be in files of this node.
     pub removals: Mutex<Waiting>,
     /// Held by the thread that removes such documents.
-    pub removal_turn: Mutex<()>,
+    pub removal_lock: Mutex<()>,
     /// Counters of operations and of rejected documents.
-    pub operations: Operations,
+    pub operations: OperationCounters,
     /// The manifest, and the compactions that will change it.
-    pub table_work: Mutex<TableWork>,
+    pub lsm_state: Mutex<LsmState>,
     /// Memtables to flush. This lock also protects every replacement of `tables`.
-    pub flushing: Mutex<Flushing>,
+    pub flush_queue: Mutex<FlushQueue>,
     /// Position up to which entries are applied.
-    pub progress: Mutex<Progress>,
+    pub progress: Mutex<ApplyProgress>,
     /// Sealed blocks not yet in the ledger, oldest first.
-    pub sealing: Mutex<VecDeque<SealJob>>,
+    pub seal_queue: Mutex<VecDeque<SealJob>>,
     /// Id and hash of the newest header in the ledger.
-    pub head: Mutex<Option<(u64, Hash)>>,
+    pub last_header: Mutex<Option<(u64, Hash)>>,
     /// Collection lock. Writers hold it shared from evaluation to acknowledgement; administrative operations hold it
     /// exclusively.
-    pub gate: Gate,
+    pub collection_lock: CollectionLock,
     /// Whether the memtable is to be replaced by an empty one at the next block boundary.
-    pub rotate_wanted: AtomicBool,
+    pub rotation_requested: AtomicBool,
     /// Bytes of the newest memtable that are already counted in the memory budget.
-    pub memtable_counted: AtomicU64,
+    pub memtable_charged_bytes: AtomicU64,
     /// When the newest memtable got its first entry, in monotonic microseconds. 0 if it is empty.
     pub memtable_since_us: AtomicU64,
     /// Whether the collection was dropped. Readers check this and stop.
     pub dropped: AtomicBool,
     /// Whether `dropped` is set because the collection has moved to another group.
     pub(super) moved: AtomicBool,
-    /// Whether the tables were purged. Changed only under the lock of `table_work`.
+    /// Whether the tables were purged. Changed only under the lock of `lsm_state`.
     pub purged: AtomicBool,
     /// The damage that has made some keys unknown. The collection then accepts no writes, and serves only reads for
     /// which the known keys are enough.
@@ -180,31 +180,31 @@ pub struct OpenCollection {
     /// ledger has been changed.
     pub are_tiles_rebuilt: AtomicBool,
     /// Whether the end of the ledger was read without an error since the database was opened.
-    has_sound_end: AtomicBool,
+    is_tail_checked: AtomicBool,
     /// Whether the collection's folder is known to exist.
-    pub folder_made: AtomicBool,
+    pub has_folder: AtomicBool,
     /// The last signed checkpoint, if one was made or read since the database was opened.
-    pub note: ArcSwapOption<SignedNote>,
+    pub signed_note: ArcSwapOption<SignedNote>,
     /// Whether a power loss can remove or damage the file of the last signed checkpoint. The next restart point syncs
     /// it.
     pub has_unsynced_note: AtomicBool,
     /// The last checkpoint that witnesses have cosigned.
-    pub cosigned: Cosigned,
+    pub cosigned: CosignedFile,
     /// When a block was last sealed for a proof, in monotonic microseconds. The lock is held while a proof waits for
     /// its checkpoint, so that several proofs share one.
-    pub proof_turn: Mutex<u64>,
+    pub last_proof_seal_us: Mutex<u64>,
     /// How the log with this generation began, once a receipt has needed it.
-    pub beginning: Mutex<Option<(u64, Beginning)>>,
+    pub generation_start: Mutex<Option<(u64, Beginning)>>,
     /// Whether the folder of the indexes is known to exist.
-    pub index_folder_made: AtomicBool,
+    pub has_index_folder: AtomicBool,
 }
 
 impl OpenCollection {
     /// Creates a collection whose ledger ends at `position`. Its tables are still empty.
     pub fn new(
-        env: &Environment,
+        env: &ShardEnv,
         id: CollectionId,
-        settings: &Settings,
+        settings: &CollectionSettings,
         position: LedgerPosition,
     ) -> Self {
         let dir = env.collection_dir(id);
@@ -213,75 +213,77 @@ impl OpenCollection {
             frame_bytes: env.tuning.frame_bytes,
             compression: settings.compression,
         };
-        let progress = Progress {
+        let progress = ApplyProgress {
             next_seq: position.end_seq,
-            unsealed_first: position.end_seq,
+            first_unsealed_seq: position.end_seq,
             keys: position.keys,
             records: position.records,
             body_bytes: position.body_bytes,
-            ..Progress::default()
+            ..ApplyProgress::default()
         };
-        let head = position.blocks.checked_sub(1).map(|id| (id, position.head));
+        let last_header = position.blocks.checked_sub(1).map(|id| (id, position.head_hash));
         let pool = env.pool.clone();
         let cache = env.cache.clone();
         OpenCollection {
             id,
-            files: Arc::new(TableFiles::primary(pool.clone(), &dir, id.0)),
+            table_files: Arc::new(TableFiles::primary(pool.clone(), &dir, id.0)),
             ledger: Ledger::open(pool, cache, dir.clone(), id.0, options, position),
             dir,
             has_personal_keys: settings.personal_keys,
-            pending: Pending::new(position.end_seq),
+            pending: PendingRecords::new(position.end_seq),
             tables: ArcSwap::from_pointee(TableSet::default()),
             unmerged_tables: AtomicUsize::new(0),
             indexes: ArcSwap::default(),
-            columns: Columns::new(&env.columns),
-            maps: Maps::new(env, id),
+            columns: CollectionColumns::new(&env.columns),
+            maps: CollectionMaps::new(env, id),
             schema: ArcSwapOption::empty(),
             erasures: ArcSwap::default(),
             removals: Mutex::default(),
-            removal_turn: Mutex::default(),
-            operations: Operations::default(),
-            table_work: Mutex::default(),
-            flushing: Mutex::default(),
+            removal_lock: Mutex::default(),
+            operations: OperationCounters::default(),
+            lsm_state: Mutex::default(),
+            flush_queue: Mutex::default(),
             progress: Mutex::new(progress),
-            sealing: Mutex::default(),
-            head: Mutex::new(head),
-            gate: Gate::default(),
-            rotate_wanted: AtomicBool::new(false),
-            memtable_counted: AtomicU64::new(0),
+            seal_queue: Mutex::default(),
+            last_header: Mutex::new(last_header),
+            collection_lock: CollectionLock::default(),
+            rotation_requested: AtomicBool::new(false),
+            memtable_charged_bytes: AtomicU64::new(0),
             memtable_since_us: AtomicU64::new(0),
             dropped: AtomicBool::new(false),
             moved: AtomicBool::new(false),
             purged: AtomicBool::new(false),
             lost_keys: OnceLock::new(),
             are_tiles_rebuilt: AtomicBool::new(false),
-            has_sound_end: AtomicBool::new(false),
-            folder_made: AtomicBool::new(false),
-            note: ArcSwapOption::empty(),
+            is_tail_checked: AtomicBool::new(false),
+            has_folder: AtomicBool::new(false),
+            signed_note: ArcSwapOption::empty(),
             has_unsynced_note: AtomicBool::new(false),
-            cosigned: Cosigned::default(),
-            proof_turn: Mutex::default(),
-            beginning: Mutex::default(),
-            index_folder_made: AtomicBool::new(false),
+            cosigned: CosignedFile::default(),
+            last_proof_seal_us: Mutex::default(),
+            generation_start: Mutex::default(),
+            has_index_folder: AtomicBool::new(false),
         }
     }
 
     /// Fails with `corrupt` if keys are unknown, or if the end of the ledger is damaged, so that no block can be
     /// added. Call this before a leaf of the collection is logged. Otherwise the sealer would fail, and that disables
     /// the writes of all collections.
-    pub fn check_end(&self) -> Result<()> {
+    pub fn check_appendable(&self) -> Result<()> {
         self.check_keys()?;
-        if !self.has_sound_end.load(Ordering::Relaxed) {
-            self.mend_end()?;
-            self.has_sound_end.store(true, Ordering::Relaxed);
+        if !self.is_tail_checked.load(Ordering::Relaxed) {
+            self.check_and_repair_tail()?;
+            self.is_tail_checked.store(true, Ordering::Relaxed);
         }
         Ok(())
     }
 
     /// Reads the end of the ledger. If it is damaged, corrects it, or fails with `corrupt`.
-    pub fn mend_end(&self) -> Result<()> {
+    pub fn check_and_repair_tail(&self) -> Result<()> {
         match self.ledger.check_end() {
-            Err(error) if error.code() == Code::Corrupt && self.ledger.mend(&error)? => {
+            Err(error)
+                if error.code() == Code::Corrupt && self.ledger.correct_damage(&error)? =>
+            {
                 self.ledger.check_end()
             }
             checked => checked,
@@ -294,7 +296,7 @@ impl OpenCollection {
     }
 
     /// Records that damage hides some keys.
-    pub fn lose_keys(&self, error: Error) {
+    pub fn mark_keys_lost(&self, error: Error) {
         let remark = "some keys of this collection are unknown, so it accepts no writes; see \
                       \"Damaged files\" in docs/operate/troubleshooting.md";
         self.lost_keys.get_or_init(|| error.note(remark));
@@ -307,17 +309,17 @@ impl OpenCollection {
 
     /// Creates the folder of the collection if it is missing. The next restart point makes it durable. Until then, no
     /// restart point refers to its files.
-    pub fn make_folder(&self, env: &Environment) -> Result<()> {
-        if !self.folder_made.load(Ordering::Relaxed) {
+    pub fn make_folder(&self, env: &ShardEnv) -> Result<()> {
+        if !self.has_folder.load(Ordering::Relaxed) {
             env.host.vfs.create_dir(&self.dir).during("create folder", &self.dir)?;
             env.has_new_folders.store(true, Ordering::Release);
-            self.folder_made.store(true, Ordering::Relaxed);
+            self.has_folder.store(true, Ordering::Relaxed);
         }
         Ok(())
     }
 
     /// Fails with `storage_full` if `work` needs more bytes than are free.
-    pub(super) fn check_space(&self, env: &Environment, work: &str, needed: u64) -> Result<()> {
+    pub(super) fn check_space(&self, env: &ShardEnv, work: &str, needed: u64) -> Result<()> {
         match env.host.vfs.free_bytes(&self.dir) {
             Ok(Some(free)) if (1..needed).contains(&free) => {
                 let detail =
@@ -332,28 +334,28 @@ impl OpenCollection {
 
     /// Returns the number of sealed blocks, including those that are not in the ledger yet.
     pub fn sealed_blocks(&self) -> u64 {
-        let sealing = self.sealing.lock();
-        // A block leaves `sealing` only after it was added to the ledger, so it can be in both.
+        let seal_queue = self.seal_queue.lock();
+        // A block leaves `seal_queue` only after it was added to the ledger, so it can be in both.
         let end = self.ledger.position();
-        let waiting = sealing.iter().filter(|job| job.first_seq >= end.end_seq);
+        let waiting = seal_queue.iter().filter(|job| job.first_seq >= end.end_seq);
         end.blocks + waiting.count() as u64
     }
 
     /// Freezes the current memtables, queues them to be flushed, and creates empty ones. Must be called between two
     /// entries. Returns false if there was nothing to flush, or if keys are unknown: a manifest must not cover them.
-    pub fn rotate(&self, next_seq: u64) -> bool {
-        self.rotate_wanted.store(false, Ordering::Relaxed);
+    pub fn rotate_memtables(&self, next_seq: u64) -> bool {
+        self.rotation_requested.store(false, Ordering::Relaxed);
         if self.lost_keys.get().is_some() {
             return false;
         }
-        let mut flushing = self.flushing.lock();
+        let mut flush_queue = self.flush_queue.lock();
         let tables = self.tables.load();
         let Some(full) = tables.memtables().first().filter(|memtable| !memtable.is_empty()) else {
             // Leaves without a key, such as erasures, have started its timer. No caller may wait for their flush.
             self.memtable_since_us.store(0, Ordering::Relaxed);
             return false;
         };
-        debug_assert!(flushing.units.back().is_none_or(|last| last.end_seq <= next_seq));
+        debug_assert!(flush_queue.units.back().is_none_or(|last| last.end_seq <= next_seq));
         let primary = full.clone();
         self.tables.store(Arc::new(tables.with_memtable(Arc::new(MemTable::new()))));
         let mut indexes = Vec::new();
@@ -366,11 +368,18 @@ impl OpenCollection {
             indexes.push((index.clone(), full.clone()));
             index.tables.store(Arc::new(tables.with_memtable(Arc::new(MemTable::new()))));
         }
-        let counted_bytes = AtomicU64::new(self.memtable_counted.swap(0, Ordering::Relaxed)).into();
+        let charged_bytes =
+            AtomicU64::new(self.memtable_charged_bytes.swap(0, Ordering::Relaxed)).into();
         let end_seq = next_seq;
         let erasures = self.erasures.load_full();
-        flushing.units.push_back(FlushUnit { primary, indexes, end_seq, erasures, counted_bytes });
-        self.count_unmerged(&flushing);
+        flush_queue.units.push_back(FlushUnit {
+            primary,
+            indexes,
+            end_seq,
+            erasures,
+            charged_bytes,
+        });
+        self.update_unmerged_count(&flush_queue);
         self.memtable_since_us.store(0, Ordering::Relaxed);
         true
     }
@@ -378,28 +387,28 @@ impl OpenCollection {
     /// Whether the current block has to end. `progress` includes the record that was added last.
     pub(super) fn block_is_full(
         &self,
-        env: &Environment,
-        settings: &Settings,
-        progress: &Progress,
+        env: &ShardEnv,
+        settings: &CollectionSettings,
+        progress: &ApplyProgress,
     ) -> bool {
         env.seals_each_write
-            || progress.next_seq - progress.unsealed_first >= settings.block_records
+            || progress.next_seq - progress.first_unsealed_seq >= settings.block_records
             || progress.unsealed_bytes >= BLOCK_BYTES_MAX
             || self.memtable_is_full(env, settings)
     }
 
     /// Whether the memtable has to be flushed.
-    pub(super) fn memtable_is_full(&self, env: &Environment, settings: &Settings) -> bool {
-        let own = self.memtable_counted.load(Ordering::Relaxed);
+    pub(super) fn memtable_is_full(&self, env: &ShardEnv, settings: &CollectionSettings) -> bool {
+        let memtable_bytes = self.memtable_charged_bytes.load(Ordering::Relaxed);
         // The erasure of a personal key rewrites all tables of its flush, until a compaction has divided them.
         let bytes_max = env.tuning.flush_bytes_max / if self.has_personal_keys { 2 } else { 1 };
-        own >= settings.flush_bytes.min(bytes_max)
+        memtable_bytes >= settings.flush_bytes.min(bytes_max)
     }
 
     /// Replaces the size of the memtables in the total that is compared with the memory budget.
-    pub(super) fn count_memtable(&self, env: &Environment, bytes: u64) {
-        let before = self.memtable_counted.swap(bytes, Ordering::Relaxed);
-        env.memtables.add(bytes.wrapping_sub(before));
+    pub(super) fn charge_memtable(&self, env: &ShardEnv, bytes: u64) {
+        let before = self.memtable_charged_bytes.swap(bytes, Ordering::Relaxed);
+        env.memtable_memory.add(bytes.wrapping_sub(before));
         env.lend_memory();
     }
 
@@ -409,28 +418,28 @@ impl OpenCollection {
         tables: &ArcSwap<TableSet>,
         change: impl FnOnce(&TableSet) -> Result<TableSet>,
     ) -> Result<()> {
-        let right = self.flushing.lock();
+        let flush_queue = self.flush_queue.lock();
         let changed = change(&tables.load())?;
         tables.store(Arc::new(changed));
-        self.count_unmerged(&right);
+        self.update_unmerged_count(&flush_queue);
         Ok(())
     }
 
     /// Returns the number of level-0 tables of the collection or of one of its indexes, whichever is larger.
     pub fn level0_tables(&self) -> usize {
-        let of_indexes = self.indexes.load();
-        let of_indexes = of_indexes.iter().map(|index| index.tables.load().level(0).len());
-        of_indexes.fold(self.tables.load().level(0).len(), usize::max)
+        let per_index = self.indexes.load();
+        let per_index = per_index.iter().map(|index| index.tables.load().level(0).len());
+        per_index.fold(self.tables.load().level(0).len(), usize::max)
     }
 
     /// Updates `unmerged_tables` after a change of the tables or of `flush_queue`.
-    pub fn count_unmerged(&self, flushing: &Flushing) {
-        let count = self.level0_tables() + flushing.units.len();
+    pub fn update_unmerged_count(&self, flush_queue: &FlushQueue) {
+        let count = self.level0_tables() + flush_queue.units.len();
         self.unmerged_tables.store(count, Ordering::Relaxed);
     }
 
     /// Returns the maintained index with this number.
-    pub fn index(&self, id: u32) -> Option<Arc<Index>> {
+    pub fn index(&self, id: u32) -> Option<Arc<SecondaryIndex>> {
         self.indexes.load().iter().find(|index| index.id == id).cloned()
     }
 }

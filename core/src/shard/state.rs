@@ -14,37 +14,37 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use crate::collection::{CollectionId, Descriptor, Status};
+use crate::collection::{CollectionId, CollectionStatus, Descriptor};
 use crate::error::{Code, Error, Reason, Result};
 use crate::host::sync::atomic::Ordering;
-use crate::shard::entry::requests::Requests;
-use crate::shard::entry::signed::Signed;
-use crate::shard::epoch::Epoch;
+use crate::shard::entry::idempotency::RequestResults;
+use crate::shard::entry::signed::TreeHead;
+use crate::shard::epoch::WriteEpoch;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::prepared::TwoPhase;
-use crate::shard::state::catalog::Light;
-use crate::shard::state::collections::Collections;
-use crate::shard::state::directory::Directory;
+use crate::shard::prepared::TwoPhaseState;
+use crate::shard::state::catalog::LightCatalog;
+use crate::shard::state::collections::CollectionViews;
+use crate::shard::state::directory::ShardDirectory;
 use crate::sorting::ColdSort;
 
 /// A collection as of one applied entry.
 #[derive(Clone, Debug, blockdb_derive::ThreadSafe)]
-pub struct View {
+pub struct CollectionView {
     /// State at run time, shared by all views of the collection.
     pub collection: Arc<OpenCollection>,
     /// The descriptor as of this entry.
     pub descriptor: Arc<Descriptor>,
     /// The last checkpoint that was signed or is about to be signed.
-    pub signed: Option<Signed>,
+    pub signed_head: Option<TreeHead>,
     /// Number of leaves. Records at or after this sequence number do not belong to the view.
     pub end_seq: u64,
     /// Whether the view shows an earlier moment than the rest of the state. The following numbers do not apply then,
     /// and the values of a unique index may not be unique.
-    pub is_past: bool,
+    pub is_historical: bool,
     /// Whether queries find all revisions of a key, and not only the newest one.
     pub shows_all_revisions: bool,
     /// Tracks the values that the query on this view cannot compare, if its caller wants warnings.
-    pub doubts: Option<Arc<crate::shard::read::find::Doubts>>,
+    pub mismatches: Option<Arc<crate::shard::read::find::MismatchTracker>>,
     /// Number of keys.
     pub keys: u64,
     /// Number of keys whose newest revision is erased.
@@ -55,18 +55,18 @@ pub struct View {
     pub body_bytes: u64,
 }
 
-impl View {
+impl CollectionView {
     /// Returns the collection as it was when its log had `end_seq` leaves. Documents that were erased since then are
     /// missing.
-    pub fn before(mut self, end_seq: u64) -> Self {
-        self.is_past |= end_seq < self.end_seq;
+    pub fn as_of_seq(mut self, end_seq: u64) -> Self {
+        self.is_historical |= end_seq < self.end_seq;
         self.end_seq = self.end_seq.min(end_seq);
         self
     }
 
     /// Returns a view whose queries find all revisions if `is_enabled` is true.
-    pub fn with_all_revisions(mut self, is_wanted: bool) -> Self {
-        self.shows_all_revisions = is_wanted && self.descriptor.settings.revisions;
+    pub fn with_all_revisions(mut self, is_enabled: bool) -> Self {
+        self.shows_all_revisions = is_enabled && self.descriptor.settings.revisions;
         self
     }
 
@@ -85,7 +85,7 @@ impl View {
     #[inline]
     pub fn check_live(&self) -> Result<()> {
         match self.collection.dropped.load(Ordering::Acquire) {
-            true if self.collection.has_moved() => Err(elsewhere(&self.descriptor.name)),
+            true if self.collection.has_moved() => Err(other_group_error(&self.descriptor.name)),
             true => Err(collection_not_found(&self.descriptor.name)),
             false => Ok(()),
         }
@@ -100,78 +100,81 @@ pub struct ShardState {
     /// Time of the last applied entry, in microseconds since the epoch.
     pub last_time_us: i64,
     /// The newest write epoch.
-    pub epoch: Epoch,
+    pub epoch: WriteEpoch,
     /// Id of the system collection.
-    pub system: CollectionId,
+    pub system_id: CollectionId,
     /// All collections, including dropped ones, by id.
-    pub collections: Collections,
+    pub collections: CollectionViews,
     /// Live collections by name.
     pub names: OrdMap<String, CollectionId>,
     /// Transactions over several shards: those prepared here, and the known decisions and outcomes.
-    pub two_phase: Arc<TwoPhase>,
+    pub two_phase: Arc<TwoPhaseState>,
     /// Stored results of requests.
-    pub requests: Requests,
+    pub request_results: RequestResults,
     /// The groups of a cluster, if this is its group 0 and it ever had others.
-    pub directory: Option<Arc<Directory>>,
+    pub directory: Option<Arc<ShardDirectory>>,
     /// Whether this is another group of a cluster than group 0. It does not know which collections exist elsewhere.
-    pub is_part: bool,
+    pub is_secondary_group: bool,
     /// Set if this is a light replica of group 0. Then `collections` has only the system collection.
-    pub light: Option<Arc<Light>>,
+    pub light_catalog: Option<Arc<LightCatalog>>,
 }
 
 impl ShardState {
     /// Returns the live collection with this name.
-    pub fn by_name(&self, name: &str) -> Result<&View> {
+    pub fn by_name(&self, name: &str) -> Result<&CollectionView> {
         let view = self.names.get(name).and_then(|id| self.collections.get(id));
-        view.ok_or_else(|| self.missing(name))
+        view.ok_or_else(|| self.missing_error(name))
     }
 
     /// Returns the view of the collection of `collection`, whose name is `name`. Fails if it is not live. It also
     /// fails if the collection has moved away and come back, because `collection` then lacks its newest records.
     #[inline]
-    pub fn view_of(&self, collection: &OpenCollection, name: &str) -> Result<&View> {
+    pub fn view_of(&self, collection: &OpenCollection, name: &str) -> Result<&CollectionView> {
         let view =
             self.live(collection.id).filter(|view| std::ptr::eq(&*view.collection, collection));
-        view.ok_or_else(
-            || if collection.has_moved() { elsewhere(name) } else { self.missing(name) },
-        )
+        view.ok_or_else(|| {
+            if collection.has_moved() { other_group_error(name) } else { self.missing_error(name) }
+        })
     }
 
     /// Returns the error for a name without a live collection: `not_leader` if another group may have one, so that the
     /// request is sent there, and `collection_not_found` otherwise.
-    pub fn missing(&self, name: &str) -> Error {
-        let has_all = !self.is_part && self.light.is_none();
-        match !has_all || self.directory.as_ref().is_some_and(|it| it.is_elsewhere(name)) {
-            true => elsewhere(name),
+    pub fn missing_error(&self, name: &str) -> Error {
+        let has_all = !self.is_secondary_group && self.light_catalog.is_none();
+        match !has_all || self.directory.as_ref().is_some_and(|it| it.is_in_other_group(name)) {
+            true => other_group_error(name),
             false => collection_not_found(name),
         }
     }
 
     /// Returns the error that sends a request to another group, if the collection `id` moves or has moved.
-    pub fn moved(&self, id: CollectionId) -> Option<Error> {
+    pub fn moved_error(&self, id: CollectionId) -> Option<Error> {
         match self.collections.get(&id).map(|view| &view.descriptor) {
-            Some(known) => (!known.status.is_own()).then(|| elsewhere(&known.name)),
+            Some(descriptor) => {
+                (!descriptor.status.is_owned_here()).then(|| other_group_error(&descriptor.name))
+            }
             // A collection leaves the state after its move, and its name is then unknown.
-            None => (self.is_part || self.directory.is_some()).then(|| elsewhere(&id.to_string())),
+            None => (self.is_secondary_group || self.directory.is_some())
+                .then(|| other_group_error(&id.to_string())),
         }
     }
 
     /// Returns the last index up to which all records are in the ledgers. Only the sealer may rely on it, because only
     /// the sealer moves records to the ledgers.
-    pub(super) fn covered(&self) -> u64 {
+    pub(super) fn last_index_in_ledgers(&self) -> u64 {
         let first_pending = self
             .collections
             .values()
-            .filter_map(|view| view.collection.pending.first_index())
+            .filter_map(|view| view.collection.pending.first_log_index())
             .min();
         first_pending.map_or(self.applied, |index| (index - 1).min(self.applied))
     }
 
     /// Returns the collections that have records in no block.
-    pub(super) fn unsealed(&self) -> Vec<CollectionId> {
+    pub(super) fn unsealed_collections(&self) -> Vec<CollectionId> {
         let pending = self.collections.iter().filter(|(_, view)| {
             let progress = view.collection.progress.lock();
-            progress.next_seq > progress.unsealed_first
+            progress.next_seq > progress.first_unsealed_seq
         });
         let mut ids: Vec<CollectionId> = pending.map(|(id, _)| *id).collect();
         ids.cold_sort();
@@ -179,12 +182,12 @@ impl ShardState {
     }
 
     /// Returns the view of a collection if it exists and is live.
-    pub fn live(&self, id: CollectionId) -> Option<&View> {
-        self.collections.get(&id).filter(|view| view.descriptor.status == Status::Live)
+    pub fn live(&self, id: CollectionId) -> Option<&CollectionView> {
+        self.collections.get(&id).filter(|view| view.descriptor.status == CollectionStatus::Live)
     }
 
     /// Returns the collection whose folder contains `file`.
-    pub(super) fn owner_of(&self, file: &Path) -> Option<&View> {
+    pub(super) fn owner_of(&self, file: &Path) -> Option<&CollectionView> {
         self.collections.values().find(|view| file.starts_with(&view.collection.dir))
     }
 
@@ -192,14 +195,14 @@ impl ShardState {
     /// is read, so an error about it is not damage. `dir` is the folder of this shard.
     pub fn is_discarded(&self, dir: &Path, file: &Path) -> bool {
         match self.owner_of(file) {
-            Some(view) => view.descriptor.status.is_emptied(),
+            Some(view) => view.descriptor.status.is_data_deleted(),
             // A collection that has moved is removed from the state before its folder is deleted.
             None => file.parent().is_some_and(|folder| folder.starts_with(dir.join("collections"))),
         }
     }
 }
 
-fn elsewhere(name: &str) -> Error {
+fn other_group_error(name: &str) -> Error {
     Error::because(
         Reason::OtherGroup,
         format!("collection {name:?} is not in this group of the cluster"),
@@ -207,7 +210,7 @@ fn elsewhere(name: &str) -> Error {
 }
 
 /// Whether a call was refused because another group may have its collection.
-pub fn is_elsewhere(error: &Error) -> bool {
+pub fn is_other_group(error: &Error) -> bool {
     error.reason() == Some(Reason::OtherGroup)
 }
 

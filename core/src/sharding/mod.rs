@@ -25,27 +25,29 @@
 //! Everything here blocks its thread and has no threads of its own. The network and pauses are behind
 //! [`GroupTransport`]. So a simulation runs the same code as a server, and repeats it from a seed.
 
+mod fan_out;
 mod healing;
-mod messages;
 pub mod placement;
-mod raft;
+mod raft_group;
 mod recovery;
+mod rpc;
 mod transactions;
-mod whole;
 
+pub use fan_out::feed::PrefixFeed;
+pub use fan_out::scatter_gather::{add_stats, stats_of_node};
 pub use healing::Healer;
-pub use messages::calls::may_wait;
-pub use messages::hub::Hub;
-pub use messages::links::{Change, Lead, Links, Members, Message, NodeFacts};
+pub use placement::admin_requests::NewGroups;
 pub use placement::allocator::ReplicaAllocator;
-pub use placement::mover::Mover;
-pub use placement::orders::NewGroups;
-pub use placement::survey::{ReplicaReport, Survey};
-pub use raft::RaftLead;
-pub use recovery::copies::CollectionCopy;
+pub use placement::collection_mover::CollectionMover;
+pub use placement::survey::{ClusterSurvey, ReplicaReport};
+pub use raft_group::OpenRaftGroup;
+pub use recovery::copy_choice::CollectionCopy;
 pub use recovery::erasures::RecoveryErasures;
-pub use recovery::loss::{RecoveryPlan, Remains, StartedReplica, Survivors};
+pub use recovery::loss_assessment::{RecoveryPlan, Remains, StartedReplica, SurvivingReplicas};
+pub use rpc::calls::may_wait_for_lock;
+pub use rpc::router::GroupRouter;
+pub use rpc::transport::{
+    GroupChange, GroupMembership, GroupMessage, GroupTransport, NodeSelfReport, RaftGroup,
+};
 pub use transactions::coordinator::coordinator_of;
-pub use transactions::settling::Settler;
-pub use whole::feed::PrefixFeed;
-pub use whole::gathering::{add_stats, stats_of_node};
+pub use transactions::in_doubt::InDoubtResolver;

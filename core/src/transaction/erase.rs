@@ -7,22 +7,22 @@ use std::collections::BTreeSet;
 use crate::document::Document;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::host::sync::RwLockReadGuard;
-use crate::host::{offline, suspension};
-use crate::ledger::Slot;
+use crate::host::{local_only, suspension};
+use crate::ledger::BodySlot;
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
-use crate::lsm::Entry;
+use crate::lsm::TableEntry;
 use crate::proof::answer::followed::GAPS_KEY;
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::Shard;
-use crate::shard::commit::acts::add_own_leaf;
-use crate::shard::commit::committer::Work;
+use crate::shard::commit::admin_op::add_admin_leaf;
+use crate::shard::commit::committer::CommitWork;
 use crate::shard::entry::BatchBuilder;
-use crate::shard::environment::level::Level;
-use crate::shard::erasure::retention::Retention;
+use crate::shard::environment::feature_level::FeatureLevel;
+use crate::shard::erasure::retention::RetentionChecker;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::state::View;
-use crate::transaction::locks::{Deadline, LockManager, Mode, Owner, lock_of};
-use crate::transaction::write::{Caller, RELEASES_MAX};
+use crate::shard::state::CollectionView;
+use crate::transaction::locks::{Deadline, LockManager, LockMode, LockOwner, key_lock};
+use crate::transaction::write::{GATE_RELEASES_MAX, WriteCaller};
 
 /// How many times an erasure is tried before its `deadlock` error is returned to the caller.
 const ATTEMPTS_MAX: usize = 16;
@@ -52,7 +52,7 @@ impl ErasedRevisions {
 
 /// Selects which revisions of the given keys are erased.
 #[derive(Clone, Copy, Debug)]
-pub enum Chosen<'a> {
+pub enum ErasureSelection<'a> {
     /// These revisions. If a rule of the collection protects one of them, nothing is erased.
     Revisions(ErasedRevisions),
     /// The revisions at these positions, which a search has found. Those that a rule protects are kept and counted.
@@ -77,62 +77,67 @@ pub struct LoggedErasure {
 pub fn erase(
     shard: &Shard,
     locks: &LockManager,
-    view: &View,
+    view: &CollectionView,
     keys: &[&str],
-    chosen: Chosen<'_>,
+    selection: ErasureSelection<'_>,
     reason: &str,
-    caller: Caller,
+    caller: WriteCaller,
 ) -> Result<LoggedErasure> {
     check_limit("the number of keys in an erasure", keys.len(), BATCH_RECORDS_MAX)?;
     let collection = &view.collection;
     // The permit must be taken before the state is read (`shard/epoch.rs`).
-    let permit = shard.permit()?;
-    shard.env.levels.check_all_read(Level::Archives, "an erasure")?;
+    let permit = shard.write_permit()?;
+    shard.env.feature_levels.check_all_support(FeatureLevel::Archives, "an erasure")?;
     let mut owner = locks.begin();
     let deadline = locks.deadline_in_ms(LOCK_WAIT_MS_MAX);
-    let look = || {
+    let find_records = || {
         // The locks are held, so the state of these keys cannot change.
         let state = shard.snapshot();
         let view = state.view_of(collection, &view.descriptor.name)?;
-        find(view, keys, chosen, &Retention::now(view, shard)?)
+        find_erasable(view, keys, selection, &RetentionChecker::at_trusted_time(view, shard)?)
     };
     // Take the locks, and find the records.
     let mut attempts = 1;
-    let mut releases = 0;
-    let (gate, found) = loop {
-        let gate = match enter(shard, collection, &mut owner, keys, deadline) {
+    let mut gate_releases = 0;
+    let (gate, plan) = loop {
+        let gate = match acquire_locks(shard, collection, &mut owner, keys, deadline) {
             Err(error) if error.code() == Code::Deadlock && attempts < ATTEMPTS_MAX => {
                 attempts += 1;
                 owner.restart();
                 continue;
             }
-            entered => entered?,
+            result => result?,
         };
-        let found = if releases < RELEASES_MAX { offline::attempt(look) } else { Some(look()) };
+        let plan = if gate_releases < GATE_RELEASES_MAX {
+            local_only::attempt(find_records)
+        } else {
+            Some(find_records())
+        };
         // Writers must not wait for archived records.
-        match found {
-            Some(found) => break (gate, found),
-            None => match collection.gate.released(gate, look) {
-                Some(found) => break found,
-                None => releases += 1,
+        match plan {
+            Some(plan) => break (gate, plan),
+            None => match collection.collection_lock.run_unlocked(gate, find_records) {
+                Some(plan) => break plan,
+                None => gate_releases += 1,
             },
         }
     };
     // A cancelled erasure must not erase what its caller has written since. Positions cannot name such records.
-    if matches!(chosen, Chosen::Revisions(_)) {
-        suspension::check_wanted()?;
+    if matches!(selection, ErasureSelection::Revisions(_)) {
+        suspension::check_not_cancelled()?;
     }
-    let Erasable { erasure, retained } = found?;
+    let Erasable { erasure, retained } = plan?;
     if erasure.records == 0 {
         return Ok(LoggedErasure { retained, ..LoggedErasure::default() });
     }
     // Commit the erasure as one leaf. The locks are held until it is applied.
     let erasure = Erasure { reason: reason.to_owned(), ..erasure };
-    collection.check_end()?;
-    let mut batch = BatchBuilder::new(permit, None).by(caller.actor);
-    batch.part(collection.id);
-    add_own_leaf(&shard.env, &mut batch, LeafKind::Erasure, &erasure.to_document()?);
-    let committed = shard.commit(Work::Write(batch.finish().named(caller.request)))?;
+    collection.check_appendable()?;
+    let mut batch = BatchBuilder::new(permit, None).with_actor(caller.actor);
+    batch.begin_part(collection.id);
+    add_admin_leaf(&shard.env, &mut batch, LeafKind::Erasure, &erasure.to_document()?);
+    let committed =
+        shard.commit(CommitWork::Write(batch.finish().with_idempotency_key(caller.request)))?;
     drop((gate, owner));
     let seq = committed.first_seqs.first().copied();
     let records = erasure.records;
@@ -143,38 +148,38 @@ pub fn erase(
 /// Returns the positions of the records that [`erase`] would erase now. Changes nothing.
 pub fn plan_erasure(
     shard: &Shard,
-    view: &View,
+    view: &CollectionView,
     keys: &[&str],
-    chosen: Chosen<'_>,
+    selection: ErasureSelection<'_>,
 ) -> Result<Positions> {
-    let retention = Retention::now(view, shard)?;
-    Ok(find(view, keys, chosen, &retention)?.erasure.positions)
+    let retention = RetentionChecker::at_trusted_time(view, shard)?;
+    Ok(find_erasable(view, keys, selection, &retention)?.erasure.positions)
 }
 
 /// Locks the keys, waits until no other transaction depends on their documents, and takes the collection lock.
-fn enter<'c>(
+fn acquire_locks<'c>(
     shard: &Shard,
     collection: &'c OpenCollection,
-    owner: &mut Owner,
+    owner: &mut LockOwner,
     keys: &[&str],
     deadline: Deadline,
 ) -> Result<RwLockReadGuard<'c, ()>> {
-    let wanted = keys.iter().map(|key| lock_of(collection.id, key.as_bytes())).collect();
-    owner.lock_all(wanted, Mode::Exclusive, deadline)?;
-    let mut leaving: Option<Vec<(&str, Document)>> = None;
+    let lock_ids = keys.iter().map(|key| key_lock(collection.id, key.as_bytes())).collect();
+    owner.lock_all(lock_ids, LockMode::Exclusive, deadline)?;
+    let mut old_documents: Option<Vec<(&str, Document)>> = None;
     loop {
-        let gate = collection.gate.read();
-        if !owner.may_be_covered(collection.id) {
+        let gate = collection.collection_lock.read();
+        if !owner.may_hit_predicates(collection.id) {
             return Ok(gate);
         }
-        let Some(leaving) = &leaving else {
+        let Some(old_documents) = &old_documents else {
             // The documents can be in the archive, so they are read without the gate.
             drop(gate);
-            leaving = Some(documents(shard, collection, keys)?);
+            old_documents = Some(newest_documents(shard, collection, keys)?);
             continue;
         };
-        let leaving = leaving.iter().map(|(key, document)| (key.as_bytes(), document));
-        match owner.check_writes(collection.id, leaving) {
+        let old_documents = old_documents.iter().map(|(key, document)| (key.as_bytes(), document));
+        match owner.check_writes(collection.id, old_documents) {
             Ok(()) => return Ok(gate),
             Err(blocked) => {
                 drop(gate);
@@ -185,22 +190,22 @@ fn enter<'c>(
 }
 
 /// The newest documents of `keys`.
-fn documents<'k>(
+fn newest_documents<'k>(
     shard: &Shard,
     collection: &OpenCollection,
     keys: &[&'k str],
 ) -> Result<Vec<(&'k str, Document)>> {
     let state = shard.snapshot();
     let Some(view) = state.live(collection.id) else { return Ok(Vec::new()) };
-    let mut found = Vec::with_capacity(keys.len());
+    let mut documents = Vec::with_capacity(keys.len());
     for key in keys {
         if let Some(leaf) = view.get(key.as_bytes(), None)?
-            && let Slot::Live { body, .. } = leaf.slot
+            && let BodySlot::Live { body, .. } = leaf.slot
         {
-            found.push((*key, Document::from_trusted(body)));
+            documents.push((*key, Document::from_trusted(body)));
         }
     }
-    Ok(found)
+    Ok(documents)
 }
 
 /// The records that an erasure would remove.
@@ -212,11 +217,11 @@ struct Erasable {
 }
 
 /// Finds the records to erase.
-fn find(
-    view: &View,
+fn find_erasable(
+    view: &CollectionView,
     keys: &[&str],
-    chosen: Chosen<'_>,
-    retention: &Retention<'_>,
+    selection: ErasureSelection<'_>,
+    retention: &RetentionChecker<'_>,
 ) -> Result<Erasable> {
     let collection = &view.collection;
     let name = &view.descriptor.name;
@@ -238,32 +243,34 @@ fn find(
     let mut newest_erased = 0;
     let mut retained = 0;
     for key in keys.iter().collect::<BTreeSet<_>>() {
-        let found = view.revisions(key.as_bytes())?;
-        let newest = match (found.first(), chosen) {
+        let entries = view.revisions(key.as_bytes())?;
+        let newest = match (entries.first(), selection) {
             (Some(newest), _) => newest.seq,
             // Another call has erased the personal key since the caller has found it.
-            (None, Chosen::Matching(_)) if collection.has_personal_keys => continue,
+            (None, ErasureSelection::Matching(_)) if collection.has_personal_keys => continue,
             (None, _) => {
                 let detail = format!("collection {name:?} has no key {key:?}");
                 return Err(Error::new(Code::NotFound, detail));
             }
         };
-        let seqs = match chosen {
-            Chosen::Matching(matches) if collection.has_personal_keys => {
-                let (seqs, kept) = up_to_match(&found, matches, retention)?;
-                retained += kept;
+        let seqs = match selection {
+            ErasureSelection::Matching(matches) if collection.has_personal_keys => {
+                let (seqs, protected) = revisions_up_to_match(&entries, matches, retention)?;
+                retained += protected;
                 newest_erased += u64::from(seqs.last() == Some(&newest));
                 erased.extend(seqs);
                 continue;
             }
-            Chosen::Matching(_) => found.iter().map(|entry| entry.seq).collect(),
-            Chosen::Revisions(revisions) => revisions_of(key, name, &found, revisions)?,
+            ErasureSelection::Matching(_) => entries.iter().map(|entry| entry.seq).collect(),
+            ErasureSelection::Revisions(revisions) => {
+                select_revisions(key, name, &entries, revisions)?
+            }
         };
         if collection.has_personal_keys {
-            check_order(key, &found, &seqs)?;
+            check_order(key, &entries, &seqs)?;
         }
         for seq in seqs.into_iter().filter(|seq| !erasures.contains(*seq)) {
-            if let Chosen::Matching(matches) = chosen {
+            if let ErasureSelection::Matching(matches) = selection {
                 if !matches.contains(seq) {
                     continue;
                 }
@@ -289,24 +296,24 @@ fn find(
 }
 
 /// The positions of the selected revisions of `key`. `entries` has all of them, the newest first.
-fn revisions_of(
+fn select_revisions(
     key: &str,
     name: &str,
-    found: &[Entry],
+    entries: &[TableEntry],
     revisions: ErasedRevisions,
 ) -> Result<Vec<u64>> {
-    match (revisions, found) {
+    match (revisions, entries) {
         (ErasedRevisions::All, _) | (ErasedRevisions::Only, [_]) => {
-            Ok(found.iter().map(|entry| entry.seq).collect())
+            Ok(entries.iter().map(|entry| entry.seq).collect())
         }
         (ErasedRevisions::Only, _) => {
-            let count = found.len();
+            let count = entries.len();
             Err(Error::invalid(format!(
                 "key {key:?} has {count} revisions; erase one of them by its number, or all"
             )))
         }
         (ErasedRevisions::One(revision), _) => {
-            let entry = found.iter().find(|entry| entry.rank == revision);
+            let entry = entries.iter().find(|entry| entry.rank == revision);
             let missing = || {
                 let detail = format!("key {key:?} of {name:?} has no revision {revision}");
                 Error::new(Code::NotFound, detail)
@@ -317,9 +324,9 @@ fn revisions_of(
 }
 
 /// Rejects the erasure of a revision of a personal key before the earlier ones (`shard/read/keys.rs`).
-fn check_order(key: &str, found: &[Entry], seqs: &[u64]) -> Result<()> {
-    let is_chosen = |entry: &&Entry| seqs.contains(&entry.seq);
-    match (found.iter().rfind(is_chosen), found.last()) {
+fn check_order(key: &str, entries: &[TableEntry], seqs: &[u64]) -> Result<()> {
+    let is_chosen = |entry: &&TableEntry| seqs.contains(&entry.seq);
+    match (entries.iter().rfind(is_chosen), entries.last()) {
         (Some(first), Some(oldest)) if first.seq != oldest.seq => Err(Error::invalid(format!(
             "revision {} of key {key:?} cannot be erased before revision {}, because the collection has personal keys; \
              erase all revisions",
@@ -332,26 +339,26 @@ fn check_order(key: &str, found: &[Entry], seqs: &[u64]) -> Result<()> {
 /// Finds the revisions of a personal key to erase, the oldest first: those that match, and all earlier ones, because
 /// they must be erased before (`shard/read/keys.rs`). Ends before a revision that a rule protects. Also returns the
 /// number of matching revisions that stay for this reason.
-fn up_to_match(
-    found: &[Entry],
+fn revisions_up_to_match(
+    entries: &[TableEntry],
     matches: &Positions,
-    retention: &Retention<'_>,
+    retention: &RetentionChecker<'_>,
 ) -> Result<(Vec<u64>, u64)> {
-    let mut due = Vec::new();
+    let mut candidates = Vec::new();
     let mut seqs = Vec::new();
-    let mut kept = 0;
+    let mut protected = 0;
     let mut is_protected = false;
-    for entry in found.iter().rev() {
-        due.push(entry.seq);
+    for entry in entries.iter().rev() {
+        candidates.push(entry.seq);
         match retention.check(entry.seq) {
             Err(error) if error.code() == Code::Retained => is_protected = true,
             checked => checked?,
         }
         match (matches.contains(entry.seq), is_protected) {
-            (true, false) => seqs.append(&mut due),
-            (true, true) => kept += 1,
+            (true, false) => seqs.append(&mut candidates),
+            (true, true) => protected += 1,
             (false, _) => {}
         }
     }
-    Ok((seqs, kept))
+    Ok((seqs, protected))
 }

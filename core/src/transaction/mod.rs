@@ -4,43 +4,43 @@
 //!
 //! A single operation is an implicit transaction. It runs in these steps:
 //! 1. Lock its keys and their values in unique indexes.
-//! 2. Acquire the collection lock (`OpenCollection::gate`), shared.
+//! 2. Acquire the collection lock (`OpenCollection::collection_lock`), shared.
 //! 3. Read the current state and check the write against it.
 //! 4. Hold both until the shard has logged and applied the proposal, so that the next writer of the
 //!    key sees the result.
 
 mod admission;
-mod batches;
 mod branch;
+mod bulk_encoder;
+mod bulk_insert;
 mod commit;
-mod draft;
 mod duplicates;
-mod each;
 mod erase;
-mod expect;
+mod grouped_inserts;
 pub mod locks;
-mod merged;
+mod merged_reads;
+mod precondition;
 mod prepare;
 pub mod session;
-mod staged;
 mod two_phase;
 pub mod write;
+mod write_set;
 
 #[cfg(all(test, not(explored)))]
 mod tests;
 
-pub use batches::{
-    BatchResult, OnError, PreparedBatch, Rejected, Skipping, check_batch, check_batches,
+pub use bulk_encoder::BulkEncoder;
+pub use bulk_insert::{
+    BatchResult, OnError, PreparedBatch, RejectedItem, Skipping, check_batch, check_batches,
 };
-pub use commit::{Commit, CommittedRecord};
-pub use draft::Draft;
-pub use each::{Candidate, Candidates, Decided};
-pub use erase::{Chosen, ErasedRevisions, LoggedErasure, erase, plan_erasure};
-pub use expect::Expect;
+pub use commit::{CommittedRecord, CommittedTransaction};
+pub use erase::{ErasedRevisions, ErasureSelection, LoggedErasure, erase, plan_erasure};
+pub use grouped_inserts::{GroupedInsert, GroupedInsertResult, ValidatedInserts};
 pub use locks::LockManager;
-pub use merged::Merged;
-pub use prepare::Item;
+pub use merged_reads::MergedRecords;
+pub use precondition::KeyPrecondition;
+pub use prepare::WriteItem;
 
-pub use session::{Session, TransactionOptions, TransactionState};
-pub use staged::PROVISIONAL_SEQ;
-pub use write::{Caller, Written, is_refusal, write_one};
+pub use session::{TransactionOptions, TransactionSession, TransactionState};
+pub use write::{WriteCaller, WrittenRecord, is_item_rejection, write_one};
+pub use write_set::PROVISIONAL_SEQ;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use blockdb_test_support::wait;
 
-use super::locks::{Deadline, LockFigures, LockManager, Mode, Scanned, lock_of};
-use super::{Draft, Item, check_batches};
+use super::locks::{Deadline, LockManager, LockMode, LockStats, ScanPredicate, key_lock};
+use super::{BulkEncoder, WriteItem, check_batches};
 use crate::collection::CollectionOptions;
 use crate::disk::simulated::SimDisk;
 use crate::doc;
@@ -16,53 +16,53 @@ use crate::error::Code;
 use crate::host::Host;
 use crate::host::simulated::SimClock;
 use crate::query::Filter;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 use crate::{Collection, Db, IndexOptions, InsertMany, OnError, Options};
 
-struct Room {
+struct Fixture {
     db: Db,
     events: Collection,
-    view: View,
+    view: CollectionView,
     _dir: tempfile::TempDir,
 }
 
-fn room() -> Room {
+fn fixture() -> Fixture {
     let dir = tempfile::tempdir().expect("a folder");
     let db = Db::open(dir.path().join("data")).expect("a database");
     let options = CollectionOptions::new().revisions(true);
     let events = db.create_collection("events", options).expect("a collection");
     let state = db.database().shard.snapshot();
     let view = state.by_name("events").expect("just made").clone();
-    Room { db, events, view, _dir: dir }
+    Fixture { db, events, view, _dir: dir }
 }
 
-impl Room {
+impl Fixture {
     fn locks(&self) -> &LockManager {
         &self.db.database().locks
     }
 
     fn lock_of(&self, key: &str) -> u64 {
-        lock_of(self.view.collection.id, key.as_bytes())
+        key_lock(self.view.collection.id, key.as_bytes())
     }
 
     fn until_waiting(&self, count: usize) {
         wait::until_ok(&format!("{count} calls wait"), || {
-            let figures = self.locks().figures();
-            if figures.waiting == count { Ok(()) } else { Err(figures) }
+            let stats = self.locks().stats();
+            if stats.waiting == count { Ok(()) } else { Err(stats) }
         });
     }
 
     /// Whether the collection's gate can be acquired exclusively.
     fn gate_is_open(&self) -> bool {
-        self.view.collection.gate.opens_within(Duration::from_secs(60))
+        self.view.collection.collection_lock.can_lock_within(Duration::from_secs(60))
     }
 }
 
 #[test]
 fn an_insert_waits_for_a_lock_without_holding_the_collection_lock() {
-    let room = room();
+    let room = fixture();
     let mut owner = room.locks().begin();
-    owner.lock(room.lock_of("k"), Mode::Shared, Deadline::NEVER).expect("free");
+    owner.lock(room.lock_of("k"), LockMode::Shared, Deadline::NEVER).expect("free");
     std::thread::scope(|scope| {
         let insert = scope.spawn(|| room.events.insert(("k", doc! {})));
         room.until_waiting(1);
@@ -71,12 +71,12 @@ fn an_insert_waits_for_a_lock_without_holding_the_collection_lock() {
         drop(owner);
         insert.join().expect("no panic").expect("inserted");
     });
-    assert_eq!(room.locks().figures(), LockFigures::default());
+    assert_eq!(room.locks().stats(), LockStats::default());
 }
 
 #[test]
 fn an_insert_waits_for_a_predicate_without_holding_the_collection_lock() {
-    let room = room();
+    let room = fixture();
     let mut owner = room.locks().begin();
     let covers = |key: &[u8], _: &Document| *key >= *b"m".as_slice();
     owner.add_predicate(room.view.collection.id, Arc::new(covers)).expect("no waiting writes");
@@ -88,25 +88,27 @@ fn an_insert_waits_for_a_predicate_without_holding_the_collection_lock() {
         drop(owner);
         insert.join().expect("no panic").expect("inserted");
     });
-    assert_eq!(room.locks().figures(), LockFigures::default());
+    assert_eq!(room.locks().stats(), LockStats::default());
 }
 
 #[test]
 fn an_insert_that_is_aborted_in_a_cycle_retries_automatically() {
-    let room = room();
+    let room = fixture();
     let mut keys = ["one", "two"];
     keys.sort_by_key(|key| room.lock_of(key));
     let [first, second] = keys;
     let mut owner = room.locks().begin();
-    owner.lock(room.lock_of(second), Mode::Exclusive, Deadline::NEVER).expect("free");
+    owner.lock(room.lock_of(second), LockMode::Exclusive, Deadline::NEVER).expect("free");
     std::thread::scope(|scope| {
         let insert = scope.spawn(|| room.events.insert_many([(first, doc! {}), (second, doc! {})]));
         room.until_waiting(1);
-        owner.lock(room.lock_of(first), Mode::Exclusive, Deadline::NEVER).expect("the older one");
+        owner
+            .lock(room.lock_of(first), LockMode::Exclusive, Deadline::NEVER)
+            .expect("the older one");
         drop(owner);
         assert_eq!(insert.join().expect("no panic").expect("inserted").inserted, 2);
     });
-    assert_eq!(room.locks().figures(), LockFigures::default());
+    assert_eq!(room.locks().stats(), LockStats::default());
 }
 
 #[test]
@@ -116,13 +118,13 @@ fn on_a_host_with_one_thread_an_insert_that_would_wait_is_refused() {
     let events = db.create_collection("events", CollectionOptions::new()).expect("a collection");
     let id = db.database().shard.snapshot().by_name("events").expect("just made").collection.id;
     let mut owner = db.database().locks.begin();
-    owner.lock(lock_of(id, b"k"), Mode::Exclusive, Deadline::NEVER).expect("free");
+    owner.lock(key_lock(id, b"k"), LockMode::Exclusive, Deadline::NEVER).expect("free");
     let error = events.insert(("k", doc! {})).expect_err("no thread can release the lock");
     assert_eq!(error.code(), Code::LockTimeout);
-    let told = "key \"k\" of collection \"events\"";
-    assert!(error.detail().contains(told), "{}", error.detail());
+    let expected = "key \"k\" of collection \"events\"";
+    assert!(error.detail().contains(expected), "{}", error.detail());
     let mut reader = db.database().locks.begin();
-    reader.add_predicate(id, Arc::new(Scanned::everything())).expect("no waiting writes");
+    reader.add_predicate(id, Arc::new(ScanPredicate::everything())).expect("no waiting writes");
     let error = events.insert(("l", doc! {})).expect_err("no thread can release the lock");
     assert!(error.detail().contains("key \"l\" of collection"), "{}", error.detail());
     reader.release();
@@ -132,11 +134,11 @@ fn on_a_host_with_one_thread_an_insert_that_would_wait_is_refused() {
 
 #[test]
 fn a_put_waits_for_readers_of_the_revision_that_it_replaces() {
-    let room = room();
+    let room = fixture();
     room.events.put("k", doc! { "state": "open" }, None).expect("new");
     let open = Filter::parse(&doc! { "state": "open" }.to_object()).expect("a filter");
     let mut reader = room.locks().begin();
-    let scanned = Scanned::everything().matching(open);
+    let scanned = ScanPredicate::everything().matching(open);
     reader.add_predicate(room.view.collection.id, Arc::new(scanned)).expect("no waiting writes");
     room.events.put("other", doc! { "state": "closed" }, None).expect("never matched the filter");
     std::thread::scope(|scope| {
@@ -145,15 +147,15 @@ fn a_put_waits_for_readers_of_the_revision_that_it_replaces() {
         drop(reader);
         assert_eq!(put.join().expect("no panic").expect("put").revision, 2);
     });
-    assert_eq!(room.locks().figures(), LockFigures::default());
+    assert_eq!(room.locks().stats(), LockStats::default());
 }
 
 #[test]
 fn an_insert_that_waited_is_checked_by_a_unique_index_made_meanwhile() {
-    let room = room();
+    let room = fixture();
     room.events.insert(("first", doc! { "n": 1 })).expect("new");
     let mut owner = room.locks().begin();
-    owner.lock(room.lock_of("second"), Mode::Exclusive, Deadline::NEVER).expect("free");
+    owner.lock(room.lock_of("second"), LockMode::Exclusive, Deadline::NEVER).expect("free");
     std::thread::scope(|scope| {
         let second = scope.spawn(|| room.events.insert(("second", doc! { "n": 1 })));
         room.until_waiting(1);
@@ -163,13 +165,13 @@ fn an_insert_that_waited_is_checked_by_a_unique_index_made_meanwhile() {
         let error = second.join().expect("no panic").expect_err("not unique");
         assert_eq!(error.code(), Code::DuplicateKey);
     });
-    let value = crate::shard::index::lock_of;
+    let value = crate::shard::secondary_index::unique_lock_id;
     let index = room.view.collection.indexes.load()[0].clone();
     let document = doc! { "n": 2 }.to_object();
     let keys = index.fields.keys(&document).expect("short").keys;
     let mut owner = room.locks().begin();
     let lock = value(room.view.collection.id, index.id, &keys[0]);
-    owner.lock(lock, Mode::Exclusive, Deadline::NEVER).expect("free");
+    owner.lock(lock, LockMode::Exclusive, Deadline::NEVER).expect("free");
     std::thread::scope(|scope| {
         let third = scope.spawn(|| room.events.insert(("third", doc! { "n": 2 })));
         room.until_waiting(1);
@@ -177,20 +179,20 @@ fn an_insert_that_waited_is_checked_by_a_unique_index_made_meanwhile() {
         drop(owner);
         third.join().expect("no panic").expect("unique");
     });
-    assert_eq!(room.locks().figures(), LockFigures::default());
+    assert_eq!(room.locks().stats(), LockStats::default());
 }
 
 #[test]
 fn batches_are_committed_together_up_to_the_size_of_one_batch() {
-    let room = room();
+    let room = fixture();
     let shard = &room.db.database().shard;
     let document = doc! { "text": "x".repeat(12 << 20) };
     let batch = |name: &str, documents: usize| {
-        let mut draft = Draft::new(shard, &room.view.collection, None, documents);
+        let mut encoder = BulkEncoder::new(shard, &room.view.collection, None, documents);
         for number in 0..documents {
-            draft.add(Item { key: format!("{name}{number}"), document: document.clone() });
+            encoder.add(WriteItem { key: format!("{name}{number}"), document: document.clone() });
         }
-        draft.finish()
+        encoder.finish()
     };
     // Two times 36 MiB are more than the 64 MiB that a message between cluster nodes can contain.
     for (documents, are_together) in [(1, true), (3, false)] {
@@ -199,12 +201,12 @@ fn batches_are_committed_together_up_to_the_size_of_one_batch() {
         let checked = check_batches(shard, room.locks(), &room.view, batches, skipping);
         assert_eq!(checked.expect("no failure").is_ok(), are_together);
     }
-    assert_eq!(room.locks().figures(), LockFigures::default());
+    assert_eq!(room.locks().stats(), LockStats::default());
 }
 
 #[test]
 fn a_key_or_unique_value_that_occurs_twice_in_a_batch_is_accepted_once() {
-    let room = room();
+    let room = fixture();
     let unique = IndexOptions { unique: true, ..IndexOptions::default() };
     room.events.create_index("by_n", &["n"], unique).expect("an empty collection");
     let items = [("d", 1), ("b", 2), ("d", 3), ("a", 2), ("c", 4), ("b", 5)];

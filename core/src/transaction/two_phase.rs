@@ -1,13 +1,13 @@
 //! Connects the lock manager to two-phase commit. The shard cannot depend on the lock manager, so
 //! it keeps the locks of prepared transactions through the traits implemented here.
 
-use super::locks::{LockManager, Mode, Owner, OwnerId};
+use super::locks::{LockManager, LockMode, LockOwner, OwnerId};
 use crate::error::Result;
-use crate::shard::two_phase::{LockHolder, LockKeeper};
+use crate::shard::two_phase::{PreparedLockManager, TxnLockHolder};
 
-impl LockHolder for Owner {
-    fn exclusive(&self) -> Vec<u64> {
-        let exclusive = self.locks().into_iter().filter(|(_, mode)| *mode == Mode::Exclusive);
+impl TxnLockHolder for LockOwner {
+    fn exclusive_locks(&self) -> Vec<u64> {
+        let exclusive = self.locks().into_iter().filter(|(_, mode)| *mode == LockMode::Exclusive);
         exclusive.map(|(lock, _)| lock).collect()
     }
 
@@ -16,10 +16,11 @@ impl LockHolder for Owner {
     }
 }
 
-impl LockKeeper for LockManager {
+impl PreparedLockManager for LockManager {
     fn adopt(&self, locks: &[u64]) -> Result<u64> {
         let id = self.begin().id();
-        let locks: Vec<(u64, Mode)> = locks.iter().map(|lock| (*lock, Mode::Exclusive)).collect();
+        let locks: Vec<(u64, LockMode)> =
+            locks.iter().map(|lock| (*lock, LockMode::Exclusive)).collect();
         LockManager::adopt(self, id, &locks)?;
         Ok(id.0)
     }

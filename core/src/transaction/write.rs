@@ -3,30 +3,30 @@
 //! inserts of a server.
 
 use crate::error::{Code, Error, Result};
-use crate::host::offline;
+use crate::host::local_only;
 use crate::limits::{BATCH_RECORDS_MAX, LOCK_WAIT_MS_MAX};
-use crate::lsm::Hit;
+use crate::lsm::TableHit;
 use crate::proof::LeafKind;
 use crate::shard::Shard;
-use crate::shard::commit::committer::{Committed, Work};
-use crate::shard::commit::throttle::{pass_at_once, throttle};
-use crate::shard::entry::requests::Mark;
+use crate::shard::commit::committer::{CommitOutcome, CommitWork};
+use crate::shard::commit::throttle::{throttle, throttle_non_blocking};
+use crate::shard::entry::idempotency::IdempotencyKey;
 use crate::shard::entry::{Actor, BatchBuilder, NewRecord};
-use crate::shard::epoch::Permit;
+use crate::shard::epoch::WritePermit;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::state::View;
-use crate::transaction::admission::{Admission, Admitted};
-use crate::transaction::batches::OnError;
-use crate::transaction::duplicates::Accepted;
-use crate::transaction::expect::Expect;
+use crate::shard::state::CollectionView;
+use crate::transaction::admission::{WriteAdmission, WriteGuards};
+use crate::transaction::bulk_insert::OnError;
+use crate::transaction::duplicates::DuplicateChecker;
 use crate::transaction::locks::LockManager;
-use crate::transaction::prepare::{Item, Model, Prepared, Ready};
+use crate::transaction::precondition::KeyPrecondition;
+use crate::transaction::prepare::{PreparedItems, PreparedRecord, SchemaSnapshot, WriteItem};
 
 /// A written record, with the schema's defaults filled in.
 #[derive(Debug)]
-pub struct Written {
+pub struct WrittenRecord {
     /// The key and the document.
-    pub item: Item,
+    pub item: WriteItem,
     /// Sequence number.
     pub seq: u64,
     /// Revision.
@@ -39,85 +39,97 @@ pub struct Written {
 
 /// The caller of a write and its idempotency id.
 #[derive(Clone, Debug, Default)]
-pub struct Caller {
+pub struct WriteCaller {
     /// The authenticated principal.
     pub actor: Actor,
     /// The idempotency id of the request, if it has one.
-    pub request: Option<Mark>,
+    pub request: Option<IdempotencyKey>,
 }
 
 /// Writes one record into the collection of `view`. `before_commit` can refuse it when its locks are held.
 pub fn write_one(
     shard: &Shard,
     locks: &LockManager,
-    view: &View,
-    item: Item,
-    expect: Expect,
-    caller: Caller,
-    proceed: fn() -> Result<()>,
-) -> Result<Written> {
+    view: &CollectionView,
+    item: WriteItem,
+    expect: KeyPrecondition,
+    caller: WriteCaller,
+    before_commit: fn() -> Result<()>,
+) -> Result<WrittenRecord> {
     let mut items = vec![item];
-    let ready = Ready::of(shard, &view.collection, &mut items, caller.actor.clone());
+    let prepared_items =
+        PreparedItems::prepare(shard, &view.collection, &mut items, caller.actor.clone());
     let on_error = OnError::Stop;
-    let wait_ms = LOCK_WAIT_MS_MAX;
-    let rule = Rule { expect, on_error, wait_ms, throttles: true, is_shared: false };
-    let mut evaluated = rule.evaluate(shard, locks, view, items, ready)?;
-    let valid = match evaluated.verdicts.pop().expect("one item was evaluated") {
-        Verdict::Accepted(valid) => valid,
-        Verdict::Rejected { error, .. } => return Err(error),
+    let lock_timeout_ms = LOCK_WAIT_MS_MAX;
+    let policy = WritePolicy {
+        expect,
+        on_error,
+        lock_timeout_ms,
+        should_throttle: true,
+        is_shared_thread: false,
+    };
+    let mut evaluated = policy.evaluate(shard, locks, view, items, prepared_items)?;
+    let accepted_item = match evaluated.verdicts.pop().expect("one item was evaluated") {
+        ItemVerdict::Accepted(accepted_item) => accepted_item,
+        ItemVerdict::Rejected { error, .. } => return Err(error),
     };
     let item = evaluated.items.pop().expect("one item was evaluated");
-    let revision = valid.revision();
-    proceed()?;
+    let revision = accepted_item.revision();
+    before_commit()?;
     // `evaluated` keeps the locks until the record is applied.
-    let committed = shard.commit(evaluated.work(valid, &item, caller))?;
-    Ok(Written::of(item, revision, &evaluated.model, &committed))
+    let committed = shard.commit(evaluated.to_work(accepted_item, &item, caller))?;
+    Ok(WrittenRecord::new(item, revision, &evaluated.model, &committed))
 }
 
 /// How often a write releases the gate to read archived records. If administrative operations take the gate each time,
 /// the write keeps it in the next attempt. The archive has responded each time until then.
-pub(super) const RELEASES_MAX: usize = 3;
+pub(super) const GATE_RELEASES_MAX: usize = 3;
 
-impl Written {
-    pub(super) fn of(item: Item, revision: u64, model: &Model, committed: &Committed) -> Self {
+impl WrittenRecord {
+    pub(super) fn new(
+        item: WriteItem,
+        revision: u64,
+        model: &SchemaSnapshot,
+        committed: &CommitOutcome,
+    ) -> Self {
         let seq = committed.first_seqs[0];
         let time_us = committed.time_us;
-        Written { item, seq, revision, time_us, schema: model.schema_version() }
+        WrittenRecord { item, seq, revision, time_us, schema: model.schema_version() }
     }
 }
 
 /// How the items of a call are evaluated.
 #[derive(Clone, Copy)]
-pub(super) struct Rule {
+pub(super) struct WritePolicy {
     /// What each item requires of its key.
-    pub expect: Expect,
+    pub expect: KeyPrecondition,
     /// With [`OnError::Stop`], the items after the first rejected one are not evaluated.
     pub on_error: OnError,
     /// Longest wait for locks.
-    pub wait_ms: u64,
+    pub lock_timeout_ms: u64,
     /// Whether the caller is delayed while background work is behind.
-    pub throttles: bool,
+    pub should_throttle: bool,
     /// Whether the thread works for other callers too. Then the evaluation fails instead of waiting for background
     /// work, and an item whose check needs the archive is rejected as uncertain.
-    pub is_shared: bool,
+    pub is_shared_thread: bool,
 }
 
 /// Items that were checked against the stored records, and the locks that the accepted ones need until they are
 /// committed.
-pub(super) struct Evaluated<'a> {
-    permit: Permit,
+pub(super) struct EvaluatedItems<'a> {
+    permit: WritePermit,
     collection: &'a OpenCollection,
-    pub admitted: Admitted<'a>,
-    pub model: Model,
+    pub guards: WriteGuards<'a>,
+    pub model: SchemaSnapshot,
     /// The items, with the schema's defaults filled in.
-    pub items: Vec<Item>,
+    pub items: Vec<WriteItem>,
     /// One for each item. The items after the last verdict were not evaluated.
-    pub verdicts: Vec<Verdict>,
+    pub verdicts: Vec<ItemVerdict>,
 }
 
 /// The result of evaluating an item.
-pub(super) enum Verdict {
-    Accepted(Valid),
+pub(super) enum ItemVerdict {
+    Accepted(AcceptedItem),
     Rejected {
         error: Error,
         /// Whether an earlier item can be the reason. If the commit of that item fails, this one could be accepted.
@@ -126,63 +138,69 @@ pub(super) enum Verdict {
 }
 
 /// An accepted item.
-pub(super) struct Valid {
-    prepared: Prepared,
+pub(super) struct AcceptedItem {
+    prepared: PreparedRecord,
     /// The newest record of the key.
-    newest: Option<Hit>,
+    newest: Option<TableHit>,
 }
 
-impl Rule {
+impl WritePolicy {
     /// Evaluates items for the collection of `view`. Every insert and put outside of transactions passes this
     /// function. An error that does not reject a single item ends the evaluation.
     pub fn evaluate<'a>(
         self,
         shard: &'a Shard,
         locks: &LockManager,
-        view: &'a View,
-        mut items: Vec<Item>,
-        mut ready: Ready,
-    ) -> Result<Evaluated<'a>> {
-        let Rule { expect, wait_ms, throttles, is_shared, .. } = self;
+        view: &'a CollectionView,
+        mut items: Vec<WriteItem>,
+        mut prepared_items: PreparedItems,
+    ) -> Result<EvaluatedItems<'a>> {
+        let WritePolicy { expect, lock_timeout_ms, should_throttle, is_shared_thread, .. } = self;
         // Refuse a batch that is too large, and apply backpressure before any lock is taken.
         if items.len() > BATCH_RECORDS_MAX {
             let limit = "the number of records in a batch";
-            let found = items.len() as u64;
-            return Err(Error::too_large(limit, found, BATCH_RECORDS_MAX as u64));
+            let count = items.len() as u64;
+            return Err(Error::too_large(limit, count, BATCH_RECORDS_MAX as u64));
         }
         let collection = &view.collection;
         let name = &view.descriptor.name;
-        if throttles {
+        if should_throttle {
             let bytes = || items.iter().map(|item| item.document.as_bytes().len() as u64).sum();
-            match is_shared {
-                true => pass_at_once(shard, collection, bytes)?,
+            match is_shared_thread {
+                true => throttle_non_blocking(shard, collection, bytes)?,
                 false => throttle(shard, std::iter::once(&**collection), bytes)?,
             }
         }
         // The permit must be taken before the state is read (`shard/epoch.rs`).
-        let permit = shard.permit()?;
-        let replaces = expect != Expect::New;
-        let admission = Admission { shard, collection, name, replaces, wait_ms };
-        let mut releases = 0;
+        let permit = shard.write_permit()?;
+        let may_replace = expect != KeyPrecondition::New;
+        let admission = WriteAdmission { shard, collection, name, may_replace, lock_timeout_ms };
+        let mut gate_releases = 0;
         loop {
             // Take the locks, and try to check the items without the archive.
-            let admitted = admission.admit(locks, &mut items, &mut ready)?;
-            let Ready { model, items: prepared, actor } = ready;
+            let guards = admission.admit(locks, &mut items, &mut prepared_items)?;
+            let PreparedItems { model, items: prepared, actor } = prepared_items;
             // The locks are held from here on, so the state of these keys cannot change.
-            let distinct = admitted.distinct;
-            let judge = |items: &[Item], prepared| {
+            let are_all_distinct = guards.has_distinct_locks;
+            let check = |items: &[WriteItem], prepared| {
                 let state = shard.current();
-                self.judge(state.view_of(collection, name)?, &model, items, prepared, distinct)
+                self.check_items(
+                    state.view_of(collection, name)?,
+                    &model,
+                    items,
+                    prepared,
+                    are_all_distinct,
+                )
             };
-            let verdicts = match releases < RELEASES_MAX {
-                true => offline::attempt(|| judge(&items, prepared)),
-                false => Some(judge(&items, prepared)),
+            let verdicts = match gate_releases < GATE_RELEASES_MAX {
+                true => local_only::attempt(|| check(&items, prepared)),
+                false => Some(check(&items, prepared)),
             };
             if let Some(verdicts) = verdicts {
-                return Ok(Evaluated {
+                return Ok(EvaluatedItems {
                     permit,
                     collection,
-                    admitted,
+                    guards,
                     model,
                     items,
                     verdicts: verdicts?,
@@ -190,18 +208,18 @@ impl Rule {
             }
 
             // The check needs an archived record. Other writers must not wait for it.
-            if is_shared {
-                return Err(needs_archive());
+            if is_shared_thread {
+                return Err(needs_archive_error());
             }
-            let Ready { items: prepared, actor, .. } =
-                Ready::of(shard, collection, &mut items, actor);
-            if let Some((admitted, verdicts)) =
-                admitted.without_gate(&collection.gate, || judge(&items, prepared))
+            let PreparedItems { items: prepared, actor, .. } =
+                PreparedItems::prepare(shard, collection, &mut items, actor);
+            if let Some((guards, verdicts)) =
+                guards.without_gate(&collection.collection_lock, || check(&items, prepared))
             {
-                return Ok(Evaluated {
+                return Ok(EvaluatedItems {
                     permit,
                     collection,
-                    admitted,
+                    guards,
                     model,
                     items,
                     verdicts: verdicts?,
@@ -209,100 +227,106 @@ impl Rule {
             }
             // An administrative operation has taken the collection's lock meanwhile, so begin
             // again.
-            ready = Ready::of(shard, collection, &mut items, actor);
-            releases += 1;
+            prepared_items = PreparedItems::prepare(shard, collection, &mut items, actor);
+            gate_releases += 1;
         }
     }
 
     /// Checks the items against the stored records. The caller holds their locks.
-    fn judge(
+    fn check_items(
         self,
-        view: &View,
-        model: &Model,
-        items: &[Item],
-        prepared: Vec<Result<Prepared>>,
-        distinct: bool,
-    ) -> Result<Vec<Verdict>> {
-        let Rule { expect, on_error, is_shared, .. } = self;
-        let mut accepted = Accepted::new(&view.collection, items, distinct)?;
+        view: &CollectionView,
+        model: &SchemaSnapshot,
+        items: &[WriteItem],
+        prepared: Vec<Result<PreparedRecord>>,
+        are_all_distinct: bool,
+    ) -> Result<Vec<ItemVerdict>> {
+        let WritePolicy { expect, on_error, is_shared_thread, .. } = self;
+        let mut duplicates = DuplicateChecker::new(&view.collection, items, are_all_distinct)?;
         let mut verdicts = Vec::with_capacity(items.len());
-        for (place, (item, prepared)) in items.iter().zip(prepared).enumerate() {
-            let judge = || {
+        for (index, (item, prepared)) in items.iter().zip(prepared).enumerate() {
+            let check = || {
                 let prepared = prepared?;
                 expect.check_settings(view)?;
                 let indexes = &model.indexes;
-                let keys = &prepared.keys;
-                let newest = accepted.judge(view, indexes, place, item, keys, expect)?;
-                Ok(Valid { prepared, newest })
+                let keys = &prepared.index_keys;
+                let newest = duplicates.check_item(view, indexes, index, item, keys, expect)?;
+                Ok(AcceptedItem { prepared, newest })
             };
-            match if is_shared { offline::attempt(judge) } else { Some(judge()) } {
-                Some(Ok(valid)) => verdicts.push(Verdict::Accepted(valid)),
-                Some(Err(error)) if !is_refusal(&error) => return Err(error),
+            match if is_shared_thread { local_only::attempt(check) } else { Some(check()) } {
+                Some(Ok(accepted_item)) => verdicts.push(ItemVerdict::Accepted(accepted_item)),
+                Some(Err(error)) if !is_item_rejection(&error) => return Err(error),
                 Some(Err(error)) => {
-                    let is_uncertain = accepted.may_reject(item);
-                    verdicts.push(Verdict::Rejected { error, is_uncertain });
+                    let is_uncertain = duplicates.may_reject(item);
+                    verdicts.push(ItemVerdict::Rejected { error, is_uncertain });
                     if on_error == OnError::Stop {
                         break;
                     }
                 }
-                None => {
-                    verdicts.push(Verdict::Rejected { error: needs_archive(), is_uncertain: true })
-                }
+                None => verdicts.push(ItemVerdict::Rejected {
+                    error: needs_archive_error(),
+                    is_uncertain: true,
+                }),
             }
         }
         Ok(verdicts)
     }
 }
 
-impl Evaluated<'_> {
+impl EvaluatedItems<'_> {
     /// Begins a log entry for some of the items.
-    pub fn begin(&self, actor: Actor) -> BatchBuilder {
-        let mut batch = BatchBuilder::new(self.permit, None).by(actor);
-        batch.part_of(self.collection);
+    pub fn begin_batch(&self, actor: Actor) -> BatchBuilder {
+        let mut batch = BatchBuilder::new(self.permit, None).with_actor(actor);
+        batch.begin_part_for(self.collection);
         batch
     }
 
     /// Returns an accepted item as a log entry of its own.
-    pub fn work(&self, valid: Valid, item: &Item, caller: Caller) -> Work {
-        let mut batch = self.begin(caller.actor);
-        batch.expect(1, item.bytes());
-        valid.encode(item, &self.model, &mut batch);
-        Work::Write(batch.finish().named(caller.request))
+    pub fn to_work(
+        &self,
+        accepted_item: AcceptedItem,
+        item: &WriteItem,
+        caller: WriteCaller,
+    ) -> CommitWork {
+        let mut batch = self.begin_batch(caller.actor);
+        batch.reserve(1, item.bytes());
+        accepted_item.encode(item, &self.model, &mut batch);
+        CommitWork::Write(batch.finish().with_idempotency_key(caller.request))
     }
 }
 
-impl Valid {
+impl AcceptedItem {
     /// The revision that the item becomes.
     fn revision(&self) -> u64 {
         self.newest.map_or(1, |hit| hit.rank + 1)
     }
 
     /// Adds the item as the next revision of its key.
-    pub fn encode(self, item: &Item, model: &Model, batch: &mut BatchBuilder) {
+    pub fn encode(self, item: &WriteItem, model: &SchemaSnapshot, batch: &mut BatchBuilder) {
         let revision = self.revision();
-        let Valid { prepared, newest } = self;
-        batch.record(&NewRecord {
+        let AcceptedItem { prepared, newest } = self;
+        batch.add_record(&NewRecord {
             kind: LeafKind::Record,
             key: Some(item.key.as_bytes()),
             revision,
             prev_seq: newest.map(|hit| hit.seq),
-            schema: prepared.schema,
+            schema: prepared.schema_version,
             actor: None,
             body: item.document.as_bytes(),
             salt: prepared.salt,
         });
         if !model.indexes.is_empty() {
-            batch.index_keys(prepared.keys);
+            batch.set_index_keys(prepared.index_keys);
         }
     }
 }
 
-fn needs_archive() -> Error {
+fn needs_archive_error() -> Error {
     Error::new(Code::Unavailable, "the check needs an archived record")
 }
 
 /// Whether an error rejects a single item and not the whole call.
-pub fn is_refusal(error: &Error) -> bool {
+pub fn is_item_rejection(error: &Error) -> bool {
     matches!(
         error.code(),
         Code::InvalidArgument | Code::DuplicateKey | Code::TooLarge | Code::SchemaViolation

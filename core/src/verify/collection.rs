@@ -3,21 +3,24 @@
 
 use std::ops::Range;
 
-use super::{Fault, Interrupted, Run, VerifiedCollection, VerifyReport, add_error, of_error};
-use crate::collection::{Descriptor, Status};
-use crate::database::proofs::as_hashed;
+use super::{
+    Fault, Interrupted, VerifiedCollection, VerifyPass, VerifyReport, add_fault_once,
+    error_to_fault,
+};
+use crate::collection::{CollectionStatus, Descriptor};
+use crate::database::proofs::to_proof_leaf;
 use crate::document::{Document, Timestamp};
 use crate::error::Result;
-use crate::ledger::{self, FaultKind, Slot, StoredLeaf, VerifyScope, VerifySummary};
+use crate::ledger::{self, BodySlot, LedgerFaultKind, StoredLeaf, VerifyScope, VerifySummary};
 use crate::limits::LEDGER_FAULTS_MAX;
 use crate::proof::{Leaf, Removals, Standing};
-use crate::shard::derived::{Flaw, KINDS};
-use crate::shard::state::View;
+use crate::shard::derived::{DERIVED_KINDS, DerivedFileError};
+use crate::shard::state::CollectionView;
 use crate::text::hex;
-use crate::verify::erasures::{ErasureCheck, unremoved};
-use crate::verify::judge::Tally;
+use crate::verify::erasures::{ErasureCheck, describe_pending_removals};
 use crate::verify::maps::{AuditedLog, MapCheck};
 use crate::verify::pending::{HashedPending, PendingCheck};
+use crate::verify::retention_audit::LogSummary;
 use crate::verify::tables::KeyCheck;
 use crate::verify::{Verification, indexes};
 
@@ -26,8 +29,8 @@ impl Verification<'_> {
     /// read.
     pub(super) fn verify_collection(
         &self,
-        view: &View,
-        run: &Run,
+        view: &CollectionView,
+        pass: &VerifyPass,
         report: &mut VerifyReport,
         progress: &dyn Fn(u64),
     ) -> Result<VerifiedCollection> {
@@ -36,86 +39,96 @@ impl Verification<'_> {
         let mut faults = Vec::new();
         // Read the signatures and the manifest first, so that the ledger contains everything to
         // which they refer.
-        let mut signatures = self.signature_check(view, &run.keys, &mut faults, report)?;
-        let held = || run.held.iter().filter(|(id, _)| *id == collection.id).map(|(_, held)| held);
-        signatures.promised(held().filter_map(|it| it.promise(view, &run.keys, report)));
-        let is_behind = self.shard.env.beside_writer || self.shard.opening.lacks_entries();
+        let mut signatures = self.signature_check(view, &pass.keys, &mut faults, report)?;
+        let claims =
+            || pass.claims.iter().filter(|(id, _)| *id == collection.id).map(|(_, claims)| claims);
+        signatures.add_expected_roots(
+            claims().filter_map(|it| it.expected_root(view, &pass.keys, report)),
+        );
+        let is_behind = self.shard.env.has_external_writer || self.shard.recovery.is_behind_files();
         let (mut key_check, mut index_checks, mut erasures) = {
-            let work = collection.table_work.lock();
-            let checks = indexes::checks(view, &work.manifest, is_behind);
+            let work = collection.lsm_state.lock();
+            let checks = indexes::begin_checks(view, &work.manifest, is_behind);
             let watermark_seq = work.manifest.watermark_seq;
             let erasures = ErasureCheck::new(view, work.manifest.erasures.clone(), watermark_seq);
             (KeyCheck::new(view, watermark_seq), checks, erasures)
         };
-        let derived = KINDS.iter().filter_map(|kind| kind.check(view).transpose());
-        let mut derived = derived.collect::<Result<Vec<_>>>()?;
-        if view.descriptor.status == Status::Purged {
+        let derived_checks = DERIVED_KINDS.iter().filter_map(|kind| kind.check(view).transpose());
+        let mut derived_checks = derived_checks.collect::<Result<Vec<_>>>()?;
+        if view.descriptor.status == CollectionStatus::Purged {
             // The stubs may still name the objects from before the purge.
-            collection.ledger.note_purge();
+            collection.ledger.mark_purged();
         }
         let mut maps = MapCheck::default();
-        let mut tally = Tally::new(name);
+        let mut log_summary = LogSummary::new(name);
         let pending = PendingCheck::begin(view);
         let position = collection.ledger.position();
-        let beside_writer = self.shard.env.beside_writer;
+        let has_concurrent_writer = self.shard.env.has_external_writer;
         let sizes = signatures.sizes();
-        let workers = &run.workers;
+        let workers = &pass.workers;
         // Read the ledger once, and pass its leaves to all checks.
-        let mut each = |leaves: &[StoredLeaf]| {
+        let mut on_leaves = |leaves: &[StoredLeaf]| {
             for leaf in leaves {
                 key_check.add_leaf(leaf);
                 erasures.add_leaf(leaf);
                 maps.add_leaf(leaf);
-                tally.add_stored(leaf);
+                log_summary.add_stored(leaf);
                 signatures.add_leaf(leaf);
             }
             // These checks decode the documents, which takes longer than all others.
             indexes::add_leaves(&mut index_checks, leaves, workers)?;
-            derived.iter_mut().try_for_each(|check| check.add_leaves(leaves, workers))
+            derived_checks.iter_mut().try_for_each(|check| check.add_leaves(leaves, workers))
         };
-        let mut live_tail = false;
+        let mut has_unsynced_tail = false;
         let listed_before = report.faults.len();
-        let mut unlisted = 0_u64;
-        let mut found = |fault: ledger::Fault| {
+        let mut unlisted_faults = 0_u64;
+        let mut on_fault = |fault: ledger::LedgerFault| {
             // After a crash, the log restores everything beyond the restart point.
-            let ours = self.writes_live() || beside_writer || !self.database.is_untouched();
+            let is_tail_expected = self.is_writer()
+                || has_concurrent_writer
+                || !self.database.is_unchanged_since_close();
             match fault.kind {
-                FaultKind::Trailing if ours => live_tail = true,
-                _ if listed_before + faults.len() >= LEDGER_FAULTS_MAX => unlisted += 1,
-                _ => faults.push(of_ledger(name, fault)),
+                LedgerFaultKind::Trailing if is_tail_expected => has_unsynced_tail = true,
+                _ if listed_before + faults.len() >= LEDGER_FAULTS_MAX => unlisted_faults += 1,
+                _ => faults.push(ledger_fault(name, fault)),
             }
         };
         let scope = VerifyScope {
             workers,
             from_block: self.options.from_block.unwrap_or(0),
-            sizes: &sizes,
+            root_sizes: &sizes,
             cancel: self.options,
         };
-        let summary = ledger::verify(&collection.ledger, &scope, &mut each, &mut found, progress)?;
-        if unlisted > 0 {
-            let what = format!("{unlisted} more faults of the ledger, which are not listed");
-            faults.push(Fault::of_file(view, collection.dir.clone(), None, what));
+        let summary =
+            ledger::verify(&collection.ledger, &scope, &mut on_leaves, &mut on_fault, progress)?;
+        if unlisted_faults > 0 {
+            let detail =
+                format!("{unlisted_faults} more faults of the ledger, which are not listed");
+            faults.push(Fault::in_file(view, collection.dir.clone(), None, detail));
         }
         // Complete the checks of derived files, claims, erasures, signatures and maps.
-        let is_sound = faults.is_empty() && summary.from_seq == 0 && summary.next_block.is_none();
-        for Flaw { file, seq, error } in derived.into_iter().flat_map(|check| check.finish()) {
-            faults.push(Fault { seq, ..of_error(name, &file, error)? });
+        let is_intact = faults.is_empty() && summary.from_seq == 0 && summary.next_block.is_none();
+        for DerivedFileError { file, seq, error } in
+            derived_checks.into_iter().flat_map(|check| check.finish())
+        {
+            faults.push(Fault { seq, ..error_to_fault(name, &file, error)? });
         }
-        held().try_for_each(|it| it.check_leaf(view, &mut faults, report))?;
+        claims().try_for_each(|it| it.check_leaf(view, &mut faults, report))?;
         // A purge that was recorded meanwhile removes documents without such leaves.
         let state = self.shard.snapshot();
         let is_purged = state
             .collections
             .get(&collection.id)
-            .is_some_and(|view| view.descriptor.status == Status::Purged);
+            .is_some_and(|view| view.descriptor.status == CollectionStatus::Purged);
         if !is_purged {
             erasures.finish(view, &summary, &mut faults)?;
         }
-        let before = faults.len();
+        let faults_before = faults.len();
         let signed_size =
-            signatures.finish(self, view, &run.keys, &summary, &mut faults, report)?;
+            signatures.finish(self, view, &pass.keys, &summary, &mut faults, report)?;
         // An answer of another history has a fault already.
-        let answer = held().find_map(|it| it.answer.as_ref()).filter(|_| faults.len() == before);
+        let answer =
+            claims().find_map(|it| it.answer.as_ref()).filter(|_| faults.len() == faults_before);
         if !is_purged {
             let log = AuditedLog {
                 name,
@@ -128,16 +141,16 @@ impl Verification<'_> {
             };
             maps.finish(
                 (&log, &self.shard.env.host, self.options),
-                (answer, is_sound),
+                (answer, is_intact),
                 &mut faults,
                 report,
             )?;
         } else if let Some(answer) = answer {
-            let what = format!(
+            let detail = format!(
                 "the answer given of {} leaves was not audited, because the collection was purged",
                 answer.claim.covered
             );
-            report.note_not_compared(name, what, true);
+            report.add_not_compared(name, detail, true);
         }
         // Compare the manifest, the tables and the indexes with the leaves.
         let mut entries = 0;
@@ -148,8 +161,10 @@ impl Verification<'_> {
         // A purge is recorded before it deletes data. Tables that it may have deleted meanwhile are
         // not compared.
         let state = self.shard.snapshot();
-        let now = state.collections.get(&collection.id).unwrap_or(view);
-        if summary.next_block.is_none() && now.descriptor.status != Status::Purged {
+        let current_view = state.collections.get(&collection.id).unwrap_or(view);
+        if summary.next_block.is_none()
+            && current_view.descriptor.status != CollectionStatus::Purged
+        {
             let from_seq = summary.from_seq;
             entries = key_check.finish(from_seq, workers, &mut faults)?;
             for check in index_checks {
@@ -159,10 +174,10 @@ impl Verification<'_> {
         // The operator's own run has `report_future_times` instead.
         let now_us = self.options.has_evidence().then(|| self.shard.env.host.clock.wall_us());
         if self.options.verifier_keys.is_none() {
-            tally.assess_writer(name, &mut report.assessment);
+            log_summary.assess_writer(name, &mut report.assessment);
         }
-        tally.assess_times(name, now_us, &mut report.assessment);
-        note_limits(view, &scope, &summary, report);
+        log_summary.assess_times(name, now_us, &mut report.assessment);
+        report_skipped_blocks(view, &scope, &summary, report);
         // Hash the records that are in no block yet.
         let hashed = match summary.next_block {
             None => pending.finish(self, view, summary.leaves, &mut faults)?,
@@ -175,20 +190,20 @@ impl Verification<'_> {
                 hashed.records
             ));
         }
-        if let Err(error) = self.note_future(view, report) {
-            add_error(name, &collection.dir, error, &mut faults)?;
+        if let Err(error) = self.report_future_times(view, report) {
+            add_fault_once(name, &collection.dir, error, &mut faults)?;
         }
         // Check the rules that the caller's verifier keys require.
         let leaves = |seqs: Range<u64>, visit: &mut dyn FnMut(Vec<Leaf>) -> Result<()>| {
             let mut stored =
                 collection.ledger.iter(seqs.start, true).take((seqs.end - seqs.start) as usize);
-            stored.try_for_each(|leaf| visit(vec![as_hashed(&leaf?, collection.id.0)?]))
+            stored.try_for_each(|leaf| visit(vec![to_proof_leaf(&leaf?, collection.id.0)?]))
         };
         if let Some(keys) = &self.options.verifier_keys
-            && let Some(origin) = run.keys.origin(view)
+            && let Some(origin) = pass.keys.origin(view)
             && faults.is_empty()
-            && now.descriptor.status == Status::Live
-            && let Err(error) = tally.assess_rules(
+            && current_view.descriptor.status == CollectionStatus::Live
+            && let Err(error) = log_summary.assess_rules(
                 &origin,
                 keys,
                 &leaves,
@@ -196,23 +211,25 @@ impl Verification<'_> {
                 &mut report.assessment,
             )
         {
-            add_error(name, &collection.dir, error, &mut faults)?;
+            add_fault_once(name, &collection.dir, error, &mut faults)?;
         }
         // Report drops, purges and unfinished erasures.
         let mut removals = erasures.removals;
         let is_audit = self.options.has_evidence();
-        if let Err(error) = self.note_drop(now, summary.records, is_audit, &mut removals, report) {
-            add_error(name, &collection.dir, error, &mut faults)?;
+        if let Err(error) =
+            self.report_drop(current_view, summary.records, is_audit, &mut removals, report)
+        {
+            add_fault_once(name, &collection.dir, error, &mut faults)?;
         }
-        report.not_checked.extend(unremoved(now));
+        report.not_checked.extend(describe_pending_removals(current_view));
         if is_purged
-            && collection.ledger.archived().is_ok_and(|it| it.is_some_and(|it| !it.is_purged))
+            && collection.ledger.archived_part().is_ok_and(|it| it.is_some_and(|it| !it.is_purged))
         {
             report
                 .not_checked
                 .push(format!("{name}: it is purged, but the archive still has documents of it"));
         }
-        if live_tail {
+        if has_unsynced_tail {
             report.not_checked.push(format!("{name}: bytes beyond the last restart point"));
         }
         report.faults.extend(faults);
@@ -227,16 +244,16 @@ impl Verification<'_> {
             table_entries: entries,
             index_entries,
             root: hex(&summary.root),
-            head: (position.blocks > 0).then(|| hex(&position.head)),
+            head: (position.blocks > 0).then(|| hex(&position.head_hash)),
             removals,
         })
     }
 
     /// Reports the end of a dropped collection: its purge, and its last leaves if they were missing when the database
     /// was restored. Warns of the drop if the caller has supplied keys or files (`is_audit`).
-    fn note_drop(
+    fn report_drop(
         &self,
-        view: &View,
+        view: &CollectionView,
         records: u64,
         is_audit: bool,
         removals: &mut Removals,
@@ -246,12 +263,12 @@ impl Verification<'_> {
         let state = self.shard.snapshot();
         let mut size = tombstone.size;
         let mut purge = None;
-        for leaf in state.collections[&state.system].history(view.descriptor.key().as_bytes())? {
-            if let Slot::Live { body, .. } = leaf.slot {
+        for leaf in state.collections[&state.system_id].history(view.descriptor.key().as_bytes())? {
+            if let BodySlot::Live { body, .. } = leaf.slot {
                 let earlier = Descriptor::from_document(&Document::from_canonical(body)?)?;
                 size = size.max(earlier.tombstone.map_or(0, |earlier| earlier.size));
                 // The revisions are in the order of the log.
-                if earlier.status == Status::Purged {
+                if earlier.status == CollectionStatus::Purged {
                     purge.get_or_insert((leaf.time_us, leaf.actor));
                 }
             }
@@ -265,9 +282,9 @@ impl Verification<'_> {
         }
         if is_audit {
             let name = &view.descriptor.name;
-            let at = Timestamp::from_micros(tombstone.dropped_us);
+            let dropped_at = Timestamp::from_micros(tombstone.dropped_us);
             let purged = if purge.is_some() { ", and its documents were purged" } else { "" };
-            let text = format!("the collection {name:?} was dropped at {at}{purged}");
+            let text = format!("the collection {name:?} was dropped at {dropped_at}{purged}");
             report.assessment.mention("drops", Standing::Open, text);
         }
         if size > tombstone.size {
@@ -282,8 +299,8 @@ impl Verification<'_> {
 }
 
 /// Reports what was skipped because the run started at a later block or was interrupted.
-fn note_limits(
-    view: &View,
+fn report_skipped_blocks(
+    view: &CollectionView,
     scope: &VerifyScope<'_>,
     summary: &VerifySummary,
     report: &mut VerifyReport,
@@ -307,14 +324,14 @@ fn note_limits(
     }
 }
 
-fn of_ledger(collection: &str, fault: ledger::Fault) -> Fault {
+fn ledger_fault(collection: &str, fault: ledger::LedgerFault) -> Fault {
     Fault {
         file: fault.path,
         offset: Some(fault.offset),
         collection: Some(collection.to_owned()),
         block: fault.block,
         seq: fault.seq,
-        what: fault.what,
+        what: fault.detail,
         reason: None,
     }
 }

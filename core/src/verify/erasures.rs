@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use crate::document::Document;
 use crate::error::Result;
-use crate::ledger::{Slot, StoredLeaf, VerifySummary};
+use crate::ledger::{BodySlot, StoredLeaf, VerifySummary};
 use crate::lsm::manifest::MANIFEST_NAME;
 use crate::proof::assessment::removals::max_days_of;
 use crate::proof::{Erasure, Erasures, LeafKind, Positions, Removals};
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 use crate::verify::Fault;
 use crate::verify::tables::ENTRY_FAULTS_MAX;
 
@@ -18,18 +18,18 @@ use crate::verify::tables::ENTRY_FAULTS_MAX;
 pub(crate) struct ErasureCheck {
     collection: Arc<OpenCollection>,
     /// The erasures that the engine knew when the verification began.
-    known: Arc<Erasures>,
+    in_memory: Arc<Erasures>,
     /// Those in the manifest, and the end of the leaves that it covers.
-    stored: Arc<Erasures>,
+    in_manifest: Arc<Erasures>,
     watermark_seq: u64,
     /// The same, computed from the leaves.
     computed: Erasures,
     /// The records that any leaf names.
-    named: Positions,
+    logged: Positions,
     /// The records without a document.
     missing: Positions,
     /// Records that are erased and have a document.
-    left: Vec<u64>,
+    still_present: Vec<u64>,
     /// Erasure leaves with an invalid body.
     invalid: Vec<u64>,
     /// The setting `retain_max_days` after the leaves so far.
@@ -44,16 +44,16 @@ pub(crate) struct ErasureCheck {
 
 impl ErasureCheck {
     /// Begins before the leaves are read. `in_manifest` are the erasures in the manifest with this watermark.
-    pub fn new(view: &View, stored: Arc<Erasures>, watermark_seq: u64) -> Self {
+    pub fn new(view: &CollectionView, in_manifest: Arc<Erasures>, watermark_seq: u64) -> Self {
         ErasureCheck {
             collection: Arc::clone(&view.collection),
-            known: view.collection.erasures.load_full(),
-            stored,
+            in_memory: view.collection.erasures.load_full(),
+            in_manifest,
             watermark_seq,
             computed: Erasures::default(),
-            named: Positions::default(),
+            logged: Positions::default(),
             missing: Positions::default(),
-            left: Vec::new(),
+            still_present: Vec::new(),
             invalid: Vec::new(),
             max_days: view.descriptor.settings.retain_max_days,
             removals: Removals::default(),
@@ -66,10 +66,10 @@ impl ErasureCheck {
     pub fn add_leaf(&mut self, leaf: &StoredLeaf) {
         let is_covered = leaf.seq < self.watermark_seq;
         match (leaf.kind, &leaf.slot) {
-            (LeafKind::Erasure, Slot::Live { body, .. }) => {
+            (LeafKind::Erasure, BodySlot::Live { body, .. }) => {
                 match Erasure::from_document(&Document::from_trusted(body.clone()), leaf.seq) {
                     Ok(erasure) => {
-                        self.named.add(&erasure.positions);
+                        self.logged.add(&erasure.positions);
                         self.summarize(&erasure, leaf);
                         if is_covered {
                             self.computed.add(leaf.seq, &erasure);
@@ -78,12 +78,12 @@ impl ErasureCheck {
                     Err(_) => self.invalid.push(leaf.seq),
                 }
             }
-            (LeafKind::Erasure, Slot::Erased(_)) => self.invalid.push(leaf.seq),
-            (_, Slot::Erased(_)) => self.missing.push_last(leaf.seq),
-            (LeafKind::Record, Slot::Live { .. }) if self.known.contains(leaf.seq) => {
-                self.left.push(leaf.seq);
+            (LeafKind::Erasure, BodySlot::Erased(_)) => self.invalid.push(leaf.seq),
+            (_, BodySlot::Erased(_)) => self.missing.push_last(leaf.seq),
+            (LeafKind::Record, BodySlot::Live { .. }) if self.in_memory.contains(leaf.seq) => {
+                self.still_present.push(leaf.seq);
             }
-            (kind, Slot::Live { body, .. }) => {
+            (kind, BodySlot::Live { body, .. }) => {
                 self.max_days = max_days_of(kind, body).unwrap_or(self.max_days);
             }
             _ => {}
@@ -100,52 +100,52 @@ impl ErasureCheck {
     fn summarize(&mut self, erasure: &Erasure, leaf: &StoredLeaf) {
         // A leaf that cannot be read is a fault of the ledger.
         let time_of = |seq| self.collection.read_leaf(seq).ok().map(|record| record.time_us);
-        let act = (leaf.time_us, leaf.actor.as_deref());
-        self.removals.add_erasure(erasure, act, Some(self.max_days), time_of);
+        let time_and_actor = (leaf.time_us, leaf.actor.as_deref());
+        self.removals.add_erasure(erasure, time_and_actor, Some(self.max_days), time_of);
     }
 
     /// Compares everything after the last leaf.
     pub fn finish(
         &mut self,
-        view: &View,
+        view: &CollectionView,
         summary: &VerifySummary,
         faults: &mut Vec<Fault>,
     ) -> Result<()> {
         let collection = &view.collection;
-        let is_whole = summary.from_seq == 0 && summary.next_block.is_none();
-        match is_whole {
+        let is_full_pass = summary.from_seq == 0 && summary.next_block.is_none();
+        match is_full_pass {
             // The leaves after the ledger are in the log, and have been applied.
             true => {
-                let now = collection.erasures.load_full();
+                let current = collection.erasures.load_full();
                 self.max_days = view.descriptor.settings.retain_max_days;
-                for leaf in now.leaves.iter().filter(|leaf| leaf.seq >= summary.leaves) {
+                for leaf in current.leaves.iter().filter(|leaf| leaf.seq >= summary.leaves) {
                     let erasure = collection.erasure_at(leaf.seq)?;
                     let stored = collection.read_leaf(leaf.seq)?;
-                    self.named.add(&erasure.positions);
+                    self.logged.add(&erasure.positions);
                     self.summarize(&erasure, &stored);
                 }
             }
             // Leaves that were not read may name the records.
-            false => self.named.add(&collection.erasures.load().positions),
+            false => self.logged.add(&collection.erasures.load().positions),
         }
-        self.missing.remove(&self.named);
-        let fault = |seq: u64, what: &str| {
-            Fault::of_file(view, collection.dir.clone(), Some(seq), what.to_owned())
+        self.missing.remove(&self.logged);
+        let fault = |seq: u64, detail: &str| {
+            Fault::in_file(view, collection.dir.clone(), Some(seq), detail.to_owned())
         };
         let missing = self.missing.iter().take(ENTRY_FAULTS_MAX);
         faults.extend(missing.map(|seq| {
             fault(seq, "the document is missing, and no erasure in the log names this record")
         }));
         faults.extend(self.invalid.iter().map(|seq| fault(*seq, "the erasure is not readable")));
-        for &seq in self.left.iter().take(ENTRY_FAULTS_MAX) {
+        for &seq in self.still_present.iter().take(ENTRY_FAULTS_MAX) {
             // The files may have been rewritten while they were read.
-            if matches!(collection.read(seq)?.slot, Slot::Live { .. }) {
+            if matches!(collection.read(seq)?.slot, BodySlot::Live { .. }) {
                 faults.push(fault(seq, "the document is erased, but still in the ledger"));
             }
         }
-        if is_whole && self.invalid.is_empty() && self.computed != *self.stored {
-            let what = "the erasures in the manifest differ from those in the log".to_owned();
-            faults.push(Fault::of_file(view, collection.dir.join(MANIFEST_NAME), None, what));
+        if is_full_pass && self.invalid.is_empty() && self.computed != *self.in_manifest {
+            let detail = "the erasures in the manifest differ from those in the log".to_owned();
+            faults.push(Fault::in_file(view, collection.dir.join(MANIFEST_NAME), None, detail));
         }
         Ok(())
     }
@@ -153,7 +153,7 @@ impl ErasureCheck {
 
 /// Names the erasures of a collection whose removal is not complete. This is not a fault, because it is the usual
 /// state for some seconds after an erasure.
-pub(crate) fn unremoved(view: &View) -> Option<String> {
+pub(crate) fn describe_pending_removals(view: &CollectionView) -> Option<String> {
     let leaves = view.unremoved_erasures();
     let name = &view.descriptor.name;
     let count = leaves.len();

@@ -3,17 +3,17 @@
 
 use std::path::Path;
 
-use crate::collection::render::metadata_toml;
+use crate::collection::metadata_toml::metadata_toml;
 use crate::collection::{Descriptor, SYSTEM_NAME};
-use crate::database::groups::GROUPS;
-use crate::disk::found::found;
+use crate::database::groups::GROUPS_FOLDER;
+use crate::disk::if_exists::if_exists;
 use crate::document::Document;
 use crate::error::{Result, Storage};
-use crate::ledger::Slot;
-use crate::shard::background::{rendering, statistics};
-use crate::shard::state::{ShardState, View};
+use crate::ledger::BodySlot;
+use crate::shard::background::{statistics, toml_files};
+use crate::shard::state::{CollectionView, ShardState};
 use crate::verify::signatures::KnownKeys;
-use crate::verify::{Fault, Verification, VerifyReport, add_error, of_error};
+use crate::verify::{Fault, Verification, VerifyReport, add_fault_once, error_to_fault};
 
 impl Verification<'_> {
     /// Verifies the files outside the collections' ledgers and tables.
@@ -21,7 +21,7 @@ impl Verification<'_> {
         let state = self.shard.snapshot();
         let env = &self.shard.env;
         self.verify_key_files(keys, report)?;
-        if self.shard.env.beside_writer {
+        if self.shard.env.has_external_writer {
             report.not_checked.push("the log and rendered files: a writer is running".to_owned());
             return Ok(());
         }
@@ -29,18 +29,19 @@ impl Verification<'_> {
         if let Some(bytes) = self.shard.env.read_file(&path)?
             && let Err(error) = statistics::decode(&bytes, env.database_id, env.shard_number, &path)
         {
-            report.faults.push(Fault { collection: None, ..of_error("", &path, error)? });
+            report.faults.push(Fault { collection: None, ..error_to_fault("", &path, error)? });
         }
-        let own = state.collections.values().filter(|view| view.descriptor.status.is_own());
-        for view in own.filter(|view| view.collection.id != state.system) {
+        let owned_views =
+            state.collections.values().filter(|view| view.descriptor.status.is_owned_here());
+        for view in owned_views.filter(|view| view.collection.id != state.system_id) {
             let path = view.collection.dir.join("metadata.toml");
             let text = metadata_toml(&view.descriptor);
             self.verify_rendered(&path, &text, Some(view), report)?;
         }
-        let (path, text) = rendering::registry(env, &state);
+        let (path, text) = toml_files::render_registry(env, &state);
         self.verify_rendered(&path, &text, None, report)?;
         for dir in [env.dir.clone(), env.dir.join("collections"), env.dir.join("global_metadata")] {
-            self.note_unknown(&dir, &state, report)?;
+            self.report_unknown_files(&dir, &state, report)?;
         }
         Ok(())
     }
@@ -49,52 +50,52 @@ impl Verification<'_> {
         &self,
         path: &Path,
         expected: &str,
-        view: Option<&View>,
+        view: Option<&CollectionView>,
         report: &mut VerifyReport,
     ) -> Result<()> {
-        let found = self.shard.env.read_file(path)?;
-        if found.as_deref() == Some(expected.as_bytes()) {
+        let actual = self.shard.env.read_file(path)?;
+        if actual.as_deref() == Some(expected.as_bytes()) {
             return Ok(());
         }
         // A crash may leave an older text, which the next open replaces. After a clean close the
         // file always exists. It can still be old, if a process was killed after renaming it and a
         // later power loss undid the rename.
-        let crashed = self.writes_live() || !self.database.is_untouched();
-        let stale = crashed || (found.is_some() && view.is_some());
-        if stale {
-            match self.is_older_text(found.as_deref(), view) {
+        let may_have_crashed = self.is_writer() || !self.database.is_unchanged_since_close();
+        let may_be_stale = may_have_crashed || (actual.is_some() && view.is_some());
+        if may_be_stale {
+            match self.is_older_text(actual.as_deref(), view) {
                 Ok(true) => {
                     report.not_checked.push(format!("{} is older than its record", path.display()));
                     return Ok(());
                 }
                 Ok(false) => {}
-                Err(error) => add_error(SYSTEM_NAME, path, error, &mut report.faults)?,
+                Err(error) => add_fault_once(SYSTEM_NAME, path, error, &mut report.faults)?,
             }
         }
-        let offset = found.as_deref().map(|found| {
-            let same = found.iter().zip(expected.as_bytes()).take_while(|(a, b)| a == b);
-            same.count() as u64
+        let offset = actual.as_deref().map(|actual| {
+            let common_prefix = actual.iter().zip(expected.as_bytes()).take_while(|(a, b)| a == b);
+            common_prefix.count() as u64
         });
-        let what = match offset {
+        let detail = match offset {
             Some(_) => "the rendered file differs from the system collection",
             None => "the rendered file is missing",
         };
         let collection = view.map(|view| view.descriptor.name.clone());
-        report.faults.push(Fault { offset, collection, ..Fault::new(path, what) });
+        report.faults.push(Fault { offset, collection, ..Fault::new(path, detail) });
         Ok(())
     }
 
     /// Whether the text is missing or was rendered from an earlier revision of the descriptor. The
     /// registry combines revisions of many descriptors, so it is assumed to be old without a
     /// comparison.
-    fn is_older_text(&self, found: Option<&[u8]>, view: Option<&View>) -> Result<bool> {
-        let (Some(found), Some(view)) = (found, view) else { return Ok(true) };
+    fn is_older_text(&self, actual: Option<&[u8]>, view: Option<&CollectionView>) -> Result<bool> {
+        let (Some(actual), Some(view)) = (actual, view) else { return Ok(true) };
         let state = self.shard.snapshot();
-        let system = &state.collections[&state.system];
+        let system = &state.collections[&state.system_id];
         for leaf in system.history(view.descriptor.key().as_bytes())? {
-            if let Slot::Live { body, .. } = leaf.slot {
+            if let BodySlot::Live { body, .. } = leaf.slot {
                 let descriptor = Descriptor::from_document(&Document::from_canonical(body)?)?;
-                if metadata_toml(&descriptor).as_bytes() == found {
+                if metadata_toml(&descriptor).as_bytes() == actual {
                     return Ok(true);
                 }
             }
@@ -102,16 +103,16 @@ impl Verification<'_> {
         Ok(false)
     }
 
-    fn note_unknown(
+    fn report_unknown_files(
         &self,
         dir: &Path,
         state: &ShardState,
         report: &mut VerifyReport,
     ) -> Result<()> {
-        let known = [
+        let known_names = [
             "LOCK",
             crate::shard::clock::CLOCK_FILE,
-            crate::database::folder_lock::SERVER_LOCK,
+            crate::database::folder_lock::SERVER_LOCK_FILE,
             "SOCKET",
             "log",
             "shard",
@@ -126,26 +127,28 @@ impl Verification<'_> {
             "backups",
             crate::archive::CLAIMS_FILE,
             crate::archive::SETTINGS_FILE,
-            crate::archive::SPARE_FILE,
+            crate::archive::BALLAST_FILE,
         ];
-        let Some(entries) = found(self.shard.env.host.vfs.list(dir)).during("list", dir)? else {
+        let Some(entries) = if_exists(self.shard.env.host.vfs.list(dir)).during("list", dir)?
+        else {
             report.faults.push(Fault::new(dir, "the folder is missing"));
             return Ok(());
         };
         for entry in entries {
             let is_collection = state.collections.keys().any(|id| id.folder() == entry.name);
-            let is_group = entry.name == GROUPS && !self.shard.sealer.lock().groups.is_empty();
-            if is_collection || is_group || known.contains(&entry.name.as_str()) {
+            let is_group =
+                entry.name == GROUPS_FOLDER && !self.shard.sealer.lock().groups.is_empty();
+            if is_collection || is_group || known_names.contains(&entry.name.as_str()) {
                 continue;
             }
-            let what = match entry.name.as_str() {
+            let detail = match entry.name.as_str() {
                 "raft" => "the log of a node of a cluster",
                 "ended" => "notes that this node of a cluster must not run any more",
                 "activity" => "the usual activity that a server has learned; its start checks it",
                 _ => "not a file of BlockDB",
             };
             let path = dir.join(&entry.name);
-            report.not_checked.push(format!("{}: {what}", path.display()));
+            report.not_checked.push(format!("{}: {detail}", path.display()));
         }
         Ok(())
     }

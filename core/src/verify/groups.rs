@@ -24,7 +24,7 @@ impl Database {
         options: &VerifyOptions,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
-        let others = self.groups.open();
+        let others = self.groups.open_groups();
         let of_name = |name: &str| {
             others
                 .iter()
@@ -54,7 +54,7 @@ impl Database {
                 continue;
             }
             let leaves = group.leaves_in_blocks();
-            let own = options.of_group(&|log_name| of_log(log_name) == group.shard.env.group)?;
+            let own = options.for_group(&|log_name| of_log(log_name) == group.shard.env.group)?;
             let part =
                 Verification::new(group, &own).run(&|done, _| progress(before + done, total))?;
             before += leaves;

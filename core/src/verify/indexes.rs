@@ -8,23 +8,23 @@ use std::sync::Arc;
 use crate::document::Document;
 use crate::error::Result;
 use crate::host::parallel::Workers;
-use crate::ledger::{Slot, StoredLeaf};
-use crate::lsm::{EntryRef, Manifest, TableSet};
+use crate::ledger::{BodySlot, StoredLeaf};
+use crate::lsm::{EntryRef, TableManifest, TableSet};
 use crate::proof::{Erasures, LeafKind};
-use crate::shard::derived::check_in_pieces;
-use crate::shard::index::{Index, record_keys};
-use crate::shard::state::View;
+use crate::shard::derived::check_in_chunks;
+use crate::shard::secondary_index::{SecondaryIndex, record_keys};
+use crate::shard::state::CollectionView;
 use crate::verify::Fault;
-use crate::verify::tables::{self, Fingerprint, Rules};
+use crate::verify::tables::{self, EntrySum, TableEntryCheck};
 
 /// One index and the expected sum over its entries.
 pub(crate) struct IndexCheck {
-    index: Arc<Index>,
+    index: Arc<SecondaryIndex>,
     tables: Arc<TableSet>,
     built_seq: u64,
     watermark_seq: u64,
-    expected: Fingerprint,
-    unreadable: bool,
+    expected: EntrySum,
+    is_sum_unknown: bool,
     is_outdated: bool,
     /// The erased records. Their entries may still be in tables.
     erasures: Arc<Erasures>,
@@ -32,26 +32,31 @@ pub(crate) struct IndexCheck {
 
 /// Creates the checks for a collection's indexes. The caller must prevent changes of the manifest
 /// meanwhile. A state that `is_behind` the files can still have an index whose tables were dropped.
-pub(crate) fn checks(view: &View, manifest: &Manifest, is_behind: bool) -> Vec<IndexCheck> {
+pub(crate) fn begin_checks(
+    view: &CollectionView,
+    manifest: &TableManifest,
+    is_behind: bool,
+) -> Vec<IndexCheck> {
     let indexes = view.collection.indexes.load();
-    let is_stored = |index: &Index| manifest.indexes.iter().any(|stored| stored.id == index.id);
-    let one = |index: &Arc<Index>| IndexCheck {
+    let is_stored =
+        |index: &SecondaryIndex| manifest.indexes.iter().any(|stored| stored.id == index.id);
+    let new_check = |index: &Arc<SecondaryIndex>| IndexCheck {
         index: index.clone(),
         tables: index.tables.load_full(),
         built_seq: manifest.index(index.id).built_seq,
         watermark_seq: manifest.watermark_seq,
-        expected: Fingerprint::default(),
-        unreadable: is_behind && !is_stored(index),
+        expected: EntrySum::default(),
+        is_sum_unknown: is_behind && !is_stored(index),
         is_outdated: index.is_outdated(),
         erasures: view.collection.erasures.load_full(),
     };
-    indexes.iter().map(one).collect()
+    indexes.iter().map(new_check).collect()
 }
 
 /// The entries that some leaves have in an index.
 #[derive(Clone, Copy, Default)]
-struct Entries {
-    sum: Fingerprint,
+struct ExpectedEntries {
+    sum: EntrySum,
     /// Whether the entries of a leaf are unknown, so that the sums cannot be compared.
     are_unknown: bool,
 }
@@ -65,40 +70,40 @@ pub(crate) fn add_leaves(
     if checks.is_empty() {
         return Ok(());
     }
-    let of_piece = |leaves: &[StoredLeaf]| {
-        let mut all = vec![Entries::default(); checks.len()];
-        leaves.iter().for_each(|leaf| add_leaf(checks, leaf, &mut all));
-        all
+    let sum_chunk = |leaves: &[StoredLeaf]| {
+        let mut sums = vec![ExpectedEntries::default(); checks.len()];
+        leaves.iter().for_each(|leaf| add_leaf(checks, leaf, &mut sums));
+        sums
     };
-    for piece in check_in_pieces(leaves, workers, of_piece)? {
-        for (check, entries) in checks.iter_mut().zip(piece) {
+    for chunk_sums in check_in_chunks(leaves, workers, sum_chunk)? {
+        for (check, entries) in checks.iter_mut().zip(chunk_sums) {
             check.expected.merge(entries.sum);
-            check.unreadable |= entries.are_unknown;
+            check.is_sum_unknown |= entries.are_unknown;
         }
     }
     Ok(())
 }
 
 /// Adds the entries of a leaf to `sums`, which has one element for each of `checks`.
-fn add_leaf(checks: &[IndexCheck], leaf: &StoredLeaf, all: &mut [Entries]) {
+fn add_leaf(checks: &[IndexCheck], leaf: &StoredLeaf, sums: &mut [ExpectedEntries]) {
     if leaf.kind != LeafKind::Record {
         return;
     }
-    let Slot::Live { body, .. } = &leaf.slot else {
+    let BodySlot::Live { body, .. } = &leaf.slot else {
         // The lost document is already reported as a fault.
-        let lost = matches!(leaf.slot, Slot::Skipped);
-        all.iter_mut().for_each(|entries| entries.are_unknown |= lost);
+        let is_lost = matches!(leaf.slot, BodySlot::Skipped);
+        sums.iter_mut().for_each(|entries| entries.are_unknown |= is_lost);
         return;
     };
     let document = Document::from_trusted(body.clone());
-    for (check, entries) in checks.iter().zip(all).filter(|(check, _)| check.covers(leaf.seq)) {
+    for (check, entries) in checks.iter().zip(sums).filter(|(check, _)| check.covers(leaf.seq)) {
         match record_keys(std::slice::from_ref(&check.index), &document, leaf.actor.as_deref()) {
             Ok(keys) => {
                 // Outdated tables have other keys for this record, unless it was written after the upgrade.
                 let has_elements = keys.iter().any(|(_, keys)| keys.from_elements);
                 let has_new_values = || {
                     let object = document.try_to_object();
-                    object.is_ok_and(|object| check.index.fields.has_new_values(&object))
+                    object.is_ok_and(|object| check.index.fields.differs_from_legacy(&object))
                 };
                 entries.are_unknown |= check.is_outdated && (has_elements || has_new_values());
                 for key in keys.iter().flat_map(|(_, keys)| &keys.keys) {
@@ -126,67 +131,72 @@ impl IndexCheck {
     /// of all entries.
     pub(crate) fn finish(
         self,
-        view: &View,
+        view: &CollectionView,
         from_seq: u64,
         workers: &Workers,
         faults: &mut Vec<Fault>,
     ) -> Result<u64> {
-        let expected = (!self.unreadable).then_some(self.expected);
-        tables::compare(view, &self, expected, from_seq, &self.tables, workers, faults)
+        let expected = (!self.is_sum_unknown).then_some(self.expected);
+        tables::compare_with_ledger(view, &self, expected, from_seq, &self.tables, workers, faults)
     }
 }
 
-impl Rules for IndexCheck {
-    const WRONG: &'static str = "an entry of the index does not match its record";
+impl TableEntryCheck for IndexCheck {
+    const MISMATCH_MESSAGE: &'static str = "an entry of the index does not match its record";
 
-    fn difference(&self, found: u64, expected: u64) -> String {
+    fn count_mismatch_message(&self, actual: u64, expected: u64) -> String {
         format!(
-            "index {:?} has {found} entries, but the records below its watermark give {expected}",
+            "index {:?} has {actual} entries, but the records below its watermark give {expected}",
             self.index.name
         )
     }
 
-    fn is_of_record(&self, entry: &EntryRef<'_>) -> bool {
-        !Index::is_mark(entry.key)
+    fn is_record_entry(&self, entry: &EntryRef<'_>) -> bool {
+        !SecondaryIndex::is_array_marker(entry.key)
     }
 
     fn is_erased(&self, seq: u64) -> bool {
         self.erasures.contains(seq)
     }
 
-    fn is_right(&self, view: &View, entry: &EntryRef<'_>, is_explained: &mut bool) -> Result<bool> {
+    fn matches_ledger(
+        &self,
+        view: &CollectionView,
+        entry: &EntryRef<'_>,
+        is_explained: &mut bool,
+    ) -> Result<bool> {
         if view.collection.is_erased(entry.seq) {
             *is_explained |= !self.is_erased(entry.seq);
             return Ok(true);
         }
         let leaf = view.collection.ledger.read(entry.seq)?;
-        let Some(StoredLeaf { slot: Slot::Live { body, .. }, actor, .. }) = leaf else {
+        let Some(StoredLeaf { slot: BodySlot::Live { body, .. }, actor, .. }) = leaf else {
             return Ok(false);
         };
         // A record without valid keys has no entries.
-        let found = record_keys(
+        let index_keys = record_keys(
             std::slice::from_ref(&self.index),
             &Document::from_trusted(body),
             actor.as_deref(),
         );
-        let has_key = found.is_ok_and(|found| {
-            found.iter().flat_map(|(_, keys)| &keys.keys).any(|key| key == entry.key)
+        let has_key = index_keys.is_ok_and(|index_keys| {
+            index_keys.iter().flat_map(|(_, keys)| &keys.keys).any(|key| key == entry.key)
         });
         Ok(has_key && entry.rank == entry.seq)
     }
 }
 
 /// Files in the index folder that the manifest does not name.
-pub(crate) fn unnamed_files(
-    view: &View,
-    manifest: &Manifest,
+pub(crate) fn orphan_files(
+    view: &CollectionView,
+    manifest: &TableManifest,
     names: impl Iterator<Item = String>,
 ) -> Vec<PathBuf> {
     let dir = view.collection.dir.join("indexes");
-    let mut named = BTreeSet::new();
+    let mut live_paths = BTreeSet::new();
     for index in view.collection.indexes.load().iter() {
         let tables = manifest.index(index.id).tables;
-        named.extend(tables.iter().map(|meta| index.files.path(meta.number)));
+        live_paths.extend(tables.iter().map(|meta| index.files.path(meta.number)));
     }
-    names.map(|name| dir.join(name)).filter(|path| !named.contains(path)).collect()
+    names.map(|name| dir.join(name)).filter(|path| !live_paths.contains(path)).collect()
 }

@@ -4,13 +4,13 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::database::proofs::keyring::{self, KeyPair, REVOCATION, record_key};
+use crate::database::proofs::keyring::{self, KeyPair, REVOCATION_HEADER, record_key};
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Reason, Result};
-use crate::ledger::Slot;
+use crate::ledger::BodySlot;
 use crate::proof::{KeyKind, LogName, Note, VerifierKey, VerifierKeys};
-use crate::shard::state::View;
-use crate::verify::claims::KEYS;
+use crate::shard::state::CollectionView;
+use crate::verify::evidence::ARG_VERIFIER_KEY;
 use crate::verify::signatures::KnownKeys;
 use crate::verify::{Fault, Verification, VerifyReport};
 
@@ -23,9 +23,9 @@ impl KnownKeys {
     }
 
     /// Whether the caller has only the keys of single logs of this database, and none for the collection `name`.
-    pub(crate) fn leave_out(&self, name: &str) -> bool {
+    pub(crate) fn excludes(&self, name: &str) -> bool {
         let Some((keys, database)) =
-            self.deciding.as_ref().filter(|_| self.are_pinned).zip(self.database())
+            self.trusted.as_ref().filter(|_| self.are_pinned).zip(self.database())
         else {
             return false;
         };
@@ -38,19 +38,19 @@ impl KnownKeys {
 
     /// Adds a fault if the caller's keys are those of another database. Otherwise they would pass wherever nothing is
     /// signed, as after a restore without the signing keys.
-    pub(crate) fn require_own(&self, report: &mut VerifyReport) {
-        let Some(keys) = self.deciding.as_ref().filter(|_| self.are_pinned && !self.unreadable)
+    pub(crate) fn check_keys_match(&self, report: &mut VerifyReport) {
+        let Some(keys) = self.trusted.as_ref().filter(|_| self.are_pinned && !self.are_unreadable)
         else {
             return;
         };
-        let is_own = |key: &VerifierKey| {
+        let is_database_key = |key: &VerifierKey| {
             self.pairs.iter().any(|pair| pair.log.public_bytes() == key.public_bytes())
         };
         let is_decided = report.collections.iter().any(|it| it.signed_size.is_some())
             || report.faults.iter().any(|it| it.reason == Some(Reason::InvalidSignature));
-        if !is_decided && !keys.iter().any(is_own) {
+        if !is_decided && !keys.iter().any(is_database_key) {
             let fault = Fault::new(
-                KEYS,
+                ARG_VERIFIER_KEY,
                 "invalid signature: none of the verifier keys is a signing key of this database",
             );
             report.faults.push(Fault { reason: Some(Reason::InvalidSignature), ..fault });
@@ -64,11 +64,13 @@ impl KnownKeys {
         if !self.are_pinned {
             return Ok(());
         }
-        let Some(trusted) = &mut self.deciding else { return Ok(()) };
-        for (place, pair) in self.pairs.iter().enumerate() {
+        let Some(trusted) = &mut self.trusted else { return Ok(()) };
+        for (index, pair) in self.pairs.iter().enumerate() {
             // `verify_key_records` reports an invalid rotation.
-            let Ok(Some(before)) = check_rotation(pair, &self.pairs[..place]) else { continue };
-            let added = successors(trusted, &before.log, &pair.log)?;
+            let Ok(Some(predecessor)) = check_rotation(pair, &self.pairs[..index]) else {
+                continue;
+            };
+            let added = successor_keys(trusted, &predecessor.log, &pair.log)?;
             if added.is_empty() {
                 continue;
             }
@@ -76,13 +78,13 @@ impl KnownKeys {
                 "whether the operator replaced signing key {:08x} by {:08x} at {}: both keys signed \
                  the rotation, so signatures of the new key were accepted. If the operator confirms \
                  it, add the new key to your verifier keys: {}",
-                before.log.id(),
+                predecessor.log.id(),
                 pair.log.id(),
                 Timestamp::from_micros(pair.created_us),
                 pair.log
             ));
-            let cose = match (&before.cose, &pair.cose) {
-                (Some(before), Some(cose)) => successors(trusted, before, cose)?,
+            let cose = match (&predecessor.cose, &pair.cose) {
+                (Some(predecessor), Some(cose)) => successor_keys(trusted, predecessor, cose)?,
                 _ => Vec::new(),
             };
             for key in added.into_iter().chain(cose) {
@@ -95,7 +97,7 @@ impl KnownKeys {
 
 /// The lines that `trusted` needs for `new`: one for each line of `old`, with the same name. Empty if
 /// `trusted` already contains the new key, or if it lists the old one as revoked.
-fn successors(
+fn successor_keys(
     trusted: &VerifierKeys,
     old: &VerifierKey,
     new: &VerifierKey,
@@ -103,9 +105,9 @@ fn successors(
     let is_same = |line: &VerifierKey, key: &VerifierKey| {
         line.kind() == key.kind() && line.public_bytes() == key.public_bytes()
     };
-    let is_settled =
+    let needs_no_successor =
         |line: &VerifierKey| is_same(line, new) || (is_same(line, old) && line.until().is_some());
-    if trusted.iter().any(is_settled) {
+    if trusted.iter().any(needs_no_successor) {
         return Ok(Vec::new());
     }
     let lines = trusted.iter().filter(|line| is_same(line, old) && new.covers(line.name()));
@@ -124,21 +126,21 @@ impl Verification<'_> {
             return Ok(());
         }
         let state = self.shard.snapshot();
-        let system = &state.collections[&state.system];
+        let system = &state.collections[&state.system_id];
         let pairs = &keys.pairs;
-        for (place, pair) in pairs.iter().enumerate() {
-            let (before, after) = (&pairs[..place], &pairs[place + 1..]);
-            let judged = check_number(pair, place, &pairs[0])
-                .and_then(|()| check_rotation(pair, before).map(drop))
-                .and_then(|()| check_revocation(pair, after))
+        for (index, pair) in pairs.iter().enumerate() {
+            let (earlier_pairs, later_pairs) = (&pairs[..index], &pairs[index + 1..]);
+            let result = check_number(pair, index, &pairs[0])
+                .and_then(|()| check_rotation(pair, earlier_pairs).map(drop))
+                .and_then(|()| check_revocation(pair, later_pairs))
                 .and_then(|()| check_revisions(system, pair));
-            let Err(error) = judged else { continue };
+            let Err(error) = result else { continue };
             if error.place().is_some() {
                 // The ledger or a table is damaged. The verification of that file reports it.
                 continue;
             }
-            let what = format!("the record of signing key {}: {}", pair.number, error.detail());
-            report.faults.push(Fault::of_file(system, system.collection.dir.clone(), None, what));
+            let detail = format!("the record of signing key {}: {}", pair.number, error.detail());
+            report.faults.push(Fault::in_file(system, system.collection.dir.clone(), None, detail));
         }
         Ok(())
     }
@@ -157,15 +159,15 @@ impl Verification<'_> {
         let folder = keyring::key_folder(dir);
         // No folder: the secrets are stored elsewhere.
         let Ok(entries) = vfs.list(&folder) else { return Ok(()) };
-        let mut known: Vec<(PathBuf, u32, &VerifierKey)> = Vec::new();
+        let mut key_files: Vec<(PathBuf, u32, &VerifierKey)> = Vec::new();
         for pair in &keys.pairs {
             let [log, cose] = keyring::key_paths(dir, pair.number);
-            known.push((log, pair.number, &pair.log));
-            known.extend(pair.cose.iter().map(|key| (cose.clone(), pair.number, key)));
+            key_files.push((log, pair.number, &pair.log));
+            key_files.extend(pair.cose.iter().map(|key| (cose.clone(), pair.number, key)));
         }
         for entry in &entries {
             let path = folder.join(&entry.name);
-            match known.iter().find(|(file, ..)| *file == path) {
+            match key_files.iter().find(|(file, ..)| *file == path) {
                 Some((_, number, key)) => self.verify_key_file(&path, *number, key, report),
                 // The file belongs to a key that is being created, or a crash came before the key
                 // was recorded.
@@ -176,7 +178,7 @@ impl Verification<'_> {
             }
         }
         let newest = keys.pairs.last().map(|pair| pair.number);
-        for (path, ..) in known.iter().filter(|(_, number, _)| Some(*number) == newest) {
+        for (path, ..) in key_files.iter().filter(|(_, number, _)| Some(*number) == newest) {
             if entries.iter().all(|entry| folder.join(&entry.name) != *path) {
                 report.not_checked.push(format!("{}: the signing key is missing", path.display()));
             }
@@ -202,8 +204,8 @@ impl Verification<'_> {
                 path.display()
             ));
         }
-        let what = match keyring::read_key(vfs, path, key.name(), key.kind()) {
-            Ok(Some(found)) if found.verifier() == *key => return,
+        let detail = match keyring::read_key(vfs, path, key.name(), key.kind()) {
+            Ok(Some(secret)) if secret.verifier() == *key => return,
             Ok(Some(_)) => format!("it is not signing key {number} of the system collection"),
             Ok(None) => return,
             Err(error) if error.code() == Code::InvalidArgument => error.detail().to_owned(),
@@ -213,7 +215,7 @@ impl Verification<'_> {
                 return;
             }
         };
-        report.faults.push(Fault::new(path, what));
+        report.faults.push(Fault::new(path, detail));
     }
 }
 
@@ -223,19 +225,19 @@ fn is_key_file(name: &str) -> bool {
     number.is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
-fn wrong(what: impl Into<String>) -> Error {
-    Error::new(Code::IntegrityViolation, what)
+fn integrity_error(detail: impl Into<String>) -> Error {
+    Error::new(Code::IntegrityViolation, detail)
 }
 
 /// Numbers start at 1 without gaps, and all keys have one name.
-fn check_number(pair: &KeyPair, place: usize, first: &KeyPair) -> Result<()> {
-    if pair.number as usize != place + 1 {
-        return Err(wrong(format!("number {} is missing", place + 1)));
+fn check_number(pair: &KeyPair, index: usize, first: &KeyPair) -> Result<()> {
+    if pair.number as usize != index + 1 {
+        return Err(integrity_error(format!("number {} is missing", index + 1)));
     }
     let mut names = std::iter::once(&pair.log).chain(&pair.cose).map(VerifierKey::name);
     match names.all(|name| name == first.log.name()) {
         true => Ok(()),
-        false => Err(wrong("its name differs from that of the first key")),
+        false => Err(integrity_error("its name differs from that of the first key")),
     }
 }
 
@@ -245,51 +247,55 @@ fn check_rotation<'p>(pair: &KeyPair, earlier: &'p [KeyPair]) -> Result<Option<&
     let note = match (earlier.is_empty(), &pair.rotation) {
         (true, None) => return Ok(None),
         (false, Some(note)) => Note::parse(note)?,
-        (true, Some(_)) => return Err(wrong("the first key must not have a rotation statement")),
-        (false, None) => return Err(wrong("its rotation statement is missing")),
+        (true, Some(_)) => {
+            return Err(integrity_error("the first key must not have a rotation statement"));
+        }
+        (false, None) => return Err(integrity_error("its rotation statement is missing")),
     };
     if note.text() != pair.rotation_text() {
-        return Err(wrong("its rotation statement does not match the record"));
+        return Err(integrity_error("its rotation statement does not match the record"));
     }
-    for (place, signer) in earlier.iter().enumerate().rev() {
+    for (index, signer) in earlier.iter().enumerate().rev() {
         // The newest key signs a revocation. So one by a key in between is from before this rotation.
         let was_revoked =
-            signer.revocation.is_some() && check_revocation(signer, &earlier[place + 1..]).is_ok();
+            signer.revocation.is_some() && check_revocation(signer, &earlier[index + 1..]).is_ok();
         if !was_revoked && note.signers(&[signer.log.clone(), pair.log.clone()])?.len() == 2 {
             return Ok(Some(signer));
         }
     }
-    Err(wrong("its rotation is not signed by the key before and by itself"))
+    Err(integrity_error("its rotation is not signed by the key before and by itself"))
 }
 
 /// Checks that the revocations are signed by later keys.
-fn check_revocation(pair: &KeyPair, after: &[KeyPair]) -> Result<()> {
-    let begins = format!("{REVOCATION}\n{}\n{}\n", pair.log.name(), pair.log);
-    let later: Vec<VerifierKey> = after.iter().map(|pair| pair.log.clone()).collect();
+fn check_revocation(pair: &KeyPair, later_pairs: &[KeyPair]) -> Result<()> {
+    let header = format!("{REVOCATION_HEADER}\n{}\n{}\n", pair.log.name(), pair.log);
+    let later: Vec<VerifierKey> = later_pairs.iter().map(|pair| pair.log.clone()).collect();
     for note in pair.revocations() {
         let note = Note::parse(note)?;
-        if !note.text().starts_with(&begins) {
-            return Err(wrong("its revocation statement is about another key"));
+        if !note.text().starts_with(&header) {
+            return Err(integrity_error("its revocation statement is about another key"));
         }
         if note.signers(&later)?.is_empty() {
-            return Err(wrong("its revocation is not signed by a later key"));
+            return Err(integrity_error("its revocation is not signed by a later key"));
         }
     }
     Ok(())
 }
 
 /// Checks that later revisions of the record only add a revocation.
-fn check_revisions(system: &View, pair: &KeyPair) -> Result<()> {
+fn check_revisions(system: &CollectionView, pair: &KeyPair) -> Result<()> {
     for leaf in system.history(record_key(pair.number).as_bytes())? {
-        let Slot::Live { body, .. } = leaf.slot else { continue };
+        let BodySlot::Live { body, .. } = leaf.slot else { continue };
         let earlier = KeyPair::from_document(&Document::from_canonical(body)?)?;
-        let same = earlier.log == pair.log
+        let is_same = earlier.log == pair.log
             && earlier.cose == pair.cose
             && earlier.rotation == pair.rotation
             && (earlier.revocation.is_none() || earlier.revocations().eq(pair.revocations()));
-        if !same {
+        if !is_same {
             let revision = leaf.revision.unwrap_or(1);
-            return Err(wrong(format!("its revision {revision} has another key or statement")));
+            return Err(integrity_error(format!(
+                "its revision {revision} has another key or statement"
+            )));
         }
     }
     Ok(())
@@ -323,7 +329,7 @@ mod tests {
             let mut third = pair(3);
             let rotation = sign_statement(&third.rotation_text(), &[&secret(signer), &secret(3)]);
             third.rotation = Some(rotation.unwrap().to_string());
-            let text = format!("{REVOCATION}\nn/d\n{}\n", key(1));
+            let text = format!("{REVOCATION_HEADER}\nn/d\n{}\n", key(1));
             let revoke = |seed| sign_statement(&text, &[&secret(seed)]).unwrap().to_string();
             let earlier = [KeyPair { revocation: revoker.map(revoke), ..pair(1) }, pair(2)];
             check_rotation(&third, &earlier).ok().flatten().map(|signer| signer.number)
@@ -339,7 +345,7 @@ mod tests {
     fn the_successor_of_a_trusted_key_is_trusted_unless_the_key_was_revoked() {
         let (old, new) = (key(1), key(2));
         let added =
-            |lines: &str| successors(&VerifierKeys::parse(lines).unwrap(), &old, &new).unwrap();
+            |lines: &str| successor_keys(&VerifierKeys::parse(lines).unwrap(), &old, &new).unwrap();
         assert_eq!(added(&old.to_string()), std::slice::from_ref(&new));
         let of_events = |key: &VerifierKey| key.for_origin("n/d/events").unwrap();
         assert_eq!(added(&of_events(&old).to_string()), [of_events(&new)]);

@@ -3,25 +3,25 @@
 
 use std::path::Path;
 
-use super::claims::EXPECT;
-use super::scratch::in_scratch;
-use super::{Fault, VerifyOptions, VerifyReport, add_error};
+use super::evidence::ARG_EXPECT;
+use super::scratch::with_scratch_dir;
+use super::{Fault, VerifyOptions, VerifyReport, add_fault_once};
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
 use crate::host::cancel::Cancel;
 use crate::ledger::{Ledger, StoredLeaf};
-use crate::maps::audit::{Audit, Finding};
-use crate::maps::{Expected, Folder};
+use crate::maps::audit::{MapAudit, MapAuditResult};
+use crate::maps::{ProvenResult, RunFolder};
 use crate::proof::answer::Statement;
 use crate::proof::{LeafKind, Standing};
 
 /// The number of the newest map commitments that are audited. A monitor audits all of them as they arrive.
-const STATEMENTS_MAX: usize = 100;
+const AUDITED_COMMITMENTS_MAX: usize = 100;
 /// The runs of a collection within these limits are built in memory.
 const IN_MEMORY_LEAVES: u64 = 1 << 17;
 const IN_MEMORY_BYTES: u64 = 32 << 20;
 /// The number of positions that a sentence lists.
-const LISTED_MAX: usize = 10;
+const LISTED_SEQS_MAX: usize = 10;
 
 /// A log whose leaves were read: that of a folder, or a temporary copy of a server's.
 pub(crate) struct AuditedLog<'a> {
@@ -30,7 +30,7 @@ pub(crate) struct AuditedLog<'a> {
     pub file: &'a Path,
     pub ledger: &'a Ledger,
     /// The run files of the database.
-    pub runs: Option<&'a Folder>,
+    pub runs: Option<&'a RunFolder>,
     /// Whether an erasure names a position.
     pub is_erased: &'a dyn Fn(u64) -> bool,
     /// Whether a leaf after a number of leaves may have erased one of them.
@@ -42,7 +42,7 @@ pub(crate) struct AuditedLog<'a> {
 /// Collects and audits the map commitments of a ledger. Messages call them statements.
 #[derive(Default)]
 pub(crate) struct MapCheck {
-    seqs: Vec<u64>,
+    commitment_seqs: Vec<u64>,
 }
 
 impl MapCheck {
@@ -50,7 +50,7 @@ impl MapCheck {
         if leaf.kind == LeafKind::Settings
             && leaf.body().is_none_or(|body| Statement::is_claimed(leaf.kind, &body))
         {
-            self.seqs.push(leaf.seq);
+            self.commitment_seqs.push(leaf.seq);
         }
     }
 
@@ -58,52 +58,52 @@ impl MapCheck {
     pub fn finish(
         self,
         (log, host, options): (&AuditedLog<'_>, &Host, &VerifyOptions),
-        (expected, is_sound): (Option<&Expected>, bool),
+        (expected, is_intact): (Option<&ProvenResult>, bool),
         faults: &mut Vec<Fault>,
         report: &mut VerifyReport,
     ) -> Result<()> {
         let name = log.name;
-        let mut notes = Vec::new();
-        let mut later = 0;
-        let mut ended = None;
+        let mut not_checked = Vec::new();
+        let mut later_changes = 0;
+        let mut soft_deleted = None;
         let mut check = || {
             if let Some(runs) = log.runs {
                 for error in runs.check(options)? {
-                    add_error(name, runs.dir(), error, faults)?;
+                    add_fault_once(name, runs.dir(), error, faults)?;
                 }
             }
-            if self.seqs.is_empty() && expected.is_none() {
+            if self.commitment_seqs.is_empty() && expected.is_none() {
                 return Ok(None);
             }
-            if !is_sound {
+            if !is_intact {
                 return Err(Error::new(
                     Code::PreconditionFailed,
                     "an audit needs all leaves, without a fault",
                 ));
             }
-            let mut wrong = |file: &Path, seq: u64, what: String| {
+            let mut report_fault = |file: &Path, seq: u64, detail: String| {
                 faults.push(Fault {
                     collection: Some(name.to_owned()),
                     seq: Some(seq),
-                    ..Fault::new(file, what)
+                    ..Fault::new(file, detail)
                 })
             };
             if let Some(expected) = expected {
-                ended = compare(
+                soft_deleted = compare_answer(
                     log,
                     expected,
                     options,
-                    &mut |seq, what| wrong(Path::new(EXPECT), seq, what),
-                    &mut notes,
+                    &mut |seq, detail| report_fault(Path::new(ARG_EXPECT), seq, detail),
+                    &mut not_checked,
                 )?;
-                later = expected.later_changes(log.ledger, options)?;
+                later_changes = expected.later_changes(log.ledger, options)?;
             }
             self.audit(
                 (log, host),
                 expected,
                 options,
-                &mut |seq, what| wrong(log.file, seq, what),
-                &mut notes,
+                &mut |seq, detail| report_fault(log.file, seq, detail),
+                &mut not_checked,
             )
         };
         match check() {
@@ -118,33 +118,35 @@ impl MapCheck {
             }
             // This concerns the archive, a purge, or a fault that the report has.
             Err(error) if error.code() != Code::Internal => {
-                let what = format!("its statements: {}", error.detail());
+                let detail = format!("its statements: {}", error.detail());
                 match expected {
-                    Some(it) => {
-                        report.note_not_compared(name, format!("{}, and {what}", given(it)), false)
-                    }
-                    None => notes.push(what),
+                    Some(it) => report.add_not_compared(
+                        name,
+                        format!("{}, and {detail}", describe_answer(it)),
+                        false,
+                    ),
+                    None => not_checked.push(detail),
                 }
             }
             checked => {
-                checked?.into_iter().for_each(|what| report.note_not_compared(name, what, true))
+                checked?.into_iter().for_each(|detail| report.add_not_compared(name, detail, true))
             }
         }
-        if let Some((field, seqs)) = ended {
+        if let Some((field, seqs)) = soft_deleted {
             let text = format!(
                 "the result counts the records in leaves {}, which {field:?} marks as soft-deleted",
-                listed(&seqs)
+                format_seqs(&seqs)
             );
-            report.note_not_compared(name, text, true);
+            report.add_not_compared(name, text, true);
         }
-        if let Some(expected) = expected.filter(|_| later > 0) {
+        if let Some(expected) = expected.filter(|_| later_changes > 0) {
             let text = format!(
-                "the completeness proof is only about the first {} leaves; {later} later records match its query or revise one that does",
+                "the completeness proof is only about the first {} leaves; {later_changes} later records match its query or revise one that does",
                 expected.end()
             );
             report.assessment.mention("completeness", Standing::Open, text);
         }
-        report.not_checked.extend(notes.into_iter().map(|note| format!("{name}: {note}")));
+        report.not_checked.extend(not_checked.into_iter().map(|note| format!("{name}: {note}")));
         Ok(())
     }
 
@@ -152,104 +154,115 @@ impl MapCheck {
     fn audit(
         &self,
         (log, host): (&AuditedLog<'_>, &Host),
-        expected: Option<&Expected>,
+        expected: Option<&ProvenResult>,
         cancel: &dyn Cancel,
-        wrong: &mut dyn FnMut(u64, String),
-        notes: &mut Vec<String>,
+        report_fault: &mut dyn FnMut(u64, String),
+        not_checked: &mut Vec<String>,
     ) -> Result<Option<String>> {
-        let (older, newest) = self.seqs.split_at(self.seqs.len().saturating_sub(STATEMENTS_MAX));
-        let asked_seq = expected.map(|it| it.claim.statement.seq);
-        let is_wanted = |seq: u64| newest.contains(&seq) || asked_seq == Some(seq);
+        let (older, newest) = self
+            .commitment_seqs
+            .split_at(self.commitment_seqs.len().saturating_sub(AUDITED_COMMITMENTS_MAX));
+        let requested_seq = expected.map(|it| it.claim.statement.seq);
+        let should_audit = |seq: u64| newest.contains(&seq) || requested_seq == Some(seq);
         let is_small = log.size.0 <= IN_MEMORY_LEAVES && log.size.1 <= IN_MEMORY_BYTES;
-        let findings = in_scratch(host, is_small, |pool, dir| {
-            let folder = Folder::new(pool, dir, log.ledger.collection());
-            let mut audit = Audit::new(log.ledger, &folder, cancel);
+        let findings = with_scratch_dir(host, is_small, |pool, dir| {
+            let folder = RunFolder::new(pool, dir, log.ledger.collection());
+            let mut audit = MapAudit::new(log.ledger, &folder, cancel);
             audit.is_erased = log.is_erased;
-            audit.run(&is_wanted)
+            audit.run(&should_audit)
         })?;
         let mut unchecked = Vec::new();
         let mut unaudited = None;
-        let vouches = |finding: &Finding| match (finding, expected) {
-            (Finding::Right(right), Some(it)) => right.vouches_for(&it.claim),
+        let vouches = |finding: &MapAuditResult| match (finding, expected) {
+            (MapAuditResult::Valid(audited), Some(it)) => audited.vouches_for(&it.claim),
             _ => false,
         };
         let is_audited = findings.iter().any(vouches);
         for finding in findings {
             match finding {
-                Finding::Right(_) => {}
-                Finding::Wrong(seq, why) => wrong(
+                MapAuditResult::Valid(_) => {}
+                MapAuditResult::Invalid(seq, reason) => report_fault(
                     seq,
                     format!(
-                        "the statement is false, so the results that it proves can be incomplete: {why}"
+                        "the statement is false, so the results that it proves can be incomplete: {reason}"
                     ),
                 ),
-                Finding::Unchecked(seq, why) => match expected
-                    .filter(|_| asked_seq == Some(seq) && !is_audited)
-                {
-                    Some(it) => {
-                        unaudited = Some(format!("{} was not audited, because {why}", given(it)))
+                MapAuditResult::Unchecked(seq, reason) => {
+                    match expected.filter(|_| requested_seq == Some(seq) && !is_audited) {
+                        Some(it) => {
+                            unaudited = Some(format!(
+                                "{} was not audited, because {reason}",
+                                describe_answer(it)
+                            ))
+                        }
+                        None => unchecked.push((seq, reason)),
                     }
-                    None => unchecked.push((seq, why)),
-                },
+                }
             }
         }
-        if let Some((_, why)) = unchecked.last() {
+        if let Some((_, reason)) = unchecked.last() {
             let seqs: Vec<u64> = unchecked.iter().rev().map(|(seq, _)| *seq).collect();
-            notes.push(format!("the statements in leaves {}, because {why}", listed(&seqs)));
+            not_checked
+                .push(format!("the statements in leaves {}, because {reason}", format_seqs(&seqs)));
         }
         if !older.is_empty() {
-            notes.push(format!("the maps of {} statements before the newest {STATEMENTS_MAX}; `monitor --copy` audits all", older.len()));
+            not_checked.push(format!("the maps of {} statements before the newest {AUDITED_COMMITMENTS_MAX}; `monitor --copy` audits all", older.len()));
         }
         Ok(unaudited)
     }
 }
 
 /// Names the caller's answer in a sentence about a comparison that was not made.
-fn given(expected: &Expected) -> String {
+fn describe_answer(expected: &ProvenResult) -> String {
     format!("the answer given of {} leaves", expected.claim.covered)
 }
 
 /// Compares the caller's answer with the log. Returns the field that marks soft-deleted records, and those of them
 /// that the answer counts.
-fn compare(
+fn compare_answer(
     log: &AuditedLog<'_>,
-    expected: &Expected,
+    expected: &ProvenResult,
     cancel: &dyn Cancel,
-    wrong: &mut dyn FnMut(u64, String),
-    notes: &mut Vec<String>,
+    report_fault: &mut dyn FnMut(u64, String),
+    not_checked: &mut Vec<String>,
 ) -> Result<Option<(String, Vec<u64>)>> {
-    let found = expected.compare(log.ledger, cancel)?;
+    let comparison = expected.compare(log.ledger, cancel)?;
     let claim = &expected.claim;
-    for (seqs, what) in
-        [(&found.omitted, "leaves out"), (&found.replaced, "shows as current the replaced")]
-    {
+    for (seqs, detail) in [
+        (&comparison.omitted, "leaves out"),
+        (&comparison.replaced, "shows as current the replaced"),
+    ] {
         if let Some(first) = seqs.first() {
-            wrong(*first, format!("the answer given {what} records in leaves {}", listed(seqs)));
+            report_fault(
+                *first,
+                format!("the answer given {detail} records in leaves {}", format_seqs(seqs)),
+            );
         }
     }
     let is_erased_since = (log.is_erased_after)(claim.statement.end);
-    if let Some(totals) = found.other_totals {
-        let now = format!("the log gives the count {} and the sum {}", totals.count, totals.sum);
+    if let Some(totals) = comparison.actual_totals {
+        let actual_totals =
+            format!("the log gives the count {} and the sum {}", totals.count, totals.sum);
         match is_erased_since {
-            true => notes.push(format!(
-                "the totals of the answer given, because records were erased since; now {now}"
+            true => not_checked.push(format!(
+                "the totals of the answer given, because records were erased since; now {actual_totals}"
             )),
             false => {
-                wrong(claim.statement.seq, format!("the answer given has false totals: {now}"))
+                report_fault(claim.statement.seq, format!("the answer given has false totals: {actual_totals}"))
             }
         }
     }
-    if !found.erased.is_empty() {
-        notes.push(format!(
+    if !comparison.erased.is_empty() {
+        not_checked.push(format!(
             "the documents of the answer given in leaves {}, which were erased since",
-            listed(&found.erased)
+            format_seqs(&comparison.erased)
         ));
     }
-    Ok(found.ended)
+    Ok(comparison.soft_deleted)
 }
 
-fn listed(seqs: &[u64]) -> String {
-    let first: Vec<String> = seqs.iter().take(LISTED_MAX).map(u64::to_string).collect();
+fn format_seqs(seqs: &[u64]) -> String {
+    let first: Vec<String> = seqs.iter().take(LISTED_SEQS_MAX).map(u64::to_string).collect();
     match seqs.len() - first.len() {
         0 => first.join(", "),
         more => format!("{} and {more} more", first.join(", ")),

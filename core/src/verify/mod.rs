@@ -13,19 +13,19 @@
 //! signatures, `keys.rs` their keys, and `evidence.rs` and `evidence_check.rs` data of the caller. `verdict.rs` adds
 //! up the findings.
 
-pub(crate) mod claims;
 mod collection;
 mod erasures;
+pub(crate) mod evidence;
+mod evidence_check;
 pub(crate) mod folder;
 mod groups;
 pub(crate) mod indexes;
-pub(crate) mod judge;
-mod kept;
 pub(crate) mod keys;
 pub(crate) mod maps;
 pub(crate) mod pending;
 pub(crate) mod recheck;
 mod report;
+pub(crate) mod retention_audit;
 pub(crate) mod scratch;
 pub(crate) mod signatures;
 pub(crate) mod tables;
@@ -44,14 +44,14 @@ use crate::host::parallel::Workers;
 use crate::host::supervision;
 use crate::proof::VerifierKeys;
 use crate::shard::Shard;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 use crate::sorting::ColdSort;
-use crate::verify::claims::Held;
+use crate::verify::evidence::VerifiedClaim;
 use crate::verify::signatures::KnownKeys;
 
 pub use crate::database::fault::Fault;
 pub use report::{ErasedBy, Interrupted, NotCompared, VerifiedCollection, VerifyReport};
-pub(crate) use report::{add_error, is_damage, of_error};
+pub(crate) use report::{add_fault_once, error_to_fault, is_damage};
 
 /// Options of a verification.
 #[derive(Clone, Debug, Default)]
@@ -79,7 +79,7 @@ pub struct VerifyOptions {
 }
 
 impl VerifyOptions {
-    pub(crate) fn stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         self.stop.as_ref().is_some_and(|stop| stop.load(std::sync::atomic::Ordering::Relaxed))
             || supervision::check_now().is_err()
     }
@@ -87,7 +87,7 @@ impl VerifyOptions {
 
 impl Cancel for VerifyOptions {
     fn check(&self) -> Result<()> {
-        if self.stopped() {
+        if self.is_stopped() {
             Err(Error::new(Code::Closed, "the run was interrupted"))
         } else {
             Ok(())
@@ -96,7 +96,7 @@ impl Cancel for VerifyOptions {
 }
 
 /// The collection that each sentence of `not_checked` is about, if it is about one.
-type Topics = BTreeMap<String, String>;
+type CollectionByLine = BTreeMap<String, String>;
 
 /// The verification of the files of one group.
 pub(crate) struct Verification<'a> {
@@ -106,11 +106,11 @@ pub(crate) struct Verification<'a> {
 }
 
 /// What a [`Verification`] determines before each reading of the collections.
-struct Run {
+struct VerifyPass {
     workers: Workers,
     keys: KnownKeys,
     /// The checkpoints, receipts and answers of the caller, each with the collection that it is compared with.
-    held: Vec<(CollectionId, Held)>,
+    claims: Vec<(CollectionId, VerifiedClaim)>,
 }
 
 impl Database {
@@ -120,27 +120,31 @@ impl Database {
     pub fn find_faults(
         &self,
         options: &VerifyOptions,
-        only: Option<&BTreeSet<String>>,
+        only_names: Option<&BTreeSet<String>>,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
-        Verification::new(self, options).read_once(only, &mut Topics::new(), progress)
+        Verification::new(self, options).run_pass(
+            only_names,
+            &mut CollectionByLine::new(),
+            progress,
+        )
     }
 
     /// Records damaged files of collections. A worker rebuilds those that follow from the ledger.
     #[doc(hidden)]
-    pub fn note_damages(&self, report: &VerifyReport) {
+    pub fn record_damage(&self, report: &VerifyReport) {
         let env = &self.shard.env;
         if env.read_only {
             return;
         }
         let state = self.shard.snapshot();
         // Nothing could end an alert about the whole folder.
-        let is_kept = |file: &Path| {
+        let is_live_file = |file: &Path| {
             file.starts_with(&env.dir) && file != env.dir && !state.is_discarded(&env.dir, file)
         };
-        for fault in report.faults.iter().filter(|fault| is_kept(&fault.file)) {
+        for fault in report.faults.iter().filter(|fault| is_live_file(&fault.file)) {
             let offset = fault.offset.unwrap_or(0);
-            env.pool.damages().note(&Error::corrupt(&fault.file, offset, fault.what.as_str()));
+            env.pool.damages().report(&Error::corrupt(&fault.file, offset, fault.what.as_str()));
         }
     }
 }
@@ -152,12 +156,12 @@ impl<'a> Verification<'a> {
 
     /// Verifies the group, or one collection of it. The caller adds the verdict.
     pub fn run(&self, progress: &(dyn Fn(u64, u64) + Sync)) -> Result<VerifyReport> {
-        let mut topics = Topics::new();
-        let mut report = self.read_once(None, &mut topics, progress)?;
-        self.recheck(&mut report, &mut topics)?;
+        let mut collection_by_line = CollectionByLine::new();
+        let mut report = self.run_pass(None, &mut collection_by_line, progress)?;
+        self.recheck(&mut report, &mut collection_by_line)?;
         // The caller's keys and files can be wrong, so such a run must not raise an alert or start a rebuild.
         if !self.options.has_evidence() {
-            self.database.note_damages(&report);
+            self.database.record_damage(&report);
         }
         if self.options.verifier_keys.is_some() {
             report.warn_of_unsigned();
@@ -165,71 +169,74 @@ impl<'a> Verification<'a> {
         Ok(report)
     }
 
-    fn read_once(
+    fn run_pass(
         &self,
-        only: Option<&BTreeSet<String>>,
-        topics: &mut Topics,
+        only_names: Option<&BTreeSet<String>>,
+        collection_by_line: &mut CollectionByLine,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
         let clock = &self.shard.env.host.clock;
         let options = self.options;
-        let begun_us = clock.monotonic_us();
+        let started_us = clock.monotonic_us();
         let mut report = VerifyReport::default();
-        self.note_opening(&mut report);
+        self.report_recovery(&mut report);
         let mut claims = options.claims()?;
         let mut keys = self.known_keys(&mut report)?;
         keys.follow_rotations(&mut report)?;
-        claims::retain_own(&mut claims, &keys, &mut report);
-        let mut held = Vec::new();
+        evidence::retain_this_database(&mut claims, &keys, &mut report);
+        let mut verified_claims = Vec::new();
         for claim in claims {
-            let Some(valid) = claim.verify(&keys, &mut report.faults)? else { continue };
-            held.extend(self.log_of(&valid, &keys, &mut report)?.map(|id| (id, valid)));
+            let Some(verified) = claim.verify(&keys, &mut report.faults)? else { continue };
+            verified_claims.extend(
+                self.find_claimed_log(&verified, &keys, &mut report)?.map(|id| (id, verified)),
+            );
         }
-        let workers = Workers::of(&self.shard.env.host);
+        let workers = Workers::for_host(&self.shard.env.host);
         let workers = if options.threads == 0 { workers } else { workers.at_most(options.threads) };
-        let run = Run { workers, keys, held };
-        let mut views = self.views_to_verify(&run)?;
-        views.retain(|view| only.is_none_or(|names| names.contains(&view.descriptor.name)));
-        self.verify_key_records(&run.keys, &mut report)?;
-        self.verify_views(&run, &views, &mut report, topics, progress)?;
-        run.keys.require_own(&mut report);
-        let whole = options.collection.is_none();
-        if whole && report.interrupted.is_none() {
-            self.verify_folder(&run.keys, &mut report)?;
-        } else if !run.keys.are_pinned && run.keys.deciding.is_some() && !whole {
-            let what =
+        let pass = VerifyPass { workers, keys, claims: verified_claims };
+        let mut views = self.views_to_verify(&pass)?;
+        views.retain(|view| only_names.is_none_or(|names| names.contains(&view.descriptor.name)));
+        self.verify_key_records(&pass.keys, &mut report)?;
+        self.verify_views(&pass, &views, &mut report, collection_by_line, progress)?;
+        pass.keys.check_keys_match(&mut report);
+        let is_whole_database = options.collection.is_none();
+        if is_whole_database && report.interrupted.is_none() {
+            self.verify_folder(&pass.keys, &mut report)?;
+        } else if !pass.keys.are_pinned && pass.keys.trusted.is_some() && !is_whole_database {
+            let detail =
                 "the system collection, whose keys were trusted because no others were given";
-            report.not_checked.push(what.to_owned());
+            report.not_checked.push(detail.to_owned());
         }
         // The keys are read first. If the check of the same file has listed its faults, they are
         // more precise than the error of that read.
-        if run.keys.unreadable
+        if pass.keys.are_unreadable
             && let Some((first, others)) = report.faults.split_first()
             && others.iter().any(|other| other.file == first.file)
         {
             report.faults.remove(0);
         }
-        report.set_seconds((clock.monotonic_us() - begun_us) as f64 / 1e6);
+        report.set_seconds((clock.monotonic_us() - started_us) as f64 / 1e6);
         Ok(report)
     }
 
     /// The collections to verify.
-    fn views_to_verify(&self, run: &Run) -> Result<Vec<View>> {
+    fn views_to_verify(&self, pass: &VerifyPass) -> Result<Vec<CollectionView>> {
         let state = self.shard.snapshot();
         let named = self.options.collection.as_ref().map(|name| state.by_name(name)).transpose()?;
         if named.is_none() && self.options.from_block.is_some() {
             return Err(Error::invalid("`from_block` needs the name of a collection"));
         }
-        let is_asked = |view: &&View| match named {
+        let is_selected = |view: &&CollectionView| match named {
             // The caller's files can be about a dropped collection with this name.
             Some(named) => {
                 view.collection.id == named.collection.id
-                    || run.held.iter().any(|(id, _)| *id == view.collection.id)
+                    || pass.claims.iter().any(|(id, _)| *id == view.collection.id)
             }
             // A collection that moves is verified by the group in which it is live.
-            None => view.descriptor.status.is_own(),
+            None => view.descriptor.status.is_owned_here(),
         };
-        let mut views: Vec<View> = state.collections.values().filter(is_asked).cloned().collect();
+        let mut views: Vec<CollectionView> =
+            state.collections.values().filter(is_selected).cloned().collect();
         views.cold_sort_by(|a, b| {
             (&a.descriptor.name, a.collection.id).cmp(&(&b.descriptor.name, b.collection.id))
         });
@@ -238,14 +245,14 @@ impl<'a> Verification<'a> {
 
     fn verify_views(
         &self,
-        run: &Run,
-        views: &[View],
+        pass: &VerifyPass,
+        views: &[CollectionView],
         report: &mut VerifyReport,
-        topics: &mut Topics,
+        collection_by_line: &mut CollectionByLine,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<()> {
         let total: u64 = views.iter().map(|view| view.collection.ledger.position().end_seq).sum();
-        let mut done = 0;
+        let mut leaves_done = 0;
         for view in views {
             if report.interrupted.is_some() {
                 report.not_checked.push(format!(
@@ -254,19 +261,20 @@ impl<'a> Verification<'a> {
                 ));
                 continue;
             }
-            let before = report.not_checked.len();
-            let verified = self
-                .verify_collection(view, run, report, &|leaves| progress(done + leaves, total))?;
-            done += view.collection.ledger.position().end_seq;
-            let added = report.not_checked[before..].iter();
-            topics.extend(added.map(|line| (line.clone(), verified.name.clone())));
+            let lines_before = report.not_checked.len();
+            let verified = self.verify_collection(view, pass, report, &|leaves| {
+                progress(leaves_done + leaves, total)
+            })?;
+            leaves_done += view.collection.ledger.position().end_seq;
+            let added = report.not_checked[lines_before..].iter();
+            collection_by_line.extend(added.map(|line| (line.clone(), verified.name.clone())));
             report.collections.push(verified);
         }
         Ok(())
     }
 
     /// Whether this process has the database open for writing.
-    pub(crate) fn writes_live(&self) -> bool {
+    pub(crate) fn is_writer(&self) -> bool {
         !self.shard.env.read_only
     }
 }

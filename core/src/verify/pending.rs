@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 
-use crate::collection::Status;
-use crate::database::opening::times_apart;
+use crate::collection::CollectionStatus;
+use crate::database::recovery_report::clock_skew_warning;
 use crate::error::Result;
 use crate::proof::LeafKind;
-use crate::shard::pending::{PendingPart, leaves};
-use crate::shard::state::View;
-use crate::verify::{Fault, Verification, VerifyReport, add_error};
+use crate::shard::pending_records::{PendingPart, leaves};
+use crate::shard::state::CollectionView;
+use crate::verify::{Fault, Verification, VerifyReport, add_fault_once};
 
 /// Records that were in no block when the verification began.
 pub(crate) struct PendingCheck(Vec<Arc<PendingPart>>);
@@ -25,8 +25,8 @@ pub(crate) struct HashedPending {
 impl PendingCheck {
     /// Collects the records before the ledger is read. Records that are sealed meanwhile are then
     /// found in the ledger.
-    pub fn begin(view: &View) -> Self {
-        PendingCheck(view.collection.pending.from(0))
+    pub fn begin(view: &CollectionView) -> Self {
+        PendingCheck(view.collection.pending.parts_from(0))
     }
 
     /// Hashes the records of `view` from `from_seq` on, where the ledger ended, and looks each up
@@ -34,11 +34,11 @@ impl PendingCheck {
     pub fn finish(
         self,
         verification: &Verification<'_>,
-        view: &View,
+        view: &CollectionView,
         from_seq: u64,
         faults: &mut Vec<Fault>,
     ) -> Result<HashedPending> {
-        let log = verification.shard.env.dir.join("log");
+        let wal_dir = verification.shard.env.dir.join("log");
         let tables = view.collection.tables.load_full();
         let mut hashed = HashedPending::default();
         for part in self.0 {
@@ -49,16 +49,16 @@ impl PendingCheck {
                 }
                 let key = slot.key(&part.payload).unwrap_or_default();
                 let rank = view.collection.rank(leaf.revision.unwrap_or(1), seq);
-                match tables.exact(key, rank, view.end_seq) {
+                match tables.get_exact(key, rank, view.end_seq) {
                     Ok(Some(hit)) if hit.seq == seq => {}
                     Ok(_)
                         if view.collection.has_personal_keys && view.collection.is_erased(seq) => {}
                     Ok(_) => {
-                        let what = "a lookup of its key does not find this record".to_owned();
-                        faults.push(Fault::of_file(view, log.clone(), Some(seq), what));
+                        let detail = "a lookup of its key does not find this record".to_owned();
+                        faults.push(Fault::in_file(view, wal_dir.clone(), Some(seq), detail));
                     }
                     // A table is damaged.
-                    Err(error) => add_error(&view.descriptor.name, &log, error, faults)?,
+                    Err(error) => add_fault_once(&view.descriptor.name, &wal_dir, error, faults)?,
                 }
                 hashed.records += 1;
                 hashed.bytes += leaf.body.len() as u64;
@@ -70,42 +70,48 @@ impl PendingCheck {
 
 impl Verification<'_> {
     /// Reports the removed end of the log, and commit times that differ from the machine's clock.
-    pub(crate) fn note_opening(&self, report: &mut VerifyReport) {
-        report.not_checked.extend(self.database.recovery.cut_warning(self.shard.env.read_only));
-        report.not_checked.extend(times_apart(self.shard.clock().times_ahead_ms()));
+    pub(crate) fn report_recovery(&self, report: &mut VerifyReport) {
+        report
+            .not_checked
+            .extend(self.database.recovery.torn_tail_warning(self.shard.env.read_only));
+        report.not_checked.extend(clock_skew_warning(self.shard.clock().times_ahead_ms()));
     }
 
     /// Reports the first leaf that is dated in the future, and the last block before it. A restore
     /// up to that block excludes the wrong times.
-    pub(crate) fn note_future(&self, view: &View, report: &mut VerifyReport) -> Result<()> {
+    pub(crate) fn report_future_times(
+        &self,
+        view: &CollectionView,
+        report: &mut VerifyReport,
+    ) -> Result<()> {
         let now_us = self.shard.env.host.clock.wall_us();
-        let ahead = times_apart(self.shard.clock().times_ahead_ms().max(0)).is_some();
-        if !ahead || view.descriptor.status != Status::Live {
+        let is_ahead = clock_skew_warning(self.shard.clock().times_ahead_ms().max(0)).is_some();
+        if !is_ahead || view.descriptor.status != CollectionStatus::Live {
             return Ok(());
         }
-        let first = view.seq_at(now_us.saturating_add(1))?;
-        if first == view.end_seq {
+        let first_future_seq = view.seq_at_time(now_us.saturating_add(1))?;
+        if first_future_seq == view.end_seq {
             return Ok(());
         }
         let ledger = &view.collection.ledger;
         // Times never decrease, so a binary search finds the first block after the jump.
-        let mut right = 0;
-        let mut end = ledger.position().blocks;
-        while right < end {
-            let middle = right + (end - right) / 2;
+        let mut low = 0;
+        let mut high = ledger.position().blocks;
+        while low < high {
+            let middle = low + (high - low) / 2;
             match ledger.header(middle)? {
-                Some((header, _)) if header.timestamp <= now_us => right = middle + 1,
-                _ => end = middle,
+                Some((header, _)) if header.timestamp <= now_us => low = middle + 1,
+                _ => high = middle,
             }
         }
-        let last = match right.checked_sub(1) {
+        let last_block_text = match low.checked_sub(1) {
             Some(block) => format!("block {block} is the last before them"),
             None => "no block is before them".to_owned(),
         };
         let name = &view.descriptor.name;
-        report
-            .not_checked
-            .push(format!("{name}: leaves from {first} on are dated in the future; {last}"));
+        report.not_checked.push(format!(
+            "{name}: leaves from {first_future_seq} on are dated in the future; {last_block_text}"
+        ));
         Ok(())
     }
 }

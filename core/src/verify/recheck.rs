@@ -9,40 +9,47 @@ use std::time::Duration;
 use crate::database::recovery::recheck::{RECHECKS_MAX, was_written};
 use crate::database::{Database, Options};
 use crate::error::Result;
-use crate::host::Background;
+use crate::host::BackgroundMode;
 use crate::sorting::ColdSort;
-use crate::verify::{Fault, Topics, Verification, VerifyReport};
+use crate::verify::{CollectionByLine, Fault, Verification, VerifyReport};
 
 /// Another process sees a change of a collection when its descriptor is in a block, which takes up to a second.
-const SEALED_WITHIN: Duration = Duration::from_millis(1_500);
+const SEAL_WAIT: Duration = Duration::from_millis(1_500);
 
 impl Verification<'_> {
     /// Verifies the collections with faults again, if their files can have changed. A fault stays in `report` if two
     /// runs in a row find faults in its file. A run that was interrupted is not repeated.
-    pub(super) fn recheck(&self, report: &mut VerifyReport, topics: &mut Topics) -> Result<()> {
-        if report.faults.is_empty() || report.interrupted.is_some() || !self.can_have_changed()? {
+    pub(super) fn recheck(
+        &self,
+        report: &mut VerifyReport,
+        collection_by_line: &mut CollectionByLine,
+    ) -> Result<()> {
+        if report.faults.is_empty()
+            || report.interrupted.is_some()
+            || !self.files_can_have_changed()?
+        {
             return Ok(());
         }
         let mut unconfirmed = BTreeSet::new();
         for _ in 0..RECHECKS_MAX {
             let names: BTreeSet<String> =
                 report.faults.iter().filter_map(|fault| fault.collection.clone()).collect();
-            let mut again = self.find_faults_again(&names, topics)?;
-            if again.interrupted.is_some() || self.options.stopped() {
+            let mut new_report = self.find_faults_again(&names, collection_by_line)?;
+            if new_report.interrupted.is_some() || self.options.is_stopped() {
                 return Ok(());
             }
             // A worker may have rebuilt a damaged file meanwhile.
             let damages = self.shard.env.pool.damages().list();
-            let before = files_of(&report.faults);
-            let now = files_of(&again.faults);
+            let previous = faulty_files(&report.faults);
+            let current = faulty_files(&new_report.faults);
             let was_rebuilt = |fault: &&Fault| {
                 damages.iter().any(|damage| damage.is_repaired && damage.file == fault.file)
-                    && !now.contains(&fault.file)
+                    && !current.contains(&fault.file)
             };
             let rebuilt: Vec<Fault> = report.faults.iter().filter(was_rebuilt).cloned().collect();
-            again.faults.extend(rebuilt);
-            unconfirmed = &now - &before;
-            report.replace(&names, topics, again);
+            new_report.faults.extend(rebuilt);
+            unconfirmed = &current - &previous;
+            report.replace(&names, collection_by_line, new_report);
             if unconfirmed.is_empty() {
                 break;
             }
@@ -54,50 +61,60 @@ impl Verification<'_> {
         Ok(())
     }
 
-    fn can_have_changed(&self) -> Result<bool> {
+    fn files_can_have_changed(&self) -> Result<bool> {
         let env = &self.shard.env;
         if !env.read_only {
-            return Ok(env.host.background == Background::Threads);
+            return Ok(env.host.background == BackgroundMode::Threads);
         }
-        let before = self.shard.restart_point();
-        Ok(env.beside_writer || was_written(&*env.host.vfs, &env.dir, Some(&before))?)
+        let previous = self.shard.restart_point();
+        Ok(env.has_external_writer || was_written(&*env.host.vfs, &env.dir, Some(&previous))?)
     }
 
     /// Verifies the current state of the collections `names`, and the files that belong to no collection.
     fn find_faults_again(
         &self,
         names: &BTreeSet<String>,
-        topics: &mut Topics,
+        collection_by_line: &mut CollectionByLine,
     ) -> Result<VerifyReport> {
-        let Some(reopening) = &self.database.reopening else {
-            return self.read_once(Some(names), topics, &|_, _| {});
+        let Some(reopen_options) = &self.database.reopen_options else {
+            return self.run_pass(Some(names), collection_by_line, &|_, _| {});
         };
         let env = &self.shard.env;
-        if env.host.background == Background::Threads {
-            env.progress.wait(env.progress.seen(), Some(SEALED_WITHIN));
+        if env.host.background == BackgroundMode::Threads {
+            env.progress_signal.wait(env.progress_signal.count(), Some(SEAL_WAIT));
         }
-        let reopening = Options { assumes_writer: true, ..reopening.clone() };
-        let database = Database::open(&env.dir, &reopening)?;
-        Verification::new(&database, self.options).read_once(Some(names), topics, &|_, _| {})
+        let reopen_options = Options { assumes_writer: true, ..reopen_options.clone() };
+        let database = Database::open(&env.dir, &reopen_options)?;
+        Verification::new(&database, self.options).run_pass(
+            Some(names),
+            collection_by_line,
+            &|_, _| {},
+        )
     }
 }
 
-fn files_of(faults: &[Fault]) -> BTreeSet<PathBuf> {
+fn faulty_files(faults: &[Fault]) -> BTreeSet<PathBuf> {
     faults.iter().map(|fault| fault.file.clone()).collect()
 }
 
 impl VerifyReport {
     /// Replaces the faults, and the results of the collections `names`, by those of a later run.
-    fn replace(&mut self, names: &BTreeSet<String>, topics: &Topics, later: VerifyReport) {
+    fn replace(
+        &mut self,
+        names: &BTreeSet<String>,
+        collection_by_line: &CollectionByLine,
+        later: VerifyReport,
+    ) {
         self.faults = later.faults;
         self.collections.retain(|each| !names.contains(&each.name));
         self.collections.extend(later.collections);
         self.collections.cold_sort_by(|a, b| a.name.cmp(&b.name));
-        let is_replaced = |line: &str| topics.get(line).is_some_and(|name| names.contains(name));
+        let is_replaced =
+            |line: &str| collection_by_line.get(line).is_some_and(|name| names.contains(name));
         self.not_checked.retain(|line| !is_replaced(line) && !later.not_checked.contains(line));
         self.not_checked.extend(later.not_checked);
-        let kept = self.not_compared.take().filter(|it| !names.contains(&it.collection));
-        self.not_compared = kept.or(later.not_compared);
+        let unaffected = self.not_compared.take().filter(|it| !names.contains(&it.collection));
+        self.not_compared = unaffected.or(later.not_compared);
         self.assessment.requirements.extend(later.assessment.requirements);
         self.seconds += later.seconds;
     }

@@ -124,7 +124,7 @@ impl VerifyReport {
     }
 
     /// Adds a comparison that was not made, also to `not_checked`.
-    pub(crate) fn note_not_compared(&mut self, collection: &str, what: String, is_unaudited: bool) {
+    pub(crate) fn add_not_compared(&mut self, collection: &str, what: String, is_unaudited: bool) {
         self.not_checked.push(format!("{collection}: {what}"));
         let collection = collection.to_owned();
         self.not_compared.get_or_insert(NotCompared { collection, what, is_unaudited });
@@ -133,15 +133,15 @@ impl VerifyReport {
 
 /// Adds the fault of [`error_to_fault`], unless `faults` has one of the same file. For files that are also checked as
 /// a whole.
-pub(crate) fn add_error(
+pub(crate) fn add_fault_once(
     collection: &str,
     path: &Path,
     error: Error,
     faults: &mut Vec<Fault>,
 ) -> Result<()> {
-    let fault = of_error(collection, path, error)?;
+    let fault = error_to_fault(collection, path, error)?;
     // Most repeated faults are among the last ones.
-    if faults.iter().rev().all(|known| known.file != fault.file) {
+    if faults.iter().rev().all(|existing| existing.file != fault.file) {
         faults.push(fault);
     }
     Ok(())
@@ -153,7 +153,7 @@ pub(crate) fn is_damage(error: &Error) -> bool {
 }
 
 /// Converts damage or a failed read into a fault. Any other error ends the verification.
-pub(crate) fn of_error(collection: &str, path: &Path, error: Error) -> Result<Fault> {
+pub(crate) fn error_to_fault(collection: &str, path: &Path, error: Error) -> Result<Fault> {
     if !is_damage(&error) && error.code() != Code::StorageFailed {
         return Err(error);
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::disk::Vfs;
 use crate::disk::encryption::{EncryptedVfs, MasterKey};
-use crate::disk::found::{list_found, remove_found};
+use crate::disk::if_exists::{list_if_exists, remove_if_exists};
 use crate::disk::memory::MemoryVfs;
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result, Storage};
@@ -17,38 +17,40 @@ const FILE_HANDLES: usize = 32;
 
 /// Passes an empty folder to `action`. On a disk, it is encrypted with a key that is never stored, because no erasure
 /// would reach what a crash leaves there.
-pub(crate) fn in_scratch<T>(
+pub(crate) fn with_scratch_dir<T>(
     host: &Host,
     is_in_memory: bool,
-    act: impl FnOnce(Arc<FilePool>, PathBuf) -> Result<T>,
+    action: impl FnOnce(Arc<FilePool>, PathBuf) -> Result<T>,
 ) -> Result<T> {
     let pool = |vfs: Arc<dyn Vfs>| Arc::new(FilePool::new(vfs, FILE_HANDLES));
-    let files = host.vfs.encryption().map_or(&host.vfs, EncryptedVfs::files).clone();
+    let files = host.vfs.encryption().map_or(&host.vfs, EncryptedVfs::inner).clone();
     if is_in_memory {
         let root = PathBuf::from("audit");
-        return act(pool(Arc::new(MemoryVfs::new(&root, files))), root.join("runs"));
+        return action(pool(Arc::new(MemoryVfs::new(&root, files))), root.join("runs"));
     }
     let dir = temporary_folder().join(format!("blockdb-audit-{}", hex(&host.random.array::<8>())));
-    let advice = |error: Error| {
+    let add_advice = |error: Error| {
         error.note("the audit builds the maps in the temporary folder of the system, which TMPDIR can change")
     };
-    files.create_private_dir(&dir).during("create folder", &dir).map_err(advice)?;
+    files.create_private_dir(&dir).during("create folder", &dir).map_err(add_advice)?;
     let encrypted = EncryptedVfs::new(
         files.clone(),
         host.random.clone(),
         MasterKey::new(&MasterKey::generate()),
     );
-    let acted =
-        encrypted.begin(&dir, false).and_then(|()| act(pool(Arc::new(encrypted)), dir.clone()));
+    let result = encrypted
+        .enable_encryption(&dir, false)
+        .and_then(|()| action(pool(Arc::new(encrypted)), dir.clone()));
     remove_folder(&*files, &dir)?;
-    acted.map_err(|error| if error.code() == Code::StorageFull { advice(error) } else { error })
+    result
+        .map_err(|error| if error.code() == Code::StorageFull { add_advice(error) } else { error })
 }
 
 fn remove_folder(files: &dyn Vfs, dir: &Path) -> Result<()> {
-    for entry in list_found(files, dir)? {
+    for entry in list_if_exists(files, dir)? {
         match entry.is_dir {
             true => remove_folder(files, &dir.join(entry.name))?,
-            false => remove_found(files, &dir.join(entry.name))?,
+            false => remove_if_exists(files, &dir.join(entry.name))?,
         }
     }
     files.remove_dir(dir).during("remove", dir)

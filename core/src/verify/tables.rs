@@ -8,38 +8,38 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::archive::is_object;
-use crate::collection::Status;
+use crate::collection::CollectionStatus;
 use crate::error::Result;
 use crate::host::parallel::Workers;
 use crate::host::supervision;
 use crate::host::sync::atomic::Ordering;
 use crate::ledger::StoredLeaf;
 use crate::lsm::manifest::MANIFEST_NAME;
-use crate::lsm::{EntryRef, Manifest, TableSet};
+use crate::lsm::{EntryRef, TableManifest, TableSet};
 use crate::proof::{Erasures, LeafKind};
-use crate::shard::state::View;
-use crate::verify::{Fault, Verification, VerifyReport, indexes, is_damage, of_error};
+use crate::shard::state::CollectionView;
+use crate::verify::{Fault, Verification, VerifyReport, error_to_fault, indexes, is_damage};
 
 /// Limit of faults that name single table entries.
 pub(crate) const ENTRY_FAULTS_MAX: usize = 20;
 
 /// An order-independent sum over (key, revision, sequence number).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Fingerprint {
+pub(crate) struct EntrySum {
     sum: u128,
     pub count: u64,
 }
 
-impl Fingerprint {
+impl EntrySum {
     pub fn add(&mut self, key: &[u8], rank: u64, seq: u64) {
         // Two short hashes take less time than one that is fed in parts.
         let parts =
             [xxh3_128(key), u128::from(rank) << 64 | u128::from(seq)].map(u128::to_le_bytes);
-        self.merge(Fingerprint { sum: xxh3_128(parts.as_flattened()), count: 1 });
+        self.merge(EntrySum { sum: xxh3_128(parts.as_flattened()), count: 1 });
     }
 
     /// Adds the entries of another sum.
-    pub fn merge(&mut self, other: Fingerprint) {
+    pub fn merge(&mut self, other: EntrySum) {
         self.sum = self.sum.wrapping_add(other.sum);
         self.count += other.count;
     }
@@ -50,30 +50,30 @@ impl Verification<'_> {
     /// table files.
     pub(crate) fn verify_manifest(
         &self,
-        view: &View,
+        view: &CollectionView,
         faults: &mut Vec<Fault>,
         report: &mut VerifyReport,
     ) -> Result<()> {
         let collection = &view.collection;
         let path = collection.dir.join(MANIFEST_NAME);
-        let fault = |what: &str| Fault::of_file(view, path.clone(), None, what.to_owned());
-        let work = collection.table_work.lock();
-        let purged = view.descriptor.status == Status::Purged;
+        let fault = |detail: &str| Fault::in_file(view, path.clone(), None, detail.to_owned());
+        let work = collection.lsm_state.lock();
+        let is_purged = view.descriptor.status == CollectionStatus::Purged;
         // A purge first records its status. The new manifest is written last, under this lock.
-        let under_way = match self.writes_live() {
+        let is_purging = match self.is_writer() {
             true => !collection.purged.load(Ordering::Acquire),
-            false => !self.database.is_untouched(),
+            false => !self.database.is_unchanged_since_close(),
         };
-        match Manifest::load(&self.shard.env.pool, &collection.dir, collection.id.0) {
-            Err(error) => faults.push(of_error(&view.descriptor.name, &path, error)?),
+        match TableManifest::load(&self.shard.env.pool, &collection.dir, collection.id.0) {
+            Err(error) => faults.push(error_to_fault(&view.descriptor.name, &path, error)?),
             // The writer replaces the manifest with each flush and each compaction.
-            Ok(Some(_)) if self.shard.env.beside_writer => {}
-            Ok(None) if purged && under_way => {
+            Ok(Some(_)) if self.shard.env.has_external_writer => {}
+            Ok(None) if is_purged && is_purging => {
                 report
                     .not_checked
                     .push(format!("{}: it is being purged", collection.dir.display()));
             }
-            Ok(None) if work.manifest.watermark_seq > 0 || purged => {
+            Ok(None) if work.manifest.watermark_seq > 0 || is_purged => {
                 faults.push(fault("the manifest is missing"));
             }
             Ok(Some(stored))
@@ -84,32 +84,33 @@ impl Verification<'_> {
             }
             Ok(_) => {}
         }
-        if self.writes_live() || self.shard.env.beside_writer {
+        if self.is_writer() || self.shard.env.has_external_writer {
             return Ok(());
         }
         let vfs = &self.shard.env.host.vfs;
-        let own = vfs.list(&collection.dir).unwrap_or_default();
-        let is_unnamed = |name: &str| {
-            let number = collection.files.number(name);
+        let entries = vfs.list(&collection.dir).unwrap_or_default();
+        let is_orphan = |name: &str| {
+            let number = collection.table_files.parse_number(name);
             number
                 .is_some_and(|number| work.manifest.tables.iter().all(|meta| meta.number != number))
         };
-        let own = own.iter().filter(|entry| is_unnamed(&entry.name));
-        let mut unnamed: Vec<PathBuf> = own.map(|entry| collection.dir.join(&entry.name)).collect();
-        let of_indexes = vfs.list(&collection.dir.join("indexes")).unwrap_or_default();
-        let names = of_indexes.into_iter().map(|entry| entry.name);
-        unnamed.extend(indexes::unnamed_files(view, &work.manifest, names));
-        if self.database.is_untouched()
-            && !unnamed.is_empty()
+        let entries = entries.iter().filter(|entry| is_orphan(&entry.name));
+        let mut orphans: Vec<PathBuf> =
+            entries.map(|entry| collection.dir.join(&entry.name)).collect();
+        let index_entries = vfs.list(&collection.dir.join("indexes")).unwrap_or_default();
+        let names = index_entries.into_iter().map(|entry| entry.name);
+        orphans.extend(indexes::orphan_files(view, &work.manifest, names));
+        if self.database.is_unchanged_since_close()
+            && !orphans.is_empty()
             && vfs
                 .list(&collection.dir)
-                .is_ok_and(|own| own.iter().all(|e| e.name != MANIFEST_NAME))
+                .is_ok_and(|entries| entries.iter().all(|e| e.name != MANIFEST_NAME))
         {
             faults.push(fault("the manifest is missing"));
         }
         // After a crash, a table may exist that was not yet added to the manifest. A power loss can
         // restore a removed table, even after a clean close.
-        report.not_checked.extend(unnamed.iter().map(|path| {
+        report.not_checked.extend(orphans.iter().map(|path| {
             format!("{}: no manifest names it; the next open removes it", path.display())
         }));
         Ok(())
@@ -117,15 +118,15 @@ impl Verification<'_> {
 }
 
 /// Decides whether the entries of the key tables, or of an index, are correct.
-pub(crate) trait Rules: Sync {
+pub(crate) trait TableEntryCheck: Sync {
     /// What a fault says about a wrong entry.
-    const WRONG: &'static str;
+    const MISMATCH_MESSAGE: &'static str;
 
     /// What a fault says if the numbers of entries differ, but no wrong entry was found.
-    fn difference(&self, found: u64, expected: u64) -> String;
+    fn count_mismatch_message(&self, actual: u64, expected: u64) -> String;
 
     /// Whether this is an entry of a record, and not a mark of the engine.
-    fn is_of_record(&self, _entry: &EntryRef<'_>) -> bool {
+    fn is_record_entry(&self, _entry: &EntryRef<'_>) -> bool {
         true
     }
 
@@ -136,29 +137,34 @@ pub(crate) trait Rules: Sync {
 
     /// Whether the entry matches its record in the ledger. Sets `is_explained` if the record explains why the sums
     /// differ.
-    fn is_right(&self, view: &View, entry: &EntryRef<'_>, is_explained: &mut bool) -> Result<bool>;
+    fn matches_ledger(
+        &self,
+        view: &CollectionView,
+        entry: &EntryRef<'_>,
+        is_explained: &mut bool,
+    ) -> Result<bool>;
 }
 
 /// The tables that map the keys of a collection, and the expected sum over their entries.
 pub(crate) struct KeyCheck<'v> {
-    view: &'v View,
+    view: &'v CollectionView,
     tables: Arc<TableSet>,
     watermark_seq: u64,
-    expected: Fingerprint,
+    expected: EntrySum,
     /// The erased records, if keys are personal. Their entries may still be in tables.
     erasures: Option<Arc<Erasures>>,
     /// The first records whose leaves contain a personal key, or lack a key that is not personal.
-    misplaced: Vec<u64>,
+    misplaced_key_seqs: Vec<u64>,
 }
 
 impl<'v> KeyCheck<'v> {
     /// Begins before the leaves are read. The caller must prevent changes of the manifest meanwhile.
-    pub fn new(view: &'v View, watermark_seq: u64) -> Self {
+    pub fn new(view: &'v CollectionView, watermark_seq: u64) -> Self {
         let collection = &view.collection;
         let erasures = collection.has_personal_keys.then(|| collection.erasures.load_full());
         let tables = collection.tables.load_full();
-        let expected = Fingerprint::default();
-        KeyCheck { view, tables, watermark_seq, expected, erasures, misplaced: Vec::new() }
+        let expected = EntrySum::default();
+        KeyCheck { view, tables, watermark_seq, expected, erasures, misplaced_key_seqs: Vec::new() }
     }
 
     /// Adds the next leaf.
@@ -166,9 +172,9 @@ impl<'v> KeyCheck<'v> {
         let shows_key = leaf.key.is_some() && !leaf.is_key_in_body;
         if leaf.kind == LeafKind::Record
             && shows_key == self.view.collection.has_personal_keys
-            && self.misplaced.len() < ENTRY_FAULTS_MAX
+            && self.misplaced_key_seqs.len() < ENTRY_FAULTS_MAX
         {
-            self.misplaced.push(leaf.seq);
+            self.misplaced_key_seqs.push(leaf.seq);
         }
         if let (LeafKind::Record, Some(key), true) =
             (leaf.kind, &leaf.key, leaf.seq < self.watermark_seq)
@@ -181,24 +187,33 @@ impl<'v> KeyCheck<'v> {
     /// Compares the tables with the added leaves, which are those from `from_seq` on. Returns the number of entries.
     pub fn finish(self, from_seq: u64, workers: &Workers, faults: &mut Vec<Fault>) -> Result<u64> {
         let collection = &self.view.collection;
-        let what = match collection.has_personal_keys {
+        let detail = match collection.has_personal_keys {
             true => "the leaf contains the key, although the keys of the collection are personal",
             false => "the leaf lacks the key, although the keys of the collection are not personal",
         };
         let fault = |seq: &u64| {
-            Fault::of_file(self.view, collection.dir.clone(), Some(*seq), what.to_owned())
+            Fault::in_file(self.view, collection.dir.clone(), Some(*seq), detail.to_owned())
         };
-        faults.extend(self.misplaced.iter().map(fault));
-        compare(self.view, &self, Some(self.expected), from_seq, &self.tables, workers, faults)
+        faults.extend(self.misplaced_key_seqs.iter().map(fault));
+        compare_with_ledger(
+            self.view,
+            &self,
+            Some(self.expected),
+            from_seq,
+            &self.tables,
+            workers,
+            faults,
+        )
     }
 }
 
-impl Rules for KeyCheck<'_> {
-    const WRONG: &'static str = "an entry of the table does not match the record in the ledger";
+impl TableEntryCheck for KeyCheck<'_> {
+    const MISMATCH_MESSAGE: &'static str =
+        "an entry of the table does not match the record in the ledger";
 
-    fn difference(&self, found: u64, expected: u64) -> String {
+    fn count_mismatch_message(&self, actual: u64, expected: u64) -> String {
         format!(
-            "the tables have {found} entries, but the ledger has {expected} records below their watermark"
+            "the tables have {actual} entries, but the ledger has {expected} records below their watermark"
         )
     }
 
@@ -206,7 +221,12 @@ impl Rules for KeyCheck<'_> {
         self.erasures.as_ref().is_some_and(|erasures| erasures.contains(seq))
     }
 
-    fn is_right(&self, view: &View, entry: &EntryRef<'_>, is_explained: &mut bool) -> Result<bool> {
+    fn matches_ledger(
+        &self,
+        view: &CollectionView,
+        entry: &EntryRef<'_>,
+        is_explained: &mut bool,
+    ) -> Result<bool> {
         let collection = &view.collection;
         if collection.has_personal_keys && collection.is_erased(entry.seq) {
             *is_explained |= !self.is_erased(entry.seq);
@@ -223,9 +243,9 @@ impl Rules for KeyCheck<'_> {
 
 /// The result of reading one table.
 #[derive(Default)]
-struct ReadTable {
+struct TableTotals {
     /// The sum over the entries that are compared.
-    sum: Fingerprint,
+    sum: EntrySum,
     /// The number of all entries of records.
     count: u64,
     fault: Option<Fault>,
@@ -233,50 +253,50 @@ struct ReadTable {
 
 /// Reads all tables and compares the entries of records from `from_seq` on with `expected`, the sum that the ledger
 /// gives. Without it, they are only read. Returns the number of entries.
-pub(crate) fn compare<R: Rules>(
-    view: &View,
+pub(crate) fn compare_with_ledger<R: TableEntryCheck>(
+    view: &CollectionView,
     rules: &R,
-    expected: Option<Fingerprint>,
+    expected: Option<EntrySum>,
     from_seq: u64,
     tables: &TableSet,
     workers: &Workers,
     faults: &mut Vec<Fault>,
 ) -> Result<u64> {
-    let read = workers.map_each(tables.tables(), |table| {
-        let mut read = ReadTable::default();
+    let scan = workers.map_each(tables.tables(), |table| {
+        let mut scan = TableTotals::default();
         let checked = table.verify(&mut |entry| {
             supervision::check()?;
-            if rules.is_of_record(&entry) {
-                read.count += 1;
+            if rules.is_record_entry(&entry) {
+                scan.count += 1;
                 if entry.seq >= from_seq && !rules.is_erased(entry.seq) {
-                    read.sum.add(entry.key, entry.rank, entry.seq);
+                    scan.sum.add(entry.key, entry.rank, entry.seq);
                 }
             }
             Ok(())
         });
         let fault =
-            checked.err().map(|error| of_error(&view.descriptor.name, &table.path(), error));
-        Ok(ReadTable { fault: fault.transpose()?, ..read })
+            checked.err().map(|error| error_to_fault(&view.descriptor.name, &table.path(), error));
+        Ok(TableTotals { fault: fault.transpose()?, ..scan })
     })?;
-    let is_readable = read.iter().all(|table| table.fault.is_none());
-    let count = read.iter().map(|table| table.count).sum();
-    let mut sum = Fingerprint::default();
-    for table in read {
+    let is_readable = scan.iter().all(|table| table.fault.is_none());
+    let count = scan.iter().map(|table| table.count).sum();
+    let mut sum = EntrySum::default();
+    for table in scan {
         sum.merge(table.sum);
         faults.extend(table.fault);
     }
     if let Some(expected) = expected.filter(|expected| is_readable && sum != *expected) {
-        name_faults(view, rules, (sum, expected), tables, faults)?;
+        locate_wrong_entries(view, rules, (sum, expected), tables, faults)?;
     }
     Ok(count)
 }
 
 /// Called when the tables are readable but their sum differs. Compares single entries with the
 /// ledger to report the wrong ones.
-fn name_faults<R: Rules>(
-    view: &View,
+fn locate_wrong_entries<R: TableEntryCheck>(
+    view: &CollectionView,
     rules: &R,
-    (sum, expected): (Fingerprint, Fingerprint),
+    (sum, expected): (EntrySum, EntrySum),
     tables: &TableSet,
     faults: &mut Vec<Fault>,
 ) -> Result<()> {
@@ -284,15 +304,15 @@ fn name_faults<R: Rules>(
     if faults.iter().any(|fault| is_object(&fault.file)) {
         return Ok(());
     }
-    let before = faults.len();
+    let faults_before = faults.len();
     let mut has_damaged_leaf = false;
     let mut is_explained = false;
     for table in tables.tables() {
         table.verify(&mut |entry| {
-            if faults.len() - before >= ENTRY_FAULTS_MAX || !rules.is_of_record(&entry) {
+            if faults.len() - faults_before >= ENTRY_FAULTS_MAX || !rules.is_record_entry(&entry) {
                 return Ok(());
             }
-            match rules.is_right(view, &entry, &mut is_explained) {
+            match rules.matches_ledger(view, &entry, &mut is_explained) {
                 // The check of the ledger reports damaged leaves.
                 Err(error) if is_damage(&error) => has_damaged_leaf = true,
                 Err(error) => return Err(error),
@@ -300,18 +320,18 @@ fn name_faults<R: Rules>(
                 // The sequence number names the record. Its key would show data to callers that may only verify.
                 Ok(false) => {
                     let path = table.path();
-                    let what = R::WRONG.to_owned();
-                    faults.push(Fault::of_file(view, path, Some(entry.seq), what));
+                    let detail = R::MISMATCH_MESSAGE.to_owned();
+                    faults.push(Fault::in_file(view, path, Some(entry.seq), detail));
                 }
             }
             Ok(())
         })?;
     }
     // The tables may have entries of damaged leaves, which the sum of the ledger lacks.
-    is_explained |= has_damaged_leaf && before > 0;
-    if faults.len() == before && !is_explained {
-        let what = rules.difference(sum.count, expected.count);
-        faults.push(Fault::of_file(view, view.collection.dir.join(MANIFEST_NAME), None, what));
+    is_explained |= has_damaged_leaf && faults_before > 0;
+    if faults.len() == faults_before && !is_explained {
+        let detail = rules.count_mismatch_message(sum.count, expected.count);
+        faults.push(Fault::in_file(view, view.collection.dir.join(MANIFEST_NAME), None, detail));
     }
     Ok(())
 }

@@ -8,9 +8,9 @@ use crate::disk::simulated::SimDisk;
 use crate::error::Error;
 use crate::host::Host;
 use crate::host::simulated::SimClock;
-use crate::shard::background::departed::has_no_trace_of;
-use crate::shard::background::jobs::{Thread, run_round};
-use crate::shard::placement::moving::{MoveSource, Order};
+use crate::shard::background::jobs::{WorkerKind, run_round};
+use crate::shard::background::move_cleanup::is_fully_deleted;
+use crate::shard::placement::move_steps::{MoveSource, MoveToken};
 use crate::{Options, doc};
 
 #[test]
@@ -23,27 +23,28 @@ fn the_files_of_a_collection_that_has_moved_away_are_not_listed_as_damaged() {
         db.create_collection(name, Default::default()).unwrap().insert(doc! {}).unwrap();
         shard.snapshot().by_name(name).unwrap().clone()
     });
-    let order = Order { id: moved.collection.id, stamp: 1 };
-    MoveSource(shard).stop(order, &moved.descriptor).unwrap();
-    MoveSource(shard).forget(order).unwrap();
+    let order = MoveToken { id: moved.collection.id, stamp: 1 };
+    MoveSource(shard).stop_writes(order, &moved.descriptor).unwrap();
+    MoveSource(shard).mark_moved(order).unwrap();
 
     let files = [kept, moved].map(|view| view.collection.dir.join("blockchain_000001.dat"));
     let faults = files.iter().map(|file| Fault::new(file, "the file is missing")).collect();
     let report = VerifyReport { faults, ..VerifyReport::default() };
     let damages = shard.env.pool.damages();
-    let listed = || -> Vec<PathBuf> { damages.list().into_iter().map(|it| it.file).collect() };
+    let damaged_files =
+        || -> Vec<PathBuf> { damages.list().into_iter().map(|it| it.file).collect() };
     let check = || {
-        database.note_damages(&report);
-        assert_eq!(listed(), files[..1]);
+        database.record_damage(&report);
+        assert_eq!(damaged_files(), files[..1]);
         // Other readers note every damaged file, and a worker removes this one from the list.
-        damages.note(&Error::corrupt(&files[1], 0, "the file is missing"));
-        run_round(shard, Thread::Tables, &crate::host::cancel::CancelFlag::default()).unwrap();
-        assert_eq!(listed(), files[..1]);
+        damages.report(&Error::corrupt(&files[1], 0, "the file is missing"));
+        run_round(shard, WorkerKind::Tables, &crate::host::cancel::CancelFlag::default()).unwrap();
+        assert_eq!(damaged_files(), files[..1]);
     };
     // At first the collection has the status `moved`. After its deletion, the shard does not know it.
     check();
     shard.run_background().unwrap();
-    assert!(has_no_trace_of(shard, order.id));
+    assert!(is_fully_deleted(shard, order.id));
     check();
 }
 

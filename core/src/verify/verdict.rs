@@ -4,11 +4,11 @@ use crate::error::{Reason, Result};
 use crate::proof::Standing::{Claimed, Failed, Open, Proven};
 use crate::proof::answer::is_answer;
 use crate::proof::{Assessment, RemovalKind, Requirement};
-use crate::verify::claims::{ACCEPTANCE, DATABASE, EXPECT};
+use crate::verify::evidence::{ARG_EXPECT, TOPIC_ACCEPTANCE, TOPIC_DATABASE};
 use crate::verify::{Fault, VerifyOptions, VerifyReport};
 
 /// The number of collections that a sentence names.
-const NAMED_MAX: usize = 5;
+const NAMES_LISTED_MAX: usize = 5;
 
 /// The source of a report.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,20 +25,20 @@ impl VerifyReport {
     /// Sets `assessment` from the other fields. It keeps the warnings that the run has added.
     pub(crate) fn assess(&mut self, options: &VerifyOptions, source: ReportSource) -> Result<()> {
         let mut verdict = Assessment::default();
-        let own = if source == ReportSource::Server { Claimed } else { Proven };
-        let mut failed: Vec<&str> = Vec::new();
+        let status = if source == ReportSource::Server { Claimed } else { Proven };
+        let mut failed_topics: Vec<&str> = Vec::new();
         for fault in &self.faults {
-            let topic = topic_of(fault, options);
-            if !failed.contains(&topic) {
-                failed.push(topic);
+            let topic = fault_topic(fault, options);
+            if !failed_topics.contains(&topic) {
+                failed_topics.push(topic);
                 verdict.require(topic, Failed, fault.what.as_str());
             }
         }
-        if let Some(at) = &self.interrupted {
+        if let Some(interruption) = &self.interrupted {
             verdict.require(
                 "records",
                 Open,
-                format!("the run was interrupted in {:?}", at.collection),
+                format!("the run was interrupted in {:?}", interruption.collection),
             );
         }
         if let Some(it) = &self.not_compared {
@@ -64,7 +64,7 @@ impl VerifyReport {
             let text = format!(
                 "records without a document: {erased} erased, {expired} expired, {purged} purged"
             );
-            verdict.limit("erasures", own, text);
+            verdict.limit("erasures", status, text);
         }
         // A server must not add sentences to the verdict of its client.
         let earlier = std::mem::take(&mut self.assessment.requirements);
@@ -118,15 +118,15 @@ impl VerifyReport {
             verdict.require("signature", Proven, "the verifier keys have signed the data");
         }
         let claims = options.claims()?;
-        match claims.iter().filter(|it| it.argument != EXPECT).count() {
+        match claims.iter().filter(|it| it.argument != ARG_EXPECT).count() {
             0 if claims.is_empty() => verdict.mention(
                 "history",
                 Open,
                 "nothing is remembered of earlier runs, so an older copy of the database would pass too; `blockdb auditor init` makes a folder that remembers",
             ),
             0 => {}
-            _ if self.assessment.requirements.iter().any(|it| it.topic == ACCEPTANCE) => {}
-            _ if self.assessment.requirements.iter().any(|it| it.topic == DATABASE) => verdict
+            _ if self.assessment.requirements.iter().any(|it| it.topic == TOPIC_ACCEPTANCE) => {}
+            _ if self.assessment.requirements.iter().any(|it| it.topic == TOPIC_DATABASE) => verdict
                 .require(
                     "history",
                     Proven,
@@ -153,7 +153,7 @@ impl VerifyReport {
 
     /// Adds the warnings of the signed checkpoint of a log. A run over all collections names the drops itself, and
     /// kept checkpoints expose them.
-    pub(crate) fn assess_note(&mut self, options: &VerifyOptions, note: &str) {
+    pub(crate) fn assess_checkpoint(&mut self, options: &VerifyOptions, note: &str) {
         let Some(keys) = &options.verifier_keys else { return };
         self.assessment.signers(keys, note);
         if options.collection.is_some() && options.against.is_none() {
@@ -169,8 +169,8 @@ impl VerifyReport {
             .filter(|it| it.status == "live" && it.leaves > 0 && it.signed_size.is_none());
         let names: Vec<&str> = unsigned.map(|it| &*it.name).collect();
         if !names.is_empty() {
-            let more = if names.len() > NAMED_MAX { " and more" } else { "" };
-            let names = names[..names.len().min(NAMED_MAX)].join(", ");
+            let more = if names.len() > NAMES_LISTED_MAX { " and more" } else { "" };
+            let names = names[..names.len().min(NAMES_LISTED_MAX)].join(", ");
             let text =
                 format!("no signature of the verifier keys covers the logs of {names}{more}");
             self.assessment.mention("signature", Open, text);
@@ -187,8 +187,8 @@ impl VerifyReport {
     }
 }
 
-fn topic_of(fault: &Fault, options: &VerifyOptions) -> &'static str {
-    match options.expect.as_deref().filter(|_| fault.file.as_os_str() == EXPECT) {
+fn fault_topic(fault: &Fault, options: &VerifyOptions) -> &'static str {
+    match options.expect.as_deref().filter(|_| fault.file.as_os_str() == ARG_EXPECT) {
         _ if fault.reason == Some(Reason::InvalidSignature) => "signature",
         Some(bytes) if is_answer(bytes) => "completeness",
         Some(_) => "receipt",

@@ -10,9 +10,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::frame::{FIRST_FRAME, FRAME_HEADER_BYTES, FrameKind, Header};
-use crate::disk::encryption::folder::FolderKeys;
-use crate::disk::encryption::key::{DataKey, NONCE_BYTES, Nonce, TAG_BYTES, new_nonces};
+use super::frame::{FIRST_FRAME_OFFSET, FRAME_HEADER_BYTES, WalFrameHeader, WalFrameKind};
+use crate::disk::encryption::cipher::{DataKey, NONCE_BYTES, Nonce, TAG_BYTES, new_nonces};
+use crate::disk::encryption::folder_keys::FolderKeys;
 use crate::disk::encryption::preamble::{self, PREAMBLE_BYTES};
 use crate::disk::header::{FileHeader, HEADER_BYTES};
 use crate::disk::{Vfs, VfsFile};
@@ -20,10 +20,10 @@ use crate::error::{Code, Error, Result, Storage};
 use crate::host::Random;
 
 /// Bytes after the payload of an encrypted frame: its tag and its nonce. The length of the payload includes them.
-pub(super) const SEAL_BYTES: usize = TAG_BYTES + NONCE_BYTES;
+pub(super) const CIPHER_OVERHEAD_BYTES: usize = TAG_BYTES + NONCE_BYTES;
 
 /// The part of a frame's header that the cipher authenticates: everything except the checksum.
-const BOUND: std::ops::Range<usize> = 4..FRAME_HEADER_BYTES;
+const AUTHENTICATED_RANGE: std::ops::Range<usize> = 4..FRAME_HEADER_BYTES;
 
 /// The key of a segment.
 #[derive(Clone, Debug)]
@@ -31,25 +31,25 @@ pub(super) struct SegmentCipher {
     /// Encrypts the frames of this segment only.
     key: DataKey,
     /// The number of the folder key that encrypts `key`.
-    pub folder_key: u32,
+    pub folder_key_number: u32,
 }
 
 /// The bytes before the first frame of a segment, and the key of its frames if it is encrypted.
-pub(super) struct Beginning {
+pub(super) struct SegmentPreamble {
     pub bytes: Vec<u8>,
     pub cipher: Option<SegmentCipher>,
 }
 
-impl Beginning {
+impl SegmentPreamble {
     /// The beginning of a new segment. It is encrypted if its folder has keys.
     pub fn new(header: &FileHeader, keys: Option<(&FolderKeys, &dyn Random)>) -> Self {
         match keys {
-            None => Beginning { bytes: header.encode().to_vec(), cipher: None },
+            None => SegmentPreamble { bytes: header.encode().to_vec(), cipher: None },
             Some((keys, random)) => {
                 let (key, bytes) = preamble::create(header, keys, random);
-                Beginning {
+                SegmentPreamble {
                     bytes: bytes.to_vec(),
-                    cipher: Some(SegmentCipher { key, folder_key: keys.newest().0 }),
+                    cipher: Some(SegmentCipher { key, folder_key_number: keys.newest().0 }),
                 }
             }
         }
@@ -64,9 +64,9 @@ impl Beginning {
     ) -> Result<Self> {
         let mut bytes = vec![0; PREAMBLE_BYTES];
         let count = file.read_at(&mut bytes, 0).during("read", path)?;
-        let found: &[u8; HEADER_BYTES] = bytes.first_chunk().expect("the buffer is longer");
+        let stored_header: &[u8; HEADER_BYTES] = bytes.first_chunk().expect("the buffer is longer");
         let (Some((cipher, number)), Some(encryption)) =
-            (FileHeader::encryption_of(found), vfs.encryption())
+            (FileHeader::cipher_and_key_id(stored_header), vfs.encryption())
         else {
             header.read(file, path)?;
             let keys = vfs.encryption().map_or(Ok(None), |encryption| encryption.keys(path))?;
@@ -74,44 +74,47 @@ impl Beginning {
                 return Err(Error::corrupt(path, 0, "the segment is not encrypted"));
             }
             bytes.truncate(HEADER_BYTES);
-            return Ok(Beginning { bytes, cipher: None });
+            return Ok(SegmentPreamble { bytes, cipher: None });
         };
-        if *found != header.encode_encrypted(cipher, number) {
+        if *stored_header != header.encode_encrypted(cipher, number) {
             // The header belongs to another segment.
-            let what = format!("the file belongs elsewhere: expected segment {}", header.number);
-            return Err(Error::corrupt(path, 8, what));
+            let detail = format!("the file belongs elsewhere: expected segment {}", header.number);
+            return Err(Error::corrupt(path, 8, detail));
         }
         if count < PREAMBLE_BYTES {
-            let what = "the segment ends within the key of its frames";
-            return Err(Error::corrupt(path, count as u64, what));
+            let detail = "the segment ends within the key of its frames";
+            return Err(Error::corrupt(path, count as u64, detail));
         }
         let key = encryption.data_key(path, bytes[..].try_into().expect("its length"))?;
-        Ok(Beginning { bytes, cipher: Some(SegmentCipher { key, folder_key: number }) })
+        Ok(SegmentPreamble {
+            bytes,
+            cipher: Some(SegmentCipher { key, folder_key_number: number }),
+        })
     }
 
     /// The offset of the first frame.
-    pub fn first_frame(&self) -> u64 {
-        first_frame(self.cipher.is_some())
+    pub fn first_frame_offset(&self) -> u64 {
+        first_frame_offset(self.cipher.is_some())
     }
 }
 
 /// The offset of the first frame of a segment.
-pub(super) fn first_frame(is_encrypted: bool) -> u64 {
-    if is_encrypted { PREAMBLE_BYTES as u64 } else { FIRST_FRAME }
+pub(super) fn first_frame_offset(is_encrypted: bool) -> u64 {
+    if is_encrypted { PREAMBLE_BYTES as u64 } else { FIRST_FRAME_OFFSET }
 }
 
 /// The associated data (AAD) of a frame: its offset and its header.
-fn bound_to(frame: &[u8], offset: u64) -> [u8; 8 + FRAME_HEADER_BYTES - 4] {
+fn associated_data(frame: &[u8], offset: u64) -> [u8; 8 + FRAME_HEADER_BYTES - 4] {
     let mut bytes = [0; 8 + FRAME_HEADER_BYTES - 4];
     bytes[..8].copy_from_slice(&offset.to_le_bytes());
-    bytes[8..].copy_from_slice(&frame[BOUND]);
+    bytes[8..].copy_from_slice(&frame[AUTHENTICATED_RANGE]);
     bytes
 }
 
 /// The ends of the text and of the payload in a frame.
-fn ends(header: &Header) -> (usize, usize) {
+fn text_and_payload_ends(header: &WalFrameHeader) -> (usize, usize) {
     let end = FRAME_HEADER_BYTES + header.request_id_bytes as usize + header.payload_bytes as usize;
-    (end - SEAL_BYTES, end)
+    (end - CIPHER_OVERHEAD_BYTES, end)
 }
 
 impl SegmentCipher {
@@ -122,34 +125,40 @@ impl SegmentCipher {
 
     /// Encrypts a frame whose head is complete except for its checksum.
     pub fn encrypt(&self, nonce: Nonce, offset: u64, frame: &mut [u8]) {
-        let header = Header::decode(frame.first_chunk().expect("a frame begins with its head"));
-        let bound_to = bound_to(frame, offset);
-        let (text_end, end) = ends(&header);
-        let tag = self.key.encrypt(nonce, &bound_to, &mut frame[FRAME_HEADER_BYTES..text_end]);
+        let header =
+            WalFrameHeader::decode(frame.first_chunk().expect("a frame begins with its head"));
+        let aad = associated_data(frame, offset);
+        let (text_end, end) = text_and_payload_ends(&header);
+        let tag = self.key.encrypt(nonce, &aad, &mut frame[FRAME_HEADER_BYTES..text_end]);
         frame[text_end..text_end + TAG_BYTES].copy_from_slice(&tag);
         frame[text_end + TAG_BYTES..end].copy_from_slice(&nonce);
     }
 
     /// Returns request id and payload of a frame. Fails if it was changed or moved.
-    pub fn decrypt(&self, header: &Header, offset: u64, frame: &[u8]) -> Result<Vec<u8>, String> {
-        let changed = || "the encrypted frame was changed".to_owned();
-        if (header.payload_bytes as usize) < SEAL_BYTES {
-            return Err(changed());
+    pub fn decrypt(
+        &self,
+        header: &WalFrameHeader,
+        offset: u64,
+        frame: &[u8],
+    ) -> Result<Vec<u8>, String> {
+        let tampered_error = || "the encrypted frame was changed".to_owned();
+        if (header.payload_bytes as usize) < CIPHER_OVERHEAD_BYTES {
+            return Err(tampered_error());
         }
-        let (text_end, end) = ends(header);
+        let (text_end, end) = text_and_payload_ends(header);
         let mut text = frame[FRAME_HEADER_BYTES..text_end].to_vec();
         let (tag, nonce) = frame[text_end..end].split_at(TAG_BYTES);
         let nonce = nonce.try_into().expect("the length of a nonce");
-        match self.key.decrypt(nonce, &bound_to(frame, offset), &mut text, tag) {
+        match self.key.decrypt(nonce, &associated_data(frame, offset), &mut text, tag) {
             true => Ok(text),
-            false => Err(changed()),
+            false => Err(tampered_error()),
         }
     }
 }
 
 /// Checks that exactly the frames of encrypted segments are encrypted.
-pub(super) fn check_is_expected(
-    kind: FrameKind,
+pub(super) fn check_encryption_flag(
+    kind: WalFrameKind,
     is_encrypted: bool,
     cipher: Option<&SegmentCipher>,
 ) -> Result<(), (Code, String)> {

@@ -9,19 +9,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::cipher::{Beginning, first_frame};
+use super::cipher::{SegmentPreamble, first_frame_offset};
 use super::frame::SECTOR_BYTES;
-use super::live::{FILL_BYTES_MIN, Live, PAGE_BYTES};
-use super::sync::Gate;
-use super::window::{Window, file_header};
-use super::{LogOptions, Position};
+use super::live_segment::{LiveSegment, PAGE_BYTES, ZERO_FILL_BYTES_MIN};
+use super::segment_reader::{WalSegmentReader, file_header};
+use super::sync::SyncGate;
+use super::{WalOptions, WalPosition};
 use crate::disk::encryption::is_encrypted_folder;
-use crate::disk::found::list_found;
-use crate::disk::{Access, Vfs, VfsFile};
+use crate::disk::if_exists::list_if_exists;
+use crate::disk::{FileAccess, Vfs, VfsFile};
 use crate::error::{Error, Result, Storage};
 
 /// Name of a new file until it becomes a segment.
-const NEW_NAME: &str = "spare.tmp";
+const NEW_FILE_NAME: &str = "spare.tmp";
 /// Names of old segments that are kept for reuse.
 const SPARE_NAMES: [&str; 2] = ["spare_1.tmp", "spare_2.tmp"];
 const SEGMENT_BYTES_MAX: u64 = 4 << 30;
@@ -31,7 +31,7 @@ pub fn segment_name(generation: u64) -> String {
     format!("wal_{generation:010}.log")
 }
 
-fn generation_of(name: &str) -> Option<u64> {
+fn parse_segment_name(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("wal_")?.strip_suffix(".log")?;
     let generation = digits.parse().ok()?;
     (segment_name(generation) == name).then_some(generation)
@@ -40,30 +40,30 @@ fn generation_of(name: &str) -> Option<u64> {
 /// Generations of the segments in `dir`, oldest first. Returns an empty list if the folder does not
 /// exist.
 pub(super) fn list_segments(vfs: &dyn Vfs, dir: &Path) -> Result<Vec<u64>> {
-    let entries = list_found(vfs, dir)?;
+    let entries = list_if_exists(vfs, dir)?;
     let mut generations: Vec<u64> =
-        entries.iter().filter_map(|entry| generation_of(&entry.name)).collect();
+        entries.iter().filter_map(|entry| parse_segment_name(&entry.name)).collect();
     generations.sort_unstable();
     Ok(generations)
 }
 
 /// Whether the newest segment in folder `dir` ends at `end`. This is so if `end` is the end of a
 /// closed log, and no writer has opened it since. Reads no frames.
-pub fn ends_at(vfs: &dyn Vfs, dir: &Path, end: Position) -> Result<bool> {
+pub fn ends_at(vfs: &dyn Vfs, dir: &Path, end: WalPosition) -> Result<bool> {
     if list_segments(vfs, dir)?.last() != Some(&end.generation) {
         return Ok(false);
     }
     let path = dir.join(segment_name(end.generation));
-    let size = vfs.open(&path, Access::Read).and_then(|file| file.size());
+    let size = vfs.open(&path, FileAccess::Read).and_then(|file| file.size());
     Ok(size.during("open", &path)? == end.offset)
 }
 
 /// Deletes all files of the closed log in `dir`. Does nothing if there is none.
 pub fn remove(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-    let entries = list_found(vfs, dir)?;
-    let is_of_log = |name: &str| generation_of(name).is_some() || is_spare(name);
+    let entries = list_if_exists(vfs, dir)?;
+    let is_wal_file = |name: &str| parse_segment_name(name).is_some() || is_spare(name);
     let files: Vec<PathBuf> =
-        entries.iter().filter(|e| is_of_log(&e.name)).map(|e| dir.join(&e.name)).collect();
+        entries.iter().filter(|e| is_wal_file(&e.name)).map(|e| dir.join(&e.name)).collect();
     if files.is_empty() {
         return Ok(());
     }
@@ -74,19 +74,19 @@ pub fn remove(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
 }
 
 fn is_spare(name: &str) -> bool {
-    name == NEW_NAME || SPARE_NAMES.contains(&name)
+    name == NEW_FILE_NAME || SPARE_NAMES.contains(&name)
 }
 
-pub(super) fn is_full(error: &io::Error) -> bool {
+pub(super) fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// The folder as the writer uses it.
 #[derive(Debug)]
-pub(super) struct Folder {
+pub(super) struct WalFolder {
     pub vfs: Arc<dyn Vfs>,
     pub dir: PathBuf,
-    pub gate: Arc<Gate>,
+    pub gate: Arc<SyncGate>,
     database_id: [u8; 16],
     segment_bytes: u64,
     syncs_each_group: bool,
@@ -98,17 +98,17 @@ pub(super) struct Folder {
     pub is_encrypted: bool,
 }
 
-impl Folder {
+impl WalFolder {
     /// Opens the folder `dir`, creates it if it is missing, and deletes spare files of an earlier
     /// run.
-    pub fn open(vfs: Arc<dyn Vfs>, dir: &Path, options: &LogOptions) -> Result<Self> {
+    pub fn open(vfs: Arc<dyn Vfs>, dir: &Path, options: &WalOptions) -> Result<Self> {
         if options.segment_bytes > SEGMENT_BYTES_MAX {
             return Err(Error::invalid("segment_bytes is limited to 4 GiB"));
         }
-        let mut folder = Folder {
+        let mut folder = WalFolder {
             vfs,
             dir: dir.to_owned(),
-            gate: Arc::new(Gate::default()),
+            gate: Arc::new(SyncGate::default()),
             database_id: options.database_id,
             segment_bytes: options.segment_bytes.max(1).next_multiple_of(PAGE_BYTES),
             syncs_each_group: options.syncs_each_group,
@@ -124,38 +124,40 @@ impl Folder {
             folder.vfs.sync_dir(parent).during("sync", parent)?;
         }
         folder.remove_spares()?;
-        folder.note_encryption()?;
+        folder.detect_encryption()?;
         Ok(folder)
     }
 
     /// Finds out whether new segments are encrypted. This must not change while a group is collected.
-    pub fn note_encryption(&mut self) -> Result<()> {
+    pub fn detect_encryption(&mut self) -> Result<()> {
         self.is_encrypted = is_encrypted_folder(&*self.vfs, &self.dir)?;
         Ok(())
     }
 
     /// Whether the master key was replaced since the encrypted segment `segment` began.
-    pub fn has_newer_key(&self, live: &Live) -> Result<bool> {
-        let Some((cipher, encryption)) = live.cipher.as_ref().zip(self.vfs.encryption()) else {
+    pub fn has_newer_key(&self, segment: &LiveSegment) -> Result<bool> {
+        let Some((cipher, encryption)) = segment.cipher.as_ref().zip(self.vfs.encryption()) else {
             return Ok(false);
         };
-        Ok(encryption.keys(&self.dir)?.is_some_and(|keys| keys.newest().0 > cipher.folder_key))
+        Ok(encryption
+            .keys(&self.dir)?
+            .is_some_and(|keys| keys.newest().0 > cipher.folder_key_number))
     }
 
     /// The offset of the first frame in a new segment.
-    pub fn first_frame(&self) -> u64 {
-        first_frame(self.is_encrypted)
+    pub fn first_frame_offset(&self) -> u64 {
+        first_frame_offset(self.is_encrypted)
     }
 
     /// The beginning of a new segment.
-    fn beginning(&self, generation: u64) -> Result<Beginning> {
+    fn new_preamble(&self, generation: u64) -> Result<SegmentPreamble> {
         let header = file_header(self.database_id, generation);
         let Some(encryption) = self.vfs.encryption().filter(|_| self.is_encrypted) else {
-            return Ok(Beginning::new(&header, None));
+            return Ok(SegmentPreamble::new(&header, None));
         };
         let keys = encryption.keys(&self.dir)?;
         let keys = keys.ok_or_else(|| Error::invalid("the keys of the log are missing"))?;
-        Ok(Beginning::new(&header, Some((&keys, &**encryption.random()))))
+        Ok(SegmentPreamble::new(&header, Some((&keys, &**encryption.random()))))
     }
 
     /// Deletes all spare files, including those of earlier runs. Returns their number.
@@ -174,11 +176,11 @@ impl Folder {
 
     /// Deletes the spare files, and lets no segment before `generation` become one. So their content cannot survive
     /// in the unused part of a later segment.
-    pub fn reuse_from(&mut self, generation: u64) -> Result<()> {
+    pub fn forbid_reuse_before(&mut self, generation: u64) -> Result<()> {
         self.reusable_from = generation;
         self.spares.clear();
         self.remove_spares()?;
-        self.sync_names()
+        self.sync_dir()
     }
 
     pub fn segment_path(&self, generation: u64) -> PathBuf {
@@ -186,8 +188,8 @@ impl Folder {
     }
 
     /// Opens the segment of `generation` for reading and checks its header.
-    pub fn read_segment(&self, generation: u64) -> Result<Window> {
-        Window::open(&*self.vfs, &self.dir, self.database_id, generation)
+    pub fn read_segment(&self, generation: u64) -> Result<WalSegmentReader> {
+        WalSegmentReader::open(&*self.vfs, &self.dir, self.database_id, generation)
     }
 
     /// Atomically and durably replaces a segment with a new file that `fill` writes.
@@ -196,65 +198,65 @@ impl Folder {
         generation: u64,
         fill: impl FnOnce(&dyn VfsFile) -> Result<()>,
     ) -> Result<()> {
-        let new = self.dir.join(NEW_NAME);
+        let new_path = self.dir.join(NEW_FILE_NAME);
         let path = self.segment_path(generation);
-        let file = self.create(&new).during("create", &new)?;
-        let filled = fill(&*file).and_then(|()| self.gate.sync(&*file, &new));
-        if let Err(error) = filled {
-            self.discard(&new);
+        let file = self.create(&new_path).during("create", &new_path)?;
+        let result = fill(&*file).and_then(|()| self.gate.sync(&*file, &new_path));
+        if let Err(error) = result {
+            self.discard(&new_path);
             return Err(error);
         }
-        self.vfs.rename(&new, &path).during("rename", &new)?;
-        self.sync_names()
+        self.vfs.rename(&new_path, &path).during("rename", &new_path)?;
+        self.sync_dir()
     }
 
     /// File size of the segment of `generation`.
     pub fn segment_size(&self, generation: u64) -> Result<u64> {
         let path = self.segment_path(generation);
-        self.vfs.open(&path, Access::Read).and_then(|file| file.size()).during("open", &path)
+        self.vfs.open(&path, FileAccess::Read).and_then(|file| file.size()).during("open", &path)
     }
 
     /// Prepares a segment for `generation` under a spare name, with synced header and length. If
     /// the disk is full or the file cannot be created, the log remains usable.
-    pub fn prepare(&mut self, generation: u64, group_bytes: u64) -> Result<Live> {
-        let beginning = self.beginning(generation)?;
+    pub fn prepare(&mut self, generation: u64, group_bytes: u64) -> Result<LiveSegment> {
+        let preamble = self.new_preamble(generation)?;
         let spare = self.spares.pop();
-        let path = self.dir.join(spare.unwrap_or(NEW_NAME));
+        let path = self.dir.join(spare.unwrap_or(NEW_FILE_NAME));
         let opened = match spare {
-            Some(_) => self.vfs.open(&path, Access::ReadWrite),
+            Some(_) => self.vfs.open(&path, FileAccess::ReadWrite),
             None => self.create(&path),
         };
         let file = opened.during("create", &path)?;
-        let first = beginning.first_frame();
-        let capacity = Live::capacity_for(self.segment_bytes, first, group_bytes);
-        match self.lay_out(&*file, &beginning.bytes, capacity, spare.is_some()) {
-            Ok(filled) => {
+        let first_offset = preamble.first_frame_offset();
+        let capacity = LiveSegment::capacity_for(self.segment_bytes, first_offset, group_bytes);
+        match self.initialize_file(&*file, &preamble.bytes, capacity, spare.is_some()) {
+            Ok(file_bytes) => {
                 if self.syncs_each_group {
                     file.expect_syncs();
                 }
-                let end = first;
-                let synced = first;
+                let end = first_offset;
+                let synced_end = first_offset;
                 // The cache contains the first zeros, or old data of a recycled file.
-                let has_cached_units = true;
-                let fill_bytes = FILL_BYTES_MIN;
-                Ok(Live {
+                let has_large_folios = true;
+                let zero_fill_bytes = ZERO_FILL_BYTES_MIN;
+                Ok(LiveSegment {
                     generation,
                     path,
                     file,
-                    cipher: beginning.cipher,
+                    cipher: preamble.cipher,
                     end,
-                    synced,
-                    filled,
+                    synced_end,
+                    file_bytes,
                     capacity,
-                    has_cached_units,
-                    fill_bytes,
+                    has_large_folios,
+                    zero_fill_bytes,
                 })
             }
-            Err(cause) if is_full(&cause) => {
+            Err(cause) if is_disk_full(&cause) => {
                 self.discard(&path);
                 Err(Error::storage("write", &path, cause))
             }
-            Err(cause) => Err(self.gate.fail("write", &path, cause)),
+            Err(cause) => Err(self.gate.poison("write", &path, cause)),
         }
     }
 
@@ -271,35 +273,35 @@ impl Folder {
 
     /// Writes the beginning of a segment and syncs. A new file also gets its first zeros. Returns the
     /// length of the file.
-    fn lay_out(
+    fn initialize_file(
         &self,
         file: &dyn VfsFile,
-        beginning: &[u8],
+        preamble: &[u8],
         capacity: u64,
-        recycled: bool,
+        is_recycled: bool,
     ) -> io::Result<u64> {
-        let filled = if recycled {
-            let sectors = file.size()?.next_multiple_of(SECTOR_BYTES);
-            file.set_len(sectors)?;
-            file.write_all_at(beginning, 0)?;
-            sectors
+        let file_bytes = if is_recycled {
+            let aligned_bytes = file.size()?.next_multiple_of(SECTOR_BYTES);
+            file.set_len(aligned_bytes)?;
+            file.write_all_at(preamble, 0)?;
+            aligned_bytes
         } else {
-            let mut start = vec![0; FILL_BYTES_MIN.min(capacity) as usize];
-            start[..beginning.len()].copy_from_slice(beginning);
+            let mut start = vec![0; ZERO_FILL_BYTES_MIN.min(capacity) as usize];
+            start[..preamble.len()].copy_from_slice(preamble);
             file.write_all_at(&start, 0)?;
             start.len() as u64
         };
         file.sync_data()?;
-        Ok(filled)
+        Ok(file_bytes)
     }
 
     /// Durably renames a prepared segment to its final name.
-    pub fn install(&self, live: &mut Live) -> Result<()> {
-        let path = self.segment_path(live.generation);
-        let renamed = self.vfs.rename(&live.path, &path);
-        renamed.map_err(|cause| self.gate.fail("rename", &live.path, cause))?;
-        live.path = path;
-        self.sync_names()
+    pub fn install(&self, segment: &mut LiveSegment) -> Result<()> {
+        let path = self.segment_path(segment.generation);
+        let renamed = self.vfs.rename(&segment.path, &path);
+        renamed.map_err(|cause| self.gate.poison("rename", &segment.path, cause))?;
+        segment.path = path;
+        self.sync_dir()
     }
 
     /// Deletes a prepared segment. If this fails, the file is deleted with the spare files later.
@@ -309,8 +311,8 @@ impl Folder {
 
     /// Removes a segment from the log. Renames it to a spare name if a spare is needed and the file
     /// can be reused and has the usual size, otherwise deletes it. The caller makes this durable with
-    /// [`Folder::sync_names`], and only then passes the spare to [`Folder::keep`].
-    pub fn take_out(&self, generation: u64, bytes: u64) -> Result<Option<&'static str>> {
+    /// [`WalFolder::sync_dir`], and only then passes the spare to [`WalFolder::add_spare`].
+    pub fn retire_segment(&self, generation: u64, bytes: u64) -> Result<Option<&'static str>> {
         let path = self.segment_path(generation);
         let name = SPARE_NAMES.iter().find(|name| !self.spares.contains(name));
         let is_reusable = generation >= self.reusable_from
@@ -325,14 +327,14 @@ impl Folder {
     }
 
     /// Adds a spare file whose new name is durable.
-    pub fn keep(&mut self, name: Option<&'static str>) {
+    pub fn add_spare(&mut self, name: Option<&'static str>) {
         self.spares.extend(name);
     }
 
     /// Syncs the folder. A failure poisons the log.
-    pub fn sync_names(&self) -> Result<()> {
+    pub fn sync_dir(&self) -> Result<()> {
         self.gate.check()?;
-        self.vfs.sync_dir(&self.dir).map_err(|cause| self.gate.fail("sync", &self.dir, cause))
+        self.vfs.sync_dir(&self.dir).map_err(|cause| self.gate.poison("sync", &self.dir, cause))
     }
 
     fn unlink(&self, path: &Path) -> Result<()> {

@@ -4,9 +4,9 @@
 
 use bytes::Bytes;
 
-use super::Position;
-use super::cipher::{SEAL_BYTES, SegmentCipher, check_is_expected};
-use crate::disk::encryption::key::Nonce;
+use super::WalPosition;
+use super::cipher::{CIPHER_OVERHEAD_BYTES, SegmentCipher, check_encryption_flag};
+use crate::disk::encryption::cipher::Nonce;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Result, check_limit};
 use crate::limits::{BATCH_BYTES_MAX, REQUEST_ID_BYTES_MAX};
@@ -22,19 +22,19 @@ pub const PAYLOAD_BYTES_MAX: usize = 4 * BATCH_BYTES_MAX;
 /// Alignment of frames in bytes.
 pub(super) const ALIGN_BYTES: usize = 8;
 /// Space reserved in a segment for the frame that ends it.
-pub(super) const ENDER_BYTES_MAX: u64 = 72;
+pub(super) const END_FRAME_BYTES_MAX: u64 = 72;
 /// The unit in which a disk may tear a write. The file of a live segment grows in multiples of it.
 pub(super) const SECTOR_BYTES: u64 = 512;
 /// Offset of the first frame in a segment that is not encrypted.
-pub(super) const FIRST_FRAME: u64 = HEADER_BYTES as u64;
+pub(super) const FIRST_FRAME_OFFSET: u64 = HEADER_BYTES as u64;
 
 /// The flag of an encrypted frame. Others are reserved.
-const ENCRYPTED: u8 = 1;
+const FLAG_ENCRYPTED: u8 = 1;
 
 /// The kind of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
-pub enum FrameKind {
+pub enum WalFrameKind {
     /// An entry of a shard.
     Entry = 1,
     /// Invalidates all entries of a shard from an index on. The payload is that index (u64,
@@ -48,21 +48,21 @@ pub enum FrameKind {
     State = 5,
 }
 
-impl FrameKind {
+impl WalFrameKind {
     fn from_number(number: u8) -> Option<Self> {
         Some(match number {
-            1 => FrameKind::Entry,
-            2 => FrameKind::Truncate,
-            3 => FrameKind::End,
-            4 => FrameKind::Close,
-            5 => FrameKind::State,
+            1 => WalFrameKind::Entry,
+            2 => WalFrameKind::Truncate,
+            3 => WalFrameKind::End,
+            4 => WalFrameKind::Close,
+            5 => WalFrameKind::State,
             _ => return None,
         })
     }
 
     /// Whether the log itself writes this kind, as the last frame of a segment.
     pub(super) fn ends_segment(self) -> bool {
-        matches!(self, FrameKind::End | FrameKind::Close)
+        matches!(self, WalFrameKind::End | WalFrameKind::Close)
     }
 }
 
@@ -72,7 +72,7 @@ pub struct FrameMeta<'a> {
     /// The shard the frame belongs to.
     pub shard: u32,
     /// `Entry`, `Truncate` or `State`.
-    pub kind: FrameKind,
+    pub kind: WalFrameKind,
     /// Raft term; 0 when embedded.
     pub term: u64,
     /// Index of the entry within its shard.
@@ -87,11 +87,11 @@ pub struct FrameMeta<'a> {
 
 /// A frame read from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Frame {
+pub struct WalFrame {
     /// The shard the frame belongs to.
     pub shard: u32,
     /// `Entry`, `Truncate` or `State`.
-    pub kind: FrameKind,
+    pub kind: WalFrameKind,
     /// Raft term.
     pub term: u64,
     /// Index of the entry within its shard.
@@ -103,17 +103,17 @@ pub struct Frame {
     /// The payload, as it was appended.
     pub payload: Bytes,
     /// The position after the frame, as `append` returned it.
-    pub position: Position,
+    pub position: WalPosition,
     /// The version of the payload's format.
     pub apply_version: u8,
     /// Size of the frame on disk.
     pub bytes: u32,
 }
 
-impl Frame {
+impl WalFrame {
     /// The position of the frame's first byte.
-    pub fn start(&self) -> Position {
-        Position { offset: self.position.offset - u64::from(self.bytes), ..self.position }
+    pub fn start(&self) -> WalPosition {
+        WalPosition { offset: self.position.offset - u64::from(self.bytes), ..self.position }
     }
 }
 
@@ -125,8 +125,8 @@ pub fn frame_bytes(request_id_bytes: usize, payload_bytes: usize) -> usize {
 
 /// The first 64 bytes of a frame, decoded but not yet verified.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Header {
-    pub sum: u32,
+pub(super) struct WalFrameHeader {
+    pub checksum: u32,
     pub payload_bytes: u32,
     pub generation: u64,
     pub shard: u32,
@@ -141,25 +141,25 @@ pub(super) struct Header {
     pub txn: [u8; 16],
 }
 
-fn u32_at(bytes: &[u8; FRAME_HEADER_BYTES], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+fn u32_at(bytes: &[u8; FRAME_HEADER_BYTES], offset: usize) -> u32 {
+    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
 }
 
-fn u64_at(bytes: &[u8; FRAME_HEADER_BYTES], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
+fn u64_at(bytes: &[u8; FRAME_HEADER_BYTES], offset: usize) -> u64 {
+    u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight bytes"))
 }
 
-impl Header {
+impl WalFrameHeader {
     /// Decodes only the generation, for fast searches.
     pub fn generation(bytes: &[u8; FRAME_HEADER_BYTES]) -> u64 {
         u64_at(bytes, 8)
     }
 
     pub fn decode(bytes: &[u8; FRAME_HEADER_BYTES]) -> Self {
-        Header {
-            sum: u32_at(bytes, 0),
+        WalFrameHeader {
+            checksum: u32_at(bytes, 0),
             payload_bytes: u32_at(bytes, 4),
-            generation: Header::generation(bytes),
+            generation: WalFrameHeader::generation(bytes),
             shard: u32_at(bytes, 16),
             kind: bytes[20],
             apply_version: bytes[21],
@@ -177,55 +177,62 @@ impl Header {
         let payload_bytes = self.payload_bytes as usize;
         let request_id_bytes = self.request_id_bytes as usize;
         let payload_bytes_max =
-            PAYLOAD_BYTES_MAX + if self.is_encrypted() { SEAL_BYTES } else { 0 };
+            PAYLOAD_BYTES_MAX + if self.is_encrypted() { CIPHER_OVERHEAD_BYTES } else { 0 };
         let fits = payload_bytes <= payload_bytes_max && request_id_bytes <= REQUEST_ID_BYTES_MAX;
         fits.then(|| frame_bytes(request_id_bytes, payload_bytes))
     }
 
     pub fn is_encrypted(&self) -> bool {
-        self.flags == ENCRYPTED
+        self.flags == FLAG_ENCRYPTED
     }
 
     /// Whether a newer version may have written the frame.
-    pub fn is_newer(&self) -> bool {
-        self.flags & !ENCRYPTED != 0
+    pub fn has_unknown_flags(&self) -> bool {
+        self.flags & !FLAG_ENCRYPTED != 0
     }
 
     /// Whether this may be the header of a partially written frame at `offset`.
     pub fn is_plausible(&self, offset: u64) -> bool {
-        let known = FrameKind::from_number(self.kind).is_some() && self.apply_version != 0;
-        known && !self.is_newer() && (FIRST_FRAME..=offset).contains(&self.watermark)
+        let is_known = WalFrameKind::from_number(self.kind).is_some() && self.apply_version != 0;
+        is_known
+            && !self.has_unknown_flags()
+            && (FIRST_FRAME_OFFSET..=offset).contains(&self.watermark)
     }
 
     /// Whether the whole frame matches its checksum.
-    pub fn matches(&self, frame: &[u8]) -> bool {
-        checksum(self.generation, self.shard, frame) == self.sum
+    pub fn matches_checksum(&self, frame: &[u8]) -> bool {
+        checksum(self.generation, self.shard, frame) == self.checksum
     }
 
-    /// Decodes a frame that [`Header::matches`] has accepted. The error contains a code and a text:
+    /// Decodes a frame that [`WalFrameHeader::matches_checksum`] has accepted. The error contains a code and a text:
     /// `corrupt` for values that BlockDB never writes, `unsupported` for those of a newer version.
     /// `cipher` is that of the segment.
-    pub fn open(
+    pub fn decode_frame(
         &self,
         frame: &[u8],
-        start: Position,
+        start: WalPosition,
         cipher: Option<&SegmentCipher>,
-    ) -> Result<Frame, (Code, String)> {
-        let newer = |what: String| (Code::Unsupported, what);
-        let Some(kind) = FrameKind::from_number(self.kind) else {
-            return Err(newer(format!("a frame of kind {} needs a newer BlockDB", self.kind)));
+    ) -> Result<WalFrame, (Code, String)> {
+        let unsupported = |detail: String| (Code::Unsupported, detail);
+        let Some(kind) = WalFrameKind::from_number(self.kind) else {
+            return Err(unsupported(format!(
+                "a frame of kind {} needs a newer BlockDB",
+                self.kind
+            )));
         };
-        if self.apply_version > APPLY_VERSION || self.is_newer() {
+        if self.apply_version > APPLY_VERSION || self.has_unknown_flags() {
             let version = self.apply_version;
-            return Err(newer(format!("an entry of version {version} needs a newer BlockDB")));
+            return Err(unsupported(format!(
+                "an entry of version {version} needs a newer BlockDB"
+            )));
         }
         let id_end = FRAME_HEADER_BYTES + self.request_id_bytes as usize;
         let payload_end = id_end + self.payload_bytes as usize;
-        let blank = frame[payload_end..].iter().all(|byte| *byte == 0);
-        if self.apply_version == 0 || self.watermark > start.offset || !blank {
+        let is_zero_padded = frame[payload_end..].iter().all(|byte| *byte == 0);
+        if self.apply_version == 0 || self.watermark > start.offset || !is_zero_padded {
             return Err((Code::Corrupt, "the frame header or padding has invalid values".into()));
         }
-        check_is_expected(kind, self.is_encrypted(), cipher)?;
+        check_encryption_flag(kind, self.is_encrypted(), cipher)?;
         let (request_id, payload) = match cipher.filter(|_| self.is_encrypted()) {
             None => (
                 Bytes::copy_from_slice(&frame[FRAME_HEADER_BYTES..id_end]),
@@ -233,11 +240,11 @@ impl Header {
             ),
             Some(cipher) => {
                 let text = cipher.decrypt(self, start.offset, frame);
-                let mut text = Bytes::from(text.map_err(|what| (Code::Corrupt, what))?);
+                let mut text = Bytes::from(text.map_err(|detail| (Code::Corrupt, detail))?);
                 (text.split_to(self.request_id_bytes as usize), text)
             }
         };
-        Ok(Frame {
+        Ok(WalFrame {
             shard: self.shard,
             kind,
             term: self.term,
@@ -245,7 +252,7 @@ impl Header {
             request_id,
             txn: self.txn,
             payload,
-            position: Position { offset: start.offset + frame.len() as u64, ..start },
+            position: WalPosition { offset: start.offset + frame.len() as u64, ..start },
             apply_version: self.apply_version,
             bytes: frame.len() as u32,
         })
@@ -260,7 +267,7 @@ fn checksum(generation: u64, shard: u32, frame: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&seed), &frame[4..])
 }
 
-/// Adds a frame to `group`. [`stamp`] fills in generation, watermark and checksum later, and encrypts the frame if
+/// Adds a frame to `group`. [`finalize_group`] fills in generation, watermark and checksum later, and encrypts the frame if
 /// `is_encrypted`.
 pub(super) fn push(
     group: &mut Vec<u8>,
@@ -268,14 +275,14 @@ pub(super) fn push(
     payload: &[u8],
     is_encrypted: bool,
 ) -> Result<()> {
-    let end = push_head(group, meta, payload.len(), is_encrypted)?;
+    let end = push_header(group, meta, payload.len(), is_encrypted)?;
     group.extend_from_slice(payload);
     group.resize(end, 0);
     Ok(())
 }
 
 /// Adds the part of a frame before its payload. Returns the end of the whole frame in `group`.
-fn push_head(
+fn push_header(
     group: &mut Vec<u8>,
     meta: &FrameMeta<'_>,
     payload_bytes: usize,
@@ -284,7 +291,7 @@ fn push_head(
     let id = meta.request_id;
     check_limit("the length of a request id in bytes", id.len(), REQUEST_ID_BYTES_MAX)?;
     check_limit("the size of a log entry in bytes", payload_bytes, PAYLOAD_BYTES_MAX)?;
-    let payload_bytes = payload_bytes + if is_encrypted { SEAL_BYTES } else { 0 };
+    let payload_bytes = payload_bytes + if is_encrypted { CIPHER_OVERHEAD_BYTES } else { 0 };
     let start = group.len();
     let frame_bytes = frame_bytes(id.len(), payload_bytes);
     group.reserve(frame_bytes);
@@ -295,7 +302,7 @@ fn push_head(
     head[20] = meta.kind as u8;
     head[21] = meta.apply_version;
     head[22] = id.len() as u8;
-    head[23] = if is_encrypted { ENCRYPTED } else { 0 };
+    head[23] = if is_encrypted { FLAG_ENCRYPTED } else { 0 };
     head[24..32].copy_from_slice(&meta.term.to_le_bytes());
     head[32..40].copy_from_slice(&meta.index.to_le_bytes());
     head[48..64].copy_from_slice(&meta.txn);
@@ -307,7 +314,7 @@ fn push_head(
 pub(super) fn count(mut group: &[u8]) -> usize {
     let mut count = 0;
     while let Some(bytes) = group.first_chunk::<FRAME_HEADER_BYTES>() {
-        let size = Header::decode(bytes).frame_bytes().expect("push checked both lengths");
+        let size = WalFrameHeader::decode(bytes).frame_bytes().expect("push checked both lengths");
         group = &group[size..];
         count += 1;
     }
@@ -316,9 +323,9 @@ pub(super) fn count(mut group: &[u8]) -> usize {
 
 /// Completes every frame in `group`, when its position is known: fills in generation, watermark and checksum, and
 /// encrypts it with the cipher of its segment and the next of the nonces.
-pub(super) fn stamp(
+pub(super) fn finalize_group(
     group: &mut [u8],
-    start: Position,
+    start: WalPosition,
     watermark: u64,
     cipher: Option<(&SegmentCipher, Vec<Nonce>)>,
 ) {
@@ -327,24 +334,24 @@ pub(super) fn stamp(
     let (cipher, nonces) = cipher.unzip();
     let mut nonces = nonces.into_iter().flatten();
     while let Some(bytes) = rest.first_chunk::<FRAME_HEADER_BYTES>() {
-        let header = Header::decode(bytes);
+        let header = WalFrameHeader::decode(bytes);
         let size = header.frame_bytes().expect("push checked both lengths");
-        let (frame, behind) = rest.split_at_mut(size);
+        let (frame, remaining) = rest.split_at_mut(size);
         frame[8..16].copy_from_slice(&start.generation.to_le_bytes());
         frame[40..48].copy_from_slice(&watermark.to_le_bytes());
         if let Some(cipher) = cipher.filter(|_| header.is_encrypted()) {
             cipher.encrypt(nonces.next().expect("one for each frame"), offset, frame);
         }
-        let sum = checksum(start.generation, header.shard, frame);
-        frame[..4].copy_from_slice(&sum.to_le_bytes());
-        rest = behind;
+        let crc = checksum(start.generation, header.shard, frame);
+        frame[..4].copy_from_slice(&crc.to_le_bytes());
+        rest = remaining;
         offset += size as u64;
     }
 }
 
 /// Builds the frame that ends a segment at `start`. Its end is never a multiple of the sector size.
 /// The final length of a complete file therefore differs from every possible length of a live one.
-pub(super) fn ender(kind: FrameKind, start: Position, watermark: u64) -> Vec<u8> {
+pub(super) fn encode_end_frame(kind: WalFrameKind, start: WalPosition, watermark: u64) -> Vec<u8> {
     let plain_end = start.offset + FRAME_HEADER_BYTES as u64;
     let payload_bytes = if plain_end.is_multiple_of(SECTOR_BYTES) { ALIGN_BYTES } else { 0 };
     let request_id = &[][..];
@@ -354,6 +361,6 @@ pub(super) fn ender(kind: FrameKind, start: Position, watermark: u64) -> Vec<u8>
     let mut bytes = Vec::new();
     let payload = &[0; ALIGN_BYTES][..payload_bytes];
     push(&mut bytes, &meta, payload, false).expect("eight bytes are not too large");
-    stamp(&mut bytes, start, watermark, None);
+    finalize_group(&mut bytes, start, watermark, None);
     bytes
 }

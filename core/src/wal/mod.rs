@@ -14,13 +14,13 @@
 //!
 //! Guarantees:
 //! - After a crash, [`replay`] returns every frame that ends at or before
-//!   [`LogWriter::synced_end`]. If it cannot, it reports the damaged file and offset.
+//!   [`WalWriter::synced_end`]. If it cannot, it reports the damaged file and offset.
 //! - Frames are append-only on disk. A frame never spans two segments, and a group is never split.
 //! - New frames are never followed by old garbage. A restart cuts the torn tail and begins a new
 //!   generation. A group that failed on a full disk is cut off before the next one is written.
 //! - The checksum includes shard and generation. Frames from an earlier use of a recycled file are
 //!   therefore never valid in the new segment.
-//! - After [`LogWriter::begin_new_file`] and [`LogWriter::retire`], no file contains earlier frames, not
+//! - After [`WalWriter::rotate_without_reuse`] and [`WalWriter::retire`], no file contains earlier frames, not
 //!   even in an unused part. So erased documents can be removed from the log.
 //! - After a failed write or sync, the writer is poisoned permanently. A failed sync is never
 //!   repeated, because the kernel may drop the dirty pages and report success for the next sync
@@ -33,41 +33,41 @@
 //! - the caller's `known_end` is beyond it;
 //! - the file was already cut to its final length.
 //!
-//! [`replay`] applies the rule, and `tail.rs` searches for the evidence.
+//! [`replay`] applies the rule, and `torn_tail.rs` searches for the evidence.
 //!
 //! The log does not interpret payloads. The meaning of an entry, and the effect of a `Truncate` or
 //! `State` frame on a shard, are defined in the `shard` module, which also decides when to commit.
 
 mod cipher;
-mod finish;
+mod finish_segment;
 mod folder;
 mod frame;
-mod live;
+mod live_segment;
 mod reader;
 mod replay;
+mod segment_reader;
 mod sync;
-mod tail;
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
-mod window;
+mod torn_tail;
 mod writer;
 
 pub use folder::{ends_at, remove, segment_name};
-pub use frame::{APPLY_VERSION, FRAME_HEADER_BYTES, Frame, FrameKind, FrameMeta};
+pub use frame::{APPLY_VERSION, FRAME_HEADER_BYTES, FrameMeta, WalFrame, WalFrameKind};
 pub use frame::{PAYLOAD_BYTES_MAX, frame_bytes};
-pub use reader::{FramePlace, FrameReader, Reading};
-pub use replay::{Recovered, replay};
+pub use reader::{FrameHandle, FrameReader, WalReadGuard};
+pub use replay::{ReplayOutcome, replay};
 pub use sync::SyncHandle;
-pub use writer::LogWriter;
+pub use writer::WalWriter;
 
 /// The default size of a segment. Rotation is rare with it, and a restart reads at most one unused
 /// rest of this size.
 pub const SEGMENT_BYTES_DEFAULT: u64 = 16 << 20;
 
-/// Settings of a [`LogWriter`].
+/// Settings of a [`WalWriter`].
 #[derive(Clone, Debug)]
-pub struct LogOptions {
+pub struct WalOptions {
     /// Size of a segment in bytes, rounded up to pages of 4096 bytes. At most 4 GiB. A group that
     /// is larger than this gets a larger segment.
     pub segment_bytes: u64,
@@ -77,17 +77,17 @@ pub struct LogOptions {
     pub syncs_each_group: bool,
 }
 
-impl LogOptions {
+impl WalOptions {
     /// Options with the default segment size.
     pub fn new(database_id: [u8; 16]) -> Self {
-        LogOptions { segment_bytes: SEGMENT_BYTES_DEFAULT, database_id, syncs_each_group: false }
+        WalOptions { segment_bytes: SEGMENT_BYTES_DEFAULT, database_id, syncs_each_group: false }
     }
 }
 
 /// A position in the log: the generation of a segment and a byte offset in its file. Positions are
 /// ordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Position {
+pub struct WalPosition {
     /// Generation of the segment: 1 for the first of a database, one more for each new segment.
     pub generation: u64,
     /// Bytes from the start of the file.

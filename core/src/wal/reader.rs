@@ -1,6 +1,6 @@
 //! Reads single frames while the log is in use. The caller knows their positions from appending or
 //! from `replay`. Frames never change, so reading needs no lock on the writer. Only the recycling
-//! of segments has to wait for readers, which is what [`Reading`] is for.
+//! of segments has to wait for readers, which is what [`WalReadGuard`] is for.
 //!
 //! The checksum of a frame is verified before anything else is used. Memory use is limited to one
 //! read-ahead or one frame, whichever is larger.
@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::cipher::{Beginning, SegmentCipher};
+use super::cipher::{SegmentCipher, SegmentPreamble};
 use super::folder::segment_name;
-use super::frame::{FRAME_HEADER_BYTES, Frame, Header};
-use super::window::file_header;
-use super::{LogWriter, Position};
+use super::frame::{FRAME_HEADER_BYTES, WalFrame, WalFrameHeader};
+use super::segment_reader::file_header;
+use super::{WalPosition, WalWriter};
 use crate::disk::pool::FilePool;
-use crate::disk::{Access, VfsFile};
+use crate::disk::{FileAccess, VfsFile};
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::sync::{Mutex, RwLock, RwLockReadGuard};
 
@@ -27,14 +27,14 @@ const GAP_BYTES_MAX: u64 = 32 << 10;
 
 /// The location of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FramePlace {
+pub struct FrameHandle {
     /// Position of its first byte.
-    pub start: Position,
+    pub start: WalPosition,
     /// Its size, as returned by `frame_bytes`.
     pub bytes: u32,
 }
 
-impl FramePlace {
+impl FrameHandle {
     fn end(&self) -> u64 {
         self.start.offset + u64::from(self.bytes)
     }
@@ -51,17 +51,17 @@ pub struct FrameReader {
     database_id: [u8; 16],
     /// The ciphers of the encrypted segments that were read, by generation.
     ciphers: Mutex<BTreeMap<u64, SegmentCipher>>,
-    /// Each `Reading` holds it shared, and `retire` holds it exclusively. It is locked before
+    /// Each `WalReadGuard` holds it shared, and `retire` holds it exclusively. It is locked before
     /// `ciphers`.
-    recycling: RwLock<()>,
+    recycle_lock: RwLock<()>,
 }
 
 impl FrameReader {
     /// Creates a reader for the log of a database in `dir` that opens files through `pool`.
     pub fn new(pool: Arc<FilePool>, dir: &Path, database_id: [u8; 16]) -> Self {
         let ciphers = Mutex::default();
-        let recycling = RwLock::new(());
-        FrameReader { pool, dir: dir.to_owned(), database_id, ciphers, recycling }
+        let recycle_lock = RwLock::new(());
+        FrameReader { pool, dir: dir.to_owned(), database_id, ciphers, recycle_lock }
     }
 
     /// The cipher of a segment, if it is encrypted.
@@ -75,12 +75,12 @@ impl FrameReader {
         if vfs.encryption().is_none() {
             return Ok(None);
         }
-        let known = self.ciphers.lock().get(&generation).cloned();
-        if known.is_some() {
-            return Ok(known);
+        let cached = self.ciphers.lock().get(&generation).cloned();
+        if cached.is_some() {
+            return Ok(cached);
         }
         let header = file_header(self.database_id, generation);
-        let cipher = Beginning::read(&header, file, vfs, path)?.cipher;
+        let cipher = SegmentPreamble::read(&header, file, vfs, path)?.cipher;
         self.ciphers.lock().extend(cipher.clone().map(|cipher| (generation, cipher)));
         Ok(cipher)
     }
@@ -92,13 +92,13 @@ impl FrameReader {
 
     /// Prevents the recycling of segments until the returned value is dropped. Call this before
     /// looking up frame positions, so that the frames still exist when they are read.
-    pub fn hold(&self) -> Reading<'_> {
-        Reading { reader: self, _recycling: self.recycling.read() }
+    pub fn pin_segments(&self) -> WalReadGuard<'_> {
+        WalReadGuard { reader: self, _recycle_guard: self.recycle_lock.read() }
     }
 
-    /// Calls [`LogWriter::retire`] when no reader is active.
-    pub fn retire(&self, log: &mut LogWriter, before_generation: u64) -> Result<()> {
-        let _recycling = self.recycling.write();
+    /// Calls [`WalWriter::retire`] when no reader is active.
+    pub fn retire(&self, log: &mut WalWriter, before_generation: u64) -> Result<()> {
+        let _recycle_guard = self.recycle_lock.write();
         for (generation, _) in log.segments() {
             if generation < before_generation {
                 self.pool.forget(&self.segment_path(generation));
@@ -111,81 +111,82 @@ impl FrameReader {
 
 /// Permission to read frames. No segment is recycled while it exists.
 #[derive(Debug)]
-pub struct Reading<'a> {
+pub struct WalReadGuard<'a> {
     reader: &'a FrameReader,
-    _recycling: RwLockReadGuard<'a, ()>,
+    _recycle_guard: RwLockReadGuard<'a, ()>,
 }
 
-impl Reading<'_> {
+impl WalReadGuard<'_> {
     /// Reads the frames at `handles`, which must be in ascending order, and passes them to `on_frame`.
     /// Returns `corrupt` if a frame is missing or damaged.
     pub fn read(
         &self,
-        places: &[FramePlace],
-        each: &mut dyn FnMut(Frame) -> Result<()>,
+        handles: &[FrameHandle],
+        on_frame: &mut dyn FnMut(WalFrame) -> Result<()>,
     ) -> Result<()> {
-        let mut rest = places;
+        let mut rest = handles;
         let mut bytes = Vec::new();
         while !rest.is_empty() {
-            let (span, behind) = rest.split_at(span(rest));
-            self.read_span(span, &mut bytes, each)?;
-            rest = behind;
+            let (span, remaining) = rest.split_at(span_len(rest));
+            self.read_span(span, &mut bytes, on_frame)?;
+            rest = remaining;
         }
         Ok(())
     }
 
     fn read_span(
         &self,
-        span: &[FramePlace],
+        span: &[FrameHandle],
         bytes: &mut Vec<u8>,
-        each: &mut dyn FnMut(Frame) -> Result<()>,
+        on_frame: &mut dyn FnMut(WalFrame) -> Result<()>,
     ) -> Result<()> {
         let (start, end) = (span[0].start, span[span.len() - 1].end());
         let path = self.reader.segment_path(start.generation);
-        let file = self.reader.pool.get(&path, Access::Read)?;
+        let file = self.reader.pool.get(&path, FileAccess::Read)?;
         let cipher = self.reader.cipher(start.generation, &*file, &path)?;
         bytes.resize((end - start.offset) as usize, 0);
-        let ends_early = "the segment ends before a frame that it contained";
-        file.read_exact_at(bytes, start.offset).reading(&path, start.offset, ends_early)?;
-        for place in span {
-            let at = (place.start.offset - start.offset) as usize;
-            let frame = &bytes[at..at + place.bytes as usize];
-            each(open(frame, place.start, &path, cipher.as_ref())?)?;
+        let message = "the segment ends before a frame that it contained";
+        file.read_exact_at(bytes, start.offset).reading(&path, start.offset, message)?;
+        for handle in span {
+            let offset = (handle.start.offset - start.offset) as usize;
+            let frame = &bytes[offset..offset + handle.bytes as usize];
+            on_frame(decode_frame(frame, handle.start, &path, cipher.as_ref())?)?;
         }
         Ok(())
     }
 }
 
 /// Number of `handles` to read together, at least one.
-fn span(places: &[FramePlace]) -> usize {
-    let first = places[0];
-    let joins = |pair: &[FramePlace]| {
-        let before = pair[0];
+fn span_len(handles: &[FrameHandle]) -> usize {
+    let first = handles[0];
+    let can_join = |pair: &[FrameHandle]| {
+        let previous = pair[0];
         let next = pair[1];
         next.start.generation == first.start.generation
-            && next.start.offset >= before.end()
-            && next.start.offset - before.end() <= GAP_BYTES_MAX
+            && next.start.offset >= previous.end()
+            && next.start.offset - previous.end() <= GAP_BYTES_MAX
             && next.end() - first.start.offset <= SPAN_BYTES_MAX
     };
-    1 + places.windows(2).take_while(|pair| joins(pair)).count()
+    1 + handles.windows(2).take_while(|pair| can_join(pair)).count()
 }
 
 /// Verifies and decodes the frame in `bytes`, which was read at `start`.
-fn open(
+fn decode_frame(
     bytes: &[u8],
-    start: Position,
+    start: WalPosition,
     path: &Path,
     cipher: Option<&SegmentCipher>,
-) -> Result<Frame> {
-    let damaged = |what: &str| Error::corrupt(path, start.offset, what);
+) -> Result<WalFrame> {
+    let damaged = |detail: &str| Error::corrupt(path, start.offset, detail);
     let head = bytes.first_chunk::<FRAME_HEADER_BYTES>();
-    let header = Header::decode(head.ok_or_else(|| damaged("incomplete frame header"))?);
-    let whole = header.generation == start.generation && header.frame_bytes() == Some(bytes.len());
-    if !whole || !header.matches(bytes) {
+    let header = WalFrameHeader::decode(head.ok_or_else(|| damaged("incomplete frame header"))?);
+    let is_expected =
+        header.generation == start.generation && header.frame_bytes() == Some(bytes.len());
+    if !is_expected || !header.matches_checksum(bytes) {
         return Err(damaged("a frame of the log no longer matches its checksum"));
     }
-    header.open(bytes, start, cipher).map_err(|(code, what)| match code {
-        Code::Corrupt => damaged(&what),
-        _ => Error::new(code, format!("{what} ({} at byte {})", path.display(), start.offset)),
+    header.decode_frame(bytes, start, cipher).map_err(|(code, detail)| match code {
+        Code::Corrupt => damaged(&detail),
+        _ => Error::new(code, format!("{detail} ({} at byte {})", path.display(), start.offset)),
     })
 }

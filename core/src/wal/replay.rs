@@ -1,49 +1,49 @@
 //! Reads the log after a restart: returns every valid frame in order, and decides whether the end
-//! of the log is intact, torn or damaged. Replay changes no file; [`super::LogWriter::open`] cuts a
+//! of the log is intact, torn or damaged. Replay changes no file; [`super::WalWriter::open`] cuts a
 //! torn tail. Memory use is limited by the largest frame.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use super::folder::{list_segments, segment_name};
-use super::frame::{Frame, FrameKind};
-use super::window::Window;
-use super::{Position, tail};
+use super::frame::{WalFrame, WalFrameKind};
+use super::segment_reader::WalSegmentReader;
+use super::{WalPosition, torn_tail};
 use crate::disk::Vfs;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 
 /// The result of [`replay`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Recovered {
+pub struct ReplayOutcome {
     /// Size of the torn write after the last valid frame. It was never acknowledged and has to be
     /// cut.
-    pub bytes_cut: u64,
+    pub torn_bytes: u64,
     /// Start of the torn write, if there is one.
-    pub cut_at: Option<Position>,
+    pub torn_at: Option<WalPosition>,
     /// Whether the torn write begins with a frame of full length whose checksum is wrong.
-    pub cut_whole_frame: bool,
+    pub has_full_torn_frame: bool,
     /// The end of the valid frames. The generation is 0 if there is no log yet.
-    pub end: Position,
+    pub end: WalPosition,
     /// Whether the log was closed cleanly.
-    pub clean: bool,
+    pub was_closed: bool,
     /// Number of frames passed to the caller.
     pub frames: u64,
     /// Generation of the oldest segment that was read, 0 if there is no log yet.
     pub oldest_generation: u64,
     /// Whether the newest segment already ends with an End or Close frame.
-    pub(super) complete: bool,
+    pub(super) has_end_frame: bool,
     /// The watermark of the last frame. The newest segment is known to be durable up to this
     /// offset.
     pub(super) watermark: u64,
     /// Offset of the first frame of the newest segment, 0 if there is no log yet.
-    pub(super) first_frame: u64,
+    pub(super) first_frame_offset: u64,
 }
 
-impl Recovered {
+impl ReplayOutcome {
     /// Whether the newest segment contains no frames.
-    pub(super) fn is_blank(&self) -> bool {
-        self.end.offset == self.first_frame && self.first_frame > 0
+    pub(super) fn is_newest_empty(&self) -> bool {
+        self.end.offset == self.first_frame_offset && self.first_frame_offset > 0
     }
 }
 
@@ -62,21 +62,21 @@ pub fn replay(
     vfs: &Arc<dyn Vfs>,
     dir: &Path,
     database_id: [u8; 16],
-    known_end: Option<Position>,
+    known_end: Option<WalPosition>,
     from_generation: u64,
-    each: &mut dyn FnMut(Frame) -> Result<()>,
-) -> Result<Recovered> {
+    on_frame: &mut dyn FnMut(WalFrame) -> Result<()>,
+) -> Result<ReplayOutcome> {
     let generations = needed_segments(&**vfs, dir, known_end, from_generation)?;
     let oldest_generation = generations.first().copied().unwrap_or(0);
-    let mut recovered = Recovered { oldest_generation, ..Recovered::default() };
+    let mut recovered = ReplayOutcome { oldest_generation, ..ReplayOutcome::default() };
     for (number, generation) in generations.iter().enumerate() {
-        let mut window = Window::open(&**vfs, dir, database_id, *generation)?;
-        let stop = walk(&mut window, each, &mut recovered)?;
+        let mut window = WalSegmentReader::open(&**vfs, dir, database_id, *generation)?;
+        let stop = replay_segment(&mut window, on_frame, &mut recovered)?;
         if number + 1 == generations.len() {
-            conclude(&mut window, stop, known_end, &mut recovered)?;
-        } else if let Ending::Open(what) = stop.ending {
-            let what = format!("{what}, but a newer segment of the log exists");
-            damaged(&window, stop.at, what)?;
+            classify_tail(&mut window, stop, known_end, &mut recovered)?;
+        } else if let SegmentEnding::Open(detail) = stop.ending {
+            let detail = format!("{detail}, but a newer segment of the log exists");
+            fail_as_corrupt(&window, stop.offset, detail)?;
         }
     }
     Ok(recovered)
@@ -86,143 +86,153 @@ pub fn replay(
 fn needed_segments(
     vfs: &dyn Vfs,
     dir: &Path,
-    known_end: Option<Position>,
+    known_end: Option<WalPosition>,
     from_generation: u64,
 ) -> Result<Vec<u64>> {
     let mut generations = list_segments(vfs, dir)?;
     generations.retain(|generation| *generation >= from_generation);
-    let missing = |generation: u64| {
-        let what = format!("segment {generation} of the log is missing");
-        Err(Error::corrupt(&dir.join(segment_name(generation)), 0, what))
+    let missing_error = |generation: u64| {
+        let detail = format!("segment {generation} of the log is missing");
+        Err(Error::corrupt(&dir.join(segment_name(generation)), 0, detail))
     };
     match generations.first() {
         Some(first) if from_generation > 0 && *first != from_generation => {
-            return missing(from_generation);
+            return missing_error(from_generation);
         }
-        None if from_generation > 1 => return missing(from_generation),
+        None if from_generation > 1 => return missing_error(from_generation),
         _ => {}
     }
     if let Some(pair) = generations.windows(2).find(|pair| pair[0] + 1 != pair[1]) {
-        return missing(pair[0] + 1);
+        return missing_error(pair[0] + 1);
     }
     let newest = generations.last().copied().unwrap_or(0);
     match known_end {
-        Some(known) if known.generation > newest => missing(known.generation),
+        Some(synced_end) if synced_end.generation > newest => missing_error(synced_end.generation),
         _ => Ok(generations),
     }
 }
 
-enum Ending {
+enum SegmentEnding {
     /// With an End or Close frame.
-    Complete(FrameKind),
+    Complete(WalFrameKind),
     /// The segment has no End or Close frame. The text says what follows its last valid frame.
     Open(&'static str),
 }
 
 /// The end of the valid frames of a segment, and the reason why they end there.
-struct Stop {
-    at: u64,
-    ending: Ending,
+struct ReplayStop {
+    offset: u64,
+    ending: SegmentEnding,
 }
 
 /// Passes the valid frames of one segment to `on_frame`, up to the first invalid one.
-fn walk(
-    window: &mut Window,
-    each: &mut dyn FnMut(Frame) -> Result<()>,
-    recovered: &mut Recovered,
-) -> Result<Stop> {
-    let mut at = window.first_frame;
-    recovered.first_frame = at;
-    recovered.watermark = at;
+fn replay_segment(
+    window: &mut WalSegmentReader,
+    on_frame: &mut dyn FnMut(WalFrame) -> Result<()>,
+    recovered: &mut ReplayOutcome,
+) -> Result<ReplayStop> {
+    let mut offset = window.first_frame_offset;
+    recovered.first_frame_offset = offset;
+    recovered.watermark = offset;
     loop {
-        let (frame, watermark) = match frame_at(window, at)? {
-            Ok(found) => found,
-            Err(what) => return Ok(Stop { at, ending: Ending::Open(what) }),
+        let (frame, watermark) = match frame_at(window, offset)? {
+            Ok(decoded) => decoded,
+            Err(detail) => return Ok(ReplayStop { offset, ending: SegmentEnding::Open(detail) }),
         };
-        at = frame.position.offset;
+        offset = frame.position.offset;
         recovered.watermark = recovered.watermark.max(watermark);
         if frame.kind.ends_segment() {
-            return Ok(Stop { at, ending: Ending::Complete(frame.kind) });
+            return Ok(ReplayStop { offset, ending: SegmentEnding::Complete(frame.kind) });
         }
         recovered.frames += 1;
-        each(frame)?;
+        on_frame(frame)?;
     }
 }
 
 /// Reads the frame at `offset` with its watermark. The inner error describes why there is no valid
 /// frame.
-fn frame_at(window: &mut Window, at: u64) -> Result<Result<(Frame, u64), &'static str>> {
-    let Some(header) = window.header(at)? else {
+fn frame_at(
+    window: &mut WalSegmentReader,
+    offset: u64,
+) -> Result<Result<(WalFrame, u64), &'static str>> {
+    let Some(header) = window.header(offset)? else {
         return Ok(Err("incomplete frame header"));
     };
     if header.generation != window.generation {
         return Ok(Err("no frame of this segment's generation"));
     }
-    let Some(bytes) = window.extent(&header, at) else {
+    let Some(bytes) = window.frame_len(&header, offset) else {
         return Ok(Err("a frame that is longer than the rest of the file"));
     };
-    let unchecked = bug!("drop_last_checksum") && is_last(window, at + bytes as u64)?;
-    let start = Position { generation: window.generation, offset: at };
+    let skips_checksum = bug!("drop_last_checksum") && is_last(window, offset + bytes as u64)?;
+    let start = WalPosition { generation: window.generation, offset };
     let cipher = window.cipher.clone();
-    let frame = window.get(at, bytes)?;
-    if !unchecked && !header.matches(frame) {
+    let frame = window.get(offset, bytes)?;
+    if !skips_checksum && !header.matches_checksum(frame) {
         return Ok(Err("a frame that does not match its checksum"));
     }
-    let opened =
-        header.open(frame, start, cipher.as_ref()).map(|frame| Ok((frame, header.watermark)));
-    opened.map_err(|(code, what)| match code {
-        Code::Corrupt => Error::corrupt(&window.path, at, what),
-        _ => Error::new(code, format!("{what} ({} at byte {at})", window.path.display())),
+    let decoded = header
+        .decode_frame(frame, start, cipher.as_ref())
+        .map(|frame| Ok((frame, header.watermark)));
+    decoded.map_err(|(code, detail)| match code {
+        Code::Corrupt => Error::corrupt(&window.path, offset, detail),
+        _ => Error::new(code, format!("{detail} ({} at byte {offset})", window.path.display())),
     })
 }
 
 /// Whether no other frame of this segment follows at `end`.
-fn is_last(window: &mut Window, end: u64) -> Result<bool> {
+fn is_last(window: &mut WalSegmentReader, end: u64) -> Result<bool> {
     let generation = window.generation;
     Ok(window.header(end)?.is_none_or(|header| header.generation != generation))
 }
 
 /// Decides whether the end of the newest segment is intact, torn or damaged.
-fn conclude(
-    window: &mut Window,
-    stop: Stop,
-    known_end: Option<Position>,
-    recovered: &mut Recovered,
+fn classify_tail(
+    window: &mut WalSegmentReader,
+    stop: ReplayStop,
+    known_end: Option<WalPosition>,
+    recovered: &mut ReplayOutcome,
 ) -> Result<()> {
-    let end = Position { generation: window.generation, offset: stop.at };
+    let end = WalPosition { generation: window.generation, offset: stop.offset };
     assert!(recovered.watermark <= end.offset, "the watermark covers only replayed frames");
     recovered.end = end;
-    if known_end.is_some_and(|known| known > end) {
-        let words = match stop.ending {
-            Ending::Complete(_) => "the log ends",
-            Ending::Open(what) => what,
+    if known_end.is_some_and(|synced_end| synced_end > end) {
+        let reason = match stop.ending {
+            SegmentEnding::Complete(_) => "the log ends",
+            SegmentEnding::Open(detail) => detail,
         };
-        damaged(window, end.offset, format!("{words}, but the log was synced beyond this point"))?;
+        fail_as_corrupt(
+            window,
+            end.offset,
+            format!("{reason}, but the log was synced beyond this point"),
+        )?;
     }
     match stop.ending {
-        Ending::Complete(kind) => {
-            recovered.complete = true;
+        SegmentEnding::Complete(kind) => {
+            recovered.has_end_frame = true;
             // A power loss can undo the cut of a closed segment, which then ends with zeros.
-            recovered.clean = kind == FrameKind::Close && window.is_zero_from(end.offset)?;
+            recovered.was_closed =
+                kind == WalFrameKind::Close && window.is_zero_from(end.offset)?;
         }
-        Ending::Open(what) => {
-            let tail = tail::examine(window, end.offset)?;
-            if let Some(place) = tail.claimed_by {
-                let what =
-                    format!("{what}, but it was synced before the frame at {place} was written");
-                damaged(window, end.offset, what)?;
+        SegmentEnding::Open(detail) => {
+            let tail = torn_tail::examine(window, end.offset)?;
+            if let Some(later_offset) = tail.sync_proof_offset {
+                let detail = format!(
+                    "{detail}, but it was synced before the frame at {later_offset} was written"
+                );
+                fail_as_corrupt(window, end.offset, detail)?;
             } else if tail.was_complete() {
-                let what = format!("{what}, but the segment was complete and synced");
-                damaged(window, end.offset, what)?;
+                let detail = format!("{detail}, but the segment was complete and synced");
+                fail_as_corrupt(window, end.offset, detail)?;
             }
-            recovered.bytes_cut = tail.torn_bytes();
-            recovered.cut_at = (recovered.bytes_cut > 0).then_some(end);
-            recovered.cut_whole_frame = tail.begins_with_whole_frame();
+            recovered.torn_bytes = tail.torn_bytes();
+            recovered.torn_at = (recovered.torn_bytes > 0).then_some(end);
+            recovered.has_full_torn_frame = tail.begins_with_whole_frame();
         }
     }
     Ok(())
 }
 
-fn damaged(window: &Window, at: u64, what: String) -> Result<()> {
-    if bug!("accept_bad_tail") { Ok(()) } else { Err(Error::corrupt(&window.path, at, what)) }
+fn fail_as_corrupt(window: &WalSegmentReader, offset: u64, detail: String) -> Result<()> {
+    if bug!("accept_bad_tail") { Ok(()) } else { Err(Error::corrupt(&window.path, offset, detail)) }
 }

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::Position;
+use super::WalPosition;
 use crate::disk::VfsFile;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
@@ -16,19 +16,19 @@ use crate::host::sync::atomic::{AtomicBool, Ordering};
 
 /// State that the writer shares with its sync handles.
 #[derive(Debug, Default)]
-pub(super) struct Gate {
+pub(super) struct SyncGate {
     /// Held during each sync, because the kernel reports lost data to only one of two concurrent
     /// syncs.
-    turn: Mutex<()>,
+    sync_lock: Mutex<()>,
     /// Set by the first failure, and never cleared. A failed sync sets it before it releases
     /// `sync_lock`, so the next sync sees it.
-    failed: AtomicBool,
+    has_failed: AtomicBool,
 }
 
-impl Gate {
+impl SyncGate {
     /// Returns an error if an earlier operation failed.
     pub fn check(&self) -> Result<()> {
-        if self.poisoned() {
+        if self.is_poisoned() {
             let detail =
                 "an earlier write or sync of the log failed; reopen the database to recover";
             return Err(Error::new(Code::StorageFailed, detail));
@@ -36,20 +36,20 @@ impl Gate {
         Ok(())
     }
 
-    pub fn poisoned(&self) -> bool {
-        self.failed.load(Ordering::Acquire)
+    pub fn is_poisoned(&self) -> bool {
+        self.has_failed.load(Ordering::Acquire)
     }
 
     /// Poisons the log. The code is always `storage_failed`, also for a full disk, because freeing
     /// space does not help here.
-    pub fn fail(&self, operation: &str, path: &Path, cause: io::Error) -> Error {
-        self.failed.store(true, Ordering::Release);
+    pub fn poison(&self, operation: &str, path: &Path, cause: io::Error) -> Error {
+        self.has_failed.store(true, Ordering::Release);
         Error::storage(operation, path, io::Error::other(cause))
     }
 
     /// Runs one fdatasync. A failure poisons the log.
     pub fn sync(&self, file: &dyn VfsFile, path: &Path) -> Result<()> {
-        let _turn = self.turn.lock();
+        let _guard = self.sync_lock.lock();
         self.check()?;
         if bug!("skip_log_sync") {
             return Ok(());
@@ -61,32 +61,32 @@ impl Gate {
         if bug!("ignore_io_error") {
             outcome = Ok(());
         }
-        outcome.map_err(|cause| self.fail("sync", path, cause))
+        outcome.map_err(|cause| self.poison("sync", path, cause))
     }
 }
 
 /// Syncs the frames that were written when the handle was created. It does not borrow the writer,
 /// so the next group can be encoded and written at the same time.
 ///
-/// After [`SyncHandle::sync`], pass [`SyncHandle::end`] to [`super::LogWriter::note_synced`].
+/// After [`SyncHandle::sync`], pass [`SyncHandle::end`] to [`super::WalWriter::mark_synced`].
 #[derive(Clone, Debug)]
 pub struct SyncHandle {
-    pub(super) gate: Arc<Gate>,
+    pub(super) gate: Arc<SyncGate>,
     pub(super) file: Arc<dyn VfsFile>,
     pub(super) path: PathBuf,
-    pub(super) end: Position,
+    pub(super) end: WalPosition,
 }
 
 impl SyncHandle {
     /// Makes everything before [`SyncHandle::end`] durable and returns that position. Older
     /// segments were already synced by the rotation. A failure poisons the writer.
-    pub fn sync(&self) -> Result<Position> {
+    pub fn sync(&self) -> Result<WalPosition> {
         self.gate.sync(&*self.file, &self.path)?;
         Ok(self.end)
     }
 
     /// The end of the written frames when the handle was created.
-    pub fn end(&self) -> Position {
+    pub fn end(&self) -> WalPosition {
         self.end
     }
 }

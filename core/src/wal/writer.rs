@@ -9,21 +9,21 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::cipher::{SEAL_BYTES, SegmentCipher};
-use super::finish::finish_segment;
-use super::folder::{Folder, is_full, list_segments};
-use super::frame::{self, ENDER_BYTES_MAX, FrameKind, FrameMeta};
-use super::live::{LARGE_GROUP_BYTES, Live};
+use super::cipher::{CIPHER_OVERHEAD_BYTES, SegmentCipher};
+use super::finish_segment::finish_segment;
+use super::folder::{WalFolder, is_disk_full, list_segments};
+use super::frame::{self, END_FRAME_BYTES_MAX, FrameMeta, WalFrameKind};
+use super::live_segment::{LARGE_GROUP_BYTES, LiveSegment};
 use super::sync::SyncHandle;
-use super::{LogOptions, Position, Recovered};
+use super::{ReplayOutcome, WalOptions, WalPosition};
 use crate::disk::Vfs;
 use crate::error::{Code, Error, Result};
 
 /// Capacity kept in the group buffer after a write. Larger buffers are freed.
-const GROUP_BYTES_KEPT: usize = 4 << 20;
+const GROUP_BUFFER_BYTES_MAX: usize = 4 << 20;
 
 /// A segment is short if its length is at most its capacity divided by this: 256 KiB with default settings.
-const SHORT_SHARE: u64 = 64;
+const SHORT_SEGMENT_DIVISOR: u64 = 64;
 
 /// A segment that precedes the live one.
 #[derive(Clone, Copy, Debug)]
@@ -39,19 +39,19 @@ struct CompleteSegment {
 /// append, append, … ── write ── sync ── acknowledge up to synced_end
 /// ```
 #[derive(Debug)]
-pub struct LogWriter {
-    folder: Folder,
-    live: Live,
+pub struct WalWriter {
+    folder: WalFolder,
+    live: LiveSegment,
     /// Complete segments, oldest first.
-    older: VecDeque<CompleteSegment>,
+    complete_segments: VecDeque<CompleteSegment>,
     /// Frames that are appended but not yet written.
     group: Vec<u8>,
     /// Whether the folder had a newer key than the live segment when the group began. The group then goes to a new
     /// segment.
-    has_earlier_key: bool,
+    has_outdated_key: bool,
 }
 
-impl LogWriter {
+impl WalWriter {
     /// Opens the log in folder `dir` for writing, in a new generation. Creates the folder if it is
     /// missing.
     ///
@@ -61,10 +61,10 @@ impl LogWriter {
     pub fn open(
         vfs: Arc<dyn Vfs>,
         dir: &Path,
-        options: LogOptions,
-        recovered: Option<&Recovered>,
-    ) -> Result<LogWriter> {
-        let mut folder = Folder::open(vfs, dir, &options)?;
+        options: WalOptions,
+        recovered: Option<&ReplayOutcome>,
+    ) -> Result<WalWriter> {
+        let mut folder = WalFolder::open(vfs, dir, &options)?;
         let mut generations = list_segments(&*folder.vfs, dir)?;
         let newest = generations.last().copied().unwrap_or(0);
         if newest != recovered.map_or(0, |recovered| recovered.end.generation) {
@@ -72,8 +72,8 @@ impl LogWriter {
                 "the log has changed since it was replayed; replay it again",
             ));
         }
-        let blank = recovered.is_some_and(|recovered| recovered.is_blank());
-        let generation = if blank {
+        let is_newest_empty = recovered.is_some_and(|recovered| recovered.is_newest_empty());
+        let generation = if is_newest_empty {
             // The segment has no frames, so it is created again under the same name.
             generations.pop();
             newest
@@ -86,21 +86,27 @@ impl LogWriter {
         let sizes = generations.iter().map(|&generation| {
             Ok(CompleteSegment { generation, bytes: folder.segment_size(generation)? })
         });
-        let older = sizes.collect::<Result<_>>()?;
+        let complete_segments = sizes.collect::<Result<_>>()?;
         let mut live = folder.prepare(generation, 0)?;
         folder.install(&mut live)?;
-        Ok(LogWriter { folder, live, older, group: Vec::new(), has_earlier_key: false })
+        Ok(WalWriter {
+            folder,
+            live,
+            complete_segments,
+            group: Vec::new(),
+            has_outdated_key: false,
+        })
     }
 
     /// Adds a frame to the group without I/O, and returns the position after it.
     ///
     /// If a later frame makes the group too large for the segment, the whole group moves to the
     /// next segment. The returned position is then in the older generation and only a lower bound.
-    /// Comparing it with [`LogWriter::synced_end`] and retiring by its generation remain correct.
-    pub fn append(&mut self, meta: &FrameMeta<'_>, payload: &[u8]) -> Result<Position> {
+    /// Comparing it with [`WalWriter::synced_end`] and retiring by its generation remain correct.
+    pub fn append(&mut self, meta: &FrameMeta<'_>, payload: &[u8]) -> Result<WalPosition> {
         self.check_append(meta)?;
         if self.group.is_empty() {
-            self.has_earlier_key = self.folder.has_newer_key(&self.live)?;
+            self.has_outdated_key = self.folder.has_newer_key(&self.live)?;
         }
         frame::push(&mut self.group, meta, payload, self.folder.is_encrypted)?;
         Ok(self.appended_end())
@@ -115,21 +121,21 @@ impl LogWriter {
     }
 
     /// The position after the group.
-    fn appended_end(&self) -> Position {
+    fn appended_end(&self) -> WalPosition {
         let bytes = self.group.len() as u64;
-        match self.live.fits(bytes) && !self.has_earlier_key {
-            true => self.live.at(self.live.end + bytes),
+        match self.live.fits(bytes) && !self.has_outdated_key {
+            true => self.live.position_at(self.live.end + bytes),
             false => {
-                let offset = self.folder.first_frame() + bytes;
-                Position { generation: self.live.generation + 1, offset }
+                let offset = self.folder.first_frame_offset() + bytes;
+                WalPosition { generation: self.live.generation + 1, offset }
             }
         }
     }
 
     /// Size on disk of a new frame with a request id and a payload of these lengths.
     pub fn frame_bytes(&self, request_id_bytes: usize, payload_bytes: usize) -> usize {
-        let seal_bytes = if self.folder.is_encrypted { SEAL_BYTES } else { 0 };
-        frame::frame_bytes(request_id_bytes, payload_bytes + seal_bytes)
+        let overhead_bytes = if self.folder.is_encrypted { CIPHER_OVERHEAD_BYTES } else { 0 };
+        frame::frame_bytes(request_id_bytes, payload_bytes + overhead_bytes)
     }
 
     /// Writes the group in one piece, to the next segment if it does not fit. The caller must not
@@ -137,12 +143,12 @@ impl LogWriter {
     ///
     /// The group is empty afterwards, also after an error. After `storage_full`, nothing of the
     /// group is in the log, and the log remains usable. Any other error poisons the log, except
-    /// when no new segment could be created; [`LogWriter::poisoned`] distinguishes them.
+    /// when no new segment could be created; [`WalWriter::is_poisoned`] distinguishes them.
     pub fn write(&mut self) -> Result<()> {
         let mut group = std::mem::take(&mut self.group);
         let outcome = self.write_group(&mut group);
         group.clear();
-        group.shrink_to(GROUP_BYTES_KEPT);
+        group.shrink_to(GROUP_BUFFER_BYTES_MAX);
         self.group = group;
         outcome
     }
@@ -152,49 +158,58 @@ impl LogWriter {
         if group.is_empty() {
             return Ok(());
         }
-        if !self.live.fits(group.len() as u64) || self.has_earlier_key {
+        if !self.live.fits(group.len() as u64) || self.has_outdated_key {
             self.rotate(group.len() as u64)?;
         }
         assert!(self.live.fits(group.len() as u64), "a group never spans two segments");
-        assert!(self.live.synced <= self.live.end, "a watermark covers only written frames");
+        assert!(self.live.synced_end <= self.live.end, "a watermark covers only written frames");
         if group.len() < LARGE_GROUP_BYTES {
-            self.live.drop_cached_units();
+            self.live.drop_large_folios();
         }
         let cipher = self.live.cipher.as_ref().zip(self.folder.vfs.encryption());
         let cipher = cipher.map(|(cipher, encryption)| {
             (cipher, SegmentCipher::nonces(encryption.random(), frame::count(group)))
         });
-        frame::stamp(group, self.live.at(self.live.end), self.live.synced, cipher);
-        let filled = self.live.fill_for(group.len() as u64);
+        frame::finalize_group(
+            group,
+            self.live.position_at(self.live.end),
+            self.live.synced_end,
+            cipher,
+        );
+        let fill_result = self.live.zero_fill_for(group.len() as u64);
         // With space for the final frame, the segment can be completed on a full disk.
-        self.put(group, ENDER_BYTES_MAX, filled)
+        self.write_padded(group, END_FRAME_BYTES_MAX, fill_result)
     }
 
     /// Switches to a new segment that has space for a group of `group_bytes`.
     fn rotate(&mut self, group_bytes: u64) -> Result<()> {
         let mut next = self.folder.prepare(self.live.generation + 1, group_bytes)?;
-        if let Err(error) = self.end_segment(FrameKind::End) {
+        if let Err(error) = self.end_segment(WalFrameKind::End) {
             self.folder.discard(&next.path);
             return Err(error);
         }
-        assert_eq!(self.live.synced, self.live.end, "a segment is durable before the next begins");
+        assert_eq!(
+            self.live.synced_end, self.live.end,
+            "a segment is durable before the next begins"
+        );
         self.folder.install(&mut next)?;
-        let ended = std::mem::replace(&mut self.live, next);
-        self.older.push_back(CompleteSegment { generation: ended.generation, bytes: ended.end });
-        self.has_earlier_key = false;
+        let previous = std::mem::replace(&mut self.live, next);
+        self.complete_segments
+            .push_back(CompleteSegment { generation: previous.generation, bytes: previous.end });
+        self.has_outdated_key = false;
         Ok(())
     }
 
-    /// Begins a new segment unless the current one is short. [`LogWriter::retire`] can then remove all
+    /// Begins a new segment unless the current one is short. [`WalWriter::retire`] can then remove all
     /// frames written so far. Changes nothing if the disk has no space for a new segment.
-    pub fn begin_segment(&mut self) -> Result<()> {
+    pub fn rotate_unless_short(&mut self) -> Result<()> {
         self.write()?;
-        if self.live.end <= self.live.capacity / SHORT_SHARE {
+        if self.live.end <= self.live.capacity / SHORT_SEGMENT_DIVISOR {
             return Ok(());
         }
         match self.rotate(0) {
             Err(error) if error.code() == Code::StorageFull => Ok(()),
-            rotated => rotated,
+            result => result,
         }
     }
 
@@ -204,67 +219,76 @@ impl LogWriter {
     /// call.
     ///
     /// After `storage_full`, the log remains usable, and the call can be repeated.
-    pub fn begin_new_file(&mut self) -> Result<u64> {
+    pub fn rotate_without_reuse(&mut self) -> Result<u64> {
         self.write()?;
-        self.folder.reuse_from(self.live.generation + 1)?;
-        self.folder.note_encryption()?;
-        let rotated = self.rotate(0);
+        self.folder.forbid_reuse_before(self.live.generation + 1)?;
+        self.folder.detect_encryption()?;
+        let result = self.rotate(0);
         // On a full disk, the earlier segment stays in use. The next frames must be encrypted only if it has a key.
         self.folder.is_encrypted = self.live.cipher.is_some();
-        rotated.map(|()| self.live.generation)
+        result.map(|()| self.live.generation)
     }
 
     /// Appends the frame that ends the live segment, syncs it, and cuts the file after it.
-    fn end_segment(&mut self, kind: FrameKind) -> Result<()> {
-        let mut ender = frame::ender(kind, self.live.at(self.live.end), self.live.synced);
+    fn end_segment(&mut self, kind: WalFrameKind) -> Result<()> {
+        let mut end_frame = frame::encode_end_frame(
+            kind,
+            self.live.position_at(self.live.end),
+            self.live.synced_end,
+        );
         // The file is cut after this frame, so it needs no zeros ahead.
-        self.put(&mut ender, 0, Ok(()))?;
+        self.write_padded(&mut end_frame, 0, Ok(()))?;
         self.sync()?;
-        let cut = self.live.file.set_len(self.live.end);
-        cut.map_err(|cause| self.folder.gate.fail("cut", &self.live.path, cause))
+        let result = self.live.file.set_len(self.live.end);
+        result.map_err(|cause| self.folder.gate.poison("cut", &self.live.path, cause))
     }
 
     /// Writes complete frames at the end of the live segment, padded with zeros to the end of the
     /// page. With the padding, a partial write never produces a file length that looks final, and
-    /// the kernel does not have to read the page first (see `live.rs`). The file has at least
+    /// the kernel does not have to read the page first (see `live_segment.rs`). The file has at least
     /// `reserved` bytes after the frames. `fill_result` is the result of writing zeros ahead.
-    fn put(&mut self, frames: &mut Vec<u8>, reserved: u64, filled: io::Result<()>) -> Result<()> {
+    fn write_padded(
+        &mut self,
+        frames: &mut Vec<u8>,
+        reserved: u64,
+        fill_result: io::Result<()>,
+    ) -> Result<()> {
         let bytes = frames.len() as u64;
         let live = &mut self.live;
         let padded_end = live.padded_end(bytes, reserved);
         frames.resize((padded_end - live.end) as usize, 0);
-        match filled.and_then(|()| live.file.write_all_at(frames, live.end)) {
+        match fill_result.and_then(|()| live.file.write_all_at(frames, live.end)) {
             Ok(()) => {
                 live.end += bytes;
-                live.filled = live.filled.max(padded_end);
+                live.file_bytes = live.file_bytes.max(padded_end);
                 Ok(())
             }
-            Err(cause) if is_full(&cause) => {
-                let refused = Error::storage("write", &live.path, cause);
-                self.cut_back()?;
-                Err(refused)
+            Err(cause) if is_disk_full(&cause) => {
+                let disk_full = Error::storage("write", &live.path, cause);
+                self.undo_partial_write()?;
+                Err(disk_full)
             }
-            Err(cause) => Err(self.folder.gate.fail("write", &live.path, cause)),
+            Err(cause) => Err(self.folder.gate.poison("write", &live.path, cause)),
         }
     }
 
     /// Durably removes the remains of a write that failed on a full disk, so that the rejected
     /// group cannot reappear after a crash. The remaining frames are synced first, as before every
     /// cut.
-    fn cut_back(&mut self) -> Result<()> {
+    fn undo_partial_write(&mut self) -> Result<()> {
         self.sync()?;
         let live = &mut self.live;
         let gate = &self.folder.gate;
-        live.cut_back().map_err(|cause| gate.fail("cut", &live.path, cause))?;
+        live.truncate_to_end().map_err(|cause| gate.poison("cut", &live.path, cause))?;
         gate.sync(&*live.file, &live.path)
     }
 
     /// Makes all written frames durable. Does nothing if they already are.
     pub fn sync(&mut self) -> Result<()> {
         self.folder.gate.check()?;
-        if self.live.synced < self.live.end {
+        if self.live.synced_end < self.live.end {
             self.folder.gate.sync(&*self.live.file, &self.live.path)?;
-            self.live.synced = self.live.end;
+            self.live.synced_end = self.live.end;
         }
         Ok(())
     }
@@ -280,20 +304,20 @@ impl LogWriter {
     }
 
     /// Records the position up to which a [`SyncHandle`] has synced.
-    pub fn note_synced(&mut self, position: Position) {
-        if position.generation == self.live.generation && !self.poisoned() {
-            self.live.synced = self.live.synced.max(position.offset.min(self.live.end));
+    pub fn mark_synced(&mut self, position: WalPosition) {
+        if position.generation == self.live.generation && !self.is_poisoned() {
+            self.live.synced_end = self.live.synced_end.max(position.offset.min(self.live.end));
         }
     }
 
     /// The end of the written frames.
-    pub fn written_end(&self) -> Position {
-        self.live.at(self.live.end)
+    pub fn written_end(&self) -> WalPosition {
+        self.live.position_at(self.live.end)
     }
 
     /// The end of the durable frames.
-    pub fn synced_end(&self) -> Position {
-        self.live.at(self.live.synced)
+    pub fn synced_end(&self) -> WalPosition {
+        self.live.position_at(self.live.synced_end)
     }
 
     /// Removes segments with generations below `before_generation` from the log, except the current
@@ -304,15 +328,15 @@ impl LogWriter {
     /// a crash could keep any subset of the directory changes and leave a gap in the log.
     pub fn retire(&mut self, before_generation: u64) -> Result<()> {
         self.folder.gate.check()?;
-        while let Some(oldest) = self.older.front().copied() {
+        while let Some(oldest) = self.complete_segments.front().copied() {
             if oldest.generation >= before_generation {
                 break;
             }
             assert!(oldest.generation < self.live.generation, "the live segment is never retired");
-            let spare = self.folder.take_out(oldest.generation, oldest.bytes)?;
-            self.older.pop_front();
-            self.folder.sync_names()?;
-            self.folder.keep(spare);
+            let spare = self.folder.retire_segment(oldest.generation, oldest.bytes)?;
+            self.complete_segments.pop_front();
+            self.folder.sync_dir()?;
+            self.folder.add_spare(spare);
         }
         Ok(())
     }
@@ -321,12 +345,12 @@ impl LogWriter {
     /// the preallocated rest.
     pub fn segments(&self) -> Vec<(u64, u64)> {
         let current = (self.live.generation, self.live.end);
-        self.older.iter().map(|it| (it.generation, it.bytes)).chain([current]).collect()
+        self.complete_segments.iter().map(|it| (it.generation, it.bytes)).chain([current]).collect()
     }
 
-    /// Total size of all segments, as in [`LogWriter::segments`].
+    /// Total size of all segments, as in [`WalWriter::segments`].
     pub fn total_bytes(&self) -> u64 {
-        self.live.end + self.older.iter().map(|it| it.bytes).sum::<u64>()
+        self.live.end + self.complete_segments.iter().map(|it| it.bytes).sum::<u64>()
     }
 
     /// The generation of the current segment.
@@ -335,44 +359,45 @@ impl LogWriter {
     }
 
     /// Whether an earlier failure makes every call fail.
-    pub fn poisoned(&self) -> bool {
-        self.folder.gate.poisoned()
+    pub fn is_poisoned(&self) -> bool {
+        self.folder.gate.is_poisoned()
     }
 
     /// Writes the remaining group and a Close frame, syncs, cuts the unused rest of the file, and
     /// deletes the spare files. Returns the end of the log.
-    pub fn close(mut self) -> Result<Position> {
-        let end = self.end()?;
+    pub fn close(mut self) -> Result<WalPosition> {
+        let end = self.write_close_frame()?;
         self.folder.gate.sync(&*self.live.file, &self.live.path)?;
         self.folder.remove_spares()?;
-        self.folder.sync_names()?;
+        self.folder.sync_dir()?;
         Ok(end)
     }
 
     /// Writes the remaining group and a Close frame, syncs, and cuts the unused rest of the file.
     /// Returns the end of the log. A power loss can undo the cut, but nothing else. The caller then
-    /// stores its last restart point, and calls [`LogWriter::clear`].
-    pub fn end(&mut self) -> Result<Position> {
+    /// stores its last restart point, and calls [`WalWriter::delete_obsolete`].
+    pub fn write_close_frame(&mut self) -> Result<WalPosition> {
         self.write()?;
         // Sync first, so that the watermark of the Close frame covers every frame before it.
         self.sync()?;
-        self.end_segment(FrameKind::Close)?;
+        self.end_segment(WalFrameKind::Close)?;
         Ok(self.written_end())
     }
 
     /// Deletes the files that an ended log does not need: spare files, and segments with generations
     /// below `before_generation`. A power loss can bring the last deleted segment back, which is
     /// harmless, because no segment is missing between it and the others.
-    pub fn clear(mut self, before_generation: u64) -> Result<()> {
-        let unneeded = self.older.iter().take_while(|it| it.generation < before_generation);
+    pub fn delete_obsolete(mut self, before_generation: u64) -> Result<()> {
+        let unneeded =
+            self.complete_segments.iter().take_while(|it| it.generation < before_generation);
         let unneeded: Vec<u64> = unneeded.map(|it| it.generation).collect();
         for (number, generation) in unneeded.into_iter().enumerate() {
             if number > 0 {
-                self.folder.sync_names()?;
+                self.folder.sync_dir()?;
             }
             self.folder.remove_segment(generation)?;
-            self.older.pop_front();
+            self.complete_segments.pop_front();
         }
-        if self.folder.remove_spares()? == 0 { Ok(()) } else { self.folder.sync_names() }
+        if self.folder.remove_spares()? == 0 { Ok(()) } else { self.folder.sync_dir() }
     }
 }

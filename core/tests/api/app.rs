@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 
 use blockdb::api::calls::Calls;
-use blockdb::internals::disk::simulated::{Fault, SimDisk};
+use blockdb::internals::disk::simulated::{DiskFault, SimDisk};
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::SimClock;
 use blockdb::{Code, Collection, CollectionOptions, Db, MasterKey, Options, VerifyOptions, doc};
@@ -128,7 +128,7 @@ fn an_app_reads_on_a_full_disk_and_writes_when_it_has_space_again() {
     let clock = SimClock::new(START_US);
     let open = || simulated(&disk, &clock).open("/data").unwrap();
     notes(&open()).put("n", doc! {}, None).unwrap();
-    disk.fail_at(disk.ops(), Fault::NoSpace);
+    disk.fail_at(disk.ops(), DiskFault::NoSpace);
     let db = open();
     assert!(db.recovery().unwrap().warnings[0].contains("the disk was full"));
     assert_eq!(notes(&db).count().unwrap(), 1);

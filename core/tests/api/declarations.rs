@@ -1,6 +1,6 @@
 //! Declarations of collections by several workers, and their marks for erasure. `declarations.scenario` has the usual cases.
 
-use blockdb::{Code, CollectionOptions, Db, Document, IndexOptions, Tally, doc};
+use blockdb::{Code, CollectionOptions, Db, Document, IndexOptions, QueryWarnings, doc};
 
 fn with_schema(schema: &Document) -> CollectionOptions {
     CollectionOptions::new().if_not_exists(true).schema(schema.to_object())
@@ -64,7 +64,7 @@ fn a_query_on_a_property_of_the_record_gets_the_right_name() {
     let db = Db::open(":memory:").unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
     events.insert(doc! { "n": 1 }).unwrap();
-    let tally = Tally::default();
+    let tally = QueryWarnings::default();
     let find = |filter| events.find(filter).unwrap().tallying(&tally);
     find(doc! {}).sort("-timestamp").unwrap().all().unwrap();
     assert!(tally.take()[0].message.ends_with("did you mean \"$time\"?"));

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // A test says by failing what was wrong.
 
-use blockdb::api::each::{Each, Insert, insert_each};
+use blockdb::api::group_insert::{Insert, InsertOutcome, insert_each};
 use blockdb::{
     Code, CollectionOptions, Db, Durability, InsertMany, Keyed, OnError, Options, RequestId,
     TransactionOptions, VerifyOptions, doc,
@@ -356,9 +356,9 @@ fn grouped_inserts_have_the_same_effects_and_results_as_single_ones() {
     };
     let each = insert_all(&inserts);
     let done = each.iter().map(|each| match each {
-        Each::Done(Ok(record)) => Some(Ok(record.seq)),
-        Each::Done(Err(error)) => Some(Err(error.code())),
-        Each::Alone(_) => None,
+        InsertOutcome::Done(Ok(record)) => Some(Ok(record.seq)),
+        InsertOutcome::Done(Err(error)) => Some(Err(error.code())),
+        InsertOutcome::Alone(_) => None,
     });
     // Three requests must be executed alone: one with the key of an earlier one, a repeated one, and one that
     // has to wait for the one before it on its lane.
@@ -370,7 +370,7 @@ fn grouped_inserts_have_the_same_effects_and_results_as_single_ones() {
     let expected = [Some(Ok(first)), exists, next, None, violates, None, Some(Ok(first + 2)), None];
     assert_eq!(done, expected);
     for (each, insert) in each.into_iter().zip(inserts) {
-        let Each::Done(Ok(record)) = each else { continue };
+        let InsertOutcome::Done(Ok(record)) = each else { continue };
         assert_eq!(events.get(&record.key).unwrap().unwrap(), record);
         assert_eq!(record.document, insert.item.document);
         if let Some(id) = insert.request {
@@ -381,7 +381,7 @@ fn grouped_inserts_have_the_same_effects_and_results_as_single_ones() {
     // No insert waits for a lock. All must be repeated alone, and nothing was written.
     let inserts = vec![insert("free", doc! {}, None), insert("held", doc! {}, None)];
     let each = insert_all(&inserts);
-    assert!(each.iter().all(|each| matches!(each, Each::Alone(_))), "{each:?}");
+    assert!(each.iter().all(|each| matches!(each, InsertOutcome::Alone(_))), "{each:?}");
     assert!(events.get("free").unwrap().is_none());
     held.rollback();
     assert_eq!(events.count().unwrap(), 5);

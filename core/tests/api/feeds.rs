@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::internals::disk::simulated::{Fault, SimDisk};
+use blockdb::internals::disk::simulated::{DiskFault, SimDisk};
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::SimClock;
 use blockdb::{CollectionOptions, Options, doc};
@@ -28,7 +28,7 @@ fn a_watch_skips_no_event_after_a_failed_read() {
         let db = open();
         let mut watch = db.collection("events").watch(0u64).unwrap();
         let failing_read = disk.ops() + earlier_reads;
-        disk.fail_at(failing_read, Fault::Once(std::io::ErrorKind::Other));
+        disk.fail_at(failing_read, DiskFault::Once(std::io::ErrorKind::Other));
         let pages = (0..3).flat_map(|_| watch.page(Duration::ZERO).unwrap_or_default());
         let received: Vec<String> = pages.map(|event| event.record.key.to_string()).collect();
         assert_eq!(received, keys, "after {earlier_reads} reads");

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use blockdb::internals::host::{Host, Threads};
+use blockdb::internals::host::{Host, ThreadSpawner};
 use blockdb::proof::VerifierKeys;
 use blockdb::{Code, CollectionOptions, Db, EraseOptions, MasterKey, Options, VerifyOptions, doc};
 
@@ -95,7 +95,7 @@ fn its_memory_is_free_when_the_last_handle_is_dropped() {
 #[derive(Debug)]
 struct NoThreads;
 
-impl Threads for NoThreads {
+impl ThreadSpawner for NoThreads {
     fn start(&self, _: &str, _: Box<dyn FnOnce() + Send>) -> std::io::Result<JoinHandle<()>> {
         Err(std::io::ErrorKind::WouldBlock.into())
     }

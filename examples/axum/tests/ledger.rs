@@ -8,7 +8,7 @@ use std::process::Command;
 
 use blockdb::Db;
 use blockdb::proof::{CheckOptions, VerifierKeys};
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::wait;
 use serde_json::{Value, json};
 
@@ -42,13 +42,13 @@ impl Response {
 }
 
 /// The running application.
-struct Ledger(Server);
+struct Ledger(ServerProcess);
 
 impl Ledger {
     fn start(database: &str) -> Ledger {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ledger"));
         command.env("LEDGER_DATABASE", database).env("PORT", "0");
-        Ledger(Server::with_own_log_format(command))
+        Ledger(ServerProcess::with_own_log_format(command))
     }
 
     /// Uses HTTP/1.0, so that the body has no chunks and ends with the connection. Each header ends with a line break.
@@ -137,7 +137,7 @@ fn the_ledger_runs_on_a_folder() {
 #[test]
 fn the_ledger_runs_on_a_server() {
     let folder = tempfile::tempdir().unwrap();
-    let server = Server::start_with(folder.path(), &[]);
+    let server = ServerProcess::start_with(folder.path(), &[]);
     let keys = verifier_keys(Db::connect(&server.url).unwrap());
     check_ledger(&server.url, &keys);
 }

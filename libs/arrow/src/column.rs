@@ -13,19 +13,21 @@ use blockdb::document::write_value_json;
 use minicbor::Decoder;
 use minicbor::decode::Error as Malformed;
 
-use crate::kind::{Found, Kind, definite, exact_float, field, item_field};
-use crate::misfit::Misfit;
-use crate::named::Named;
+use crate::column_type::{
+    ColumnType, ValueType, definite_len, exact_float, item_field, nullable_field,
+};
+use crate::field_map::FieldMap;
+use crate::mismatch::ColumnMismatch;
 
 const US_PER_SECOND: i64 = 1_000_000;
 
 /// A column of a batch that is being built.
 pub(crate) struct Column {
-    values: Values,
+    values: ArrayBuilder,
     len: usize,
 }
 
-enum Values {
+enum ArrayBuilder {
     Null,
     Boolean(BooleanBuilder),
     Integer(Int64Builder),
@@ -46,30 +48,35 @@ enum Values {
     /// Fields that recent objects lack are shorter than `valid`, until they are padded with nulls.
     Object {
         valid: NullBufferBuilder,
-        fields: Named<Column>,
+        fields: FieldMap<Column>,
     },
 }
 
 impl Column {
-    pub fn new(kind: &Kind) -> Column {
+    pub fn new(kind: &ColumnType) -> Column {
         // The builders reserve nothing, because a table can have thousands of columns and few rows.
         let values = match kind {
-            Kind::Null => Values::Null,
-            Kind::Boolean => Values::Boolean(BooleanBuilder::new()),
-            Kind::Integer { .. } => Values::Integer(Int64Builder::with_capacity(0)),
-            Kind::Float => Values::Float(Float64Builder::with_capacity(0)),
-            Kind::String => Values::String(StringBuilder::with_capacity(0, 0)),
-            Kind::Binary => Values::Binary(BinaryBuilder::new()),
-            Kind::Timestamp => Values::Timestamp(TimestampMicrosecondBuilder::with_capacity(0)),
-            Kind::Json => Values::Json { texts: StringBuilder::new(), text: Vec::new() },
-            Kind::Array(items) => Values::Array {
+            ColumnType::Null => ArrayBuilder::Null,
+            ColumnType::Boolean => ArrayBuilder::Boolean(BooleanBuilder::new()),
+            ColumnType::Integer { .. } => ArrayBuilder::Integer(Int64Builder::with_capacity(0)),
+            ColumnType::Float => ArrayBuilder::Float(Float64Builder::with_capacity(0)),
+            ColumnType::String => ArrayBuilder::String(StringBuilder::with_capacity(0, 0)),
+            ColumnType::Binary => ArrayBuilder::Binary(BinaryBuilder::new()),
+            ColumnType::Timestamp => {
+                ArrayBuilder::Timestamp(TimestampMicrosecondBuilder::with_capacity(0))
+            }
+            ColumnType::Json => {
+                ArrayBuilder::Json { texts: StringBuilder::new(), text: Vec::new() }
+            }
+            ColumnType::Array(items) => ArrayBuilder::Array {
                 offsets: vec![0],
                 valid: NullBufferBuilder::new(0),
                 items: Box::new(Column::new(items)),
             },
-            Kind::Object(fields) => {
-                Values::Object { valid: NullBufferBuilder::new(0), fields: fields.map(Column::new) }
-            }
+            ColumnType::Object(fields) => ArrayBuilder::Object {
+                valid: NullBufferBuilder::new(0),
+                fields: fields.map(Column::new),
+            },
         };
         Column { values, len: 0 }
     }
@@ -81,68 +88,81 @@ impl Column {
             return;
         }
         match &mut self.values {
-            Values::Null => {}
-            Values::Boolean(values) => values.append_nulls(missing),
-            Values::Integer(values) => values.append_nulls(missing),
-            Values::Float(values) => values.append_nulls(missing),
-            Values::String(values) => values.append_nulls(missing),
-            Values::Binary(values) => values.append_nulls(missing),
-            Values::Timestamp(values) => values.append_nulls(missing),
-            Values::Json { texts, .. } => texts.append_nulls(missing),
-            Values::Array { offsets, valid, .. } => {
+            ArrayBuilder::Null => {}
+            ArrayBuilder::Boolean(values) => values.append_nulls(missing),
+            ArrayBuilder::Integer(values) => values.append_nulls(missing),
+            ArrayBuilder::Float(values) => values.append_nulls(missing),
+            ArrayBuilder::String(values) => values.append_nulls(missing),
+            ArrayBuilder::Binary(values) => values.append_nulls(missing),
+            ArrayBuilder::Timestamp(values) => values.append_nulls(missing),
+            ArrayBuilder::Json { texts, .. } => texts.append_nulls(missing),
+            ArrayBuilder::Array { offsets, valid, .. } => {
                 let last = offsets.last().copied().unwrap_or_default();
                 offsets.resize(offsets.len() + missing, last);
                 valid.append_n_nulls(missing);
             }
-            Values::Object { valid, .. } => valid.append_n_nulls(missing),
+            ArrayBuilder::Object { valid, .. } => valid.append_n_nulls(missing),
         }
         self.len = len;
     }
 
     /// Appends the next value of a document.
-    pub fn append(&mut self, decoder: &mut Decoder<'_>) -> Result<(), Misfit> {
-        let found = Found::next(decoder)?;
-        if found == Found::Null {
+    pub fn append(&mut self, decoder: &mut Decoder<'_>) -> Result<(), ColumnMismatch> {
+        let value_type = ValueType::peek(decoder)?;
+        if value_type == ValueType::Null {
             decoder.skip()?;
             self.pad(self.len + 1);
             return Ok(());
         }
-        match (&mut self.values, found) {
-            (Values::Boolean(values), Found::Boolean) => values.append_value(decoder.bool()?),
-            (Values::Integer(values), Found::Integer) => values.append_value(decoder.i64()?),
-            (Values::Float(values), Found::Float) => values.append_value(decoder.f64()?),
-            (Values::Float(values), Found::Integer) => {
-                values.append_value(exact_float(decoder.i64()?).ok_or(Misfit::Inexact)?);
+        match (&mut self.values, value_type) {
+            (ArrayBuilder::Boolean(values), ValueType::Boolean) => {
+                values.append_value(decoder.bool()?)
             }
-            (Values::String(values), Found::String) => values.append_value(decoder.str()?),
-            (Values::Binary(values), Found::Binary) => values.append_value(decoder.bytes()?),
-            (Values::Timestamp(values), Found::Timestamp) => {
-                values.append_value(timestamp_us(decoder)?);
+            (ArrayBuilder::Integer(values), ValueType::Integer) => {
+                values.append_value(decoder.i64()?)
             }
-            (Values::Json { texts, text }, _) => {
+            (ArrayBuilder::Float(values), ValueType::Float) => values.append_value(decoder.f64()?),
+            (ArrayBuilder::Float(values), ValueType::Integer) => {
+                values
+                    .append_value(exact_float(decoder.i64()?).ok_or(ColumnMismatch::InexactFloat)?);
+            }
+            (ArrayBuilder::String(values), ValueType::String) => {
+                values.append_value(decoder.str()?)
+            }
+            (ArrayBuilder::Binary(values), ValueType::Binary) => {
+                values.append_value(decoder.bytes()?)
+            }
+            (ArrayBuilder::Timestamp(values), ValueType::Timestamp) => {
+                values.append_value(decode_timestamp_us(decoder)?);
+            }
+            (ArrayBuilder::Json { texts, text }, _) => {
                 let start = decoder.position();
                 decoder.skip()?;
                 text.clear();
                 let value = &decoder.input()[start..decoder.position()];
-                write_value_json(value, text).map_err(Misfit::Failed)?;
+                write_value_json(value, text).map_err(ColumnMismatch::Failed)?;
                 let text = std::str::from_utf8(text);
                 texts.append_value(text.map_err(|_| Malformed::message("a text is not UTF-8"))?);
             }
-            (Values::Array { offsets, valid, items }, Found::Array) => {
-                for _ in 0..definite(decoder.array()?)? {
-                    items.append(decoder).map_err(Misfit::within)?;
+            (ArrayBuilder::Array { offsets, valid, items }, ValueType::Array) => {
+                for _ in 0..definite_len(decoder.array()?)? {
+                    items.append(decoder).map_err(ColumnMismatch::for_parent)?;
                 }
                 // The limit of bytes per batch keeps the number of items far below this one.
-                let end = i32::try_from(items.len).map_err(|_| Misfit::Irregular)?;
+                let end = i32::try_from(items.len).map_err(|_| ColumnMismatch::IrregularNesting)?;
                 offsets.push(end);
                 valid.append_non_null();
             }
-            (Values::Object { valid, fields }, Found::Object) => {
-                append_fields(fields, decoder, self.len, |_| {}).map_err(Misfit::within)?;
+            (ArrayBuilder::Object { valid, fields }, ValueType::Object) => {
+                append_fields(fields, decoder, self.len, |_| {})
+                    .map_err(ColumnMismatch::for_parent)?;
                 valid.append_non_null();
             }
-            (values, found) => {
-                return Err(Misfit::Type { expected: values.name(), found: found.name() });
+            (values, value_type) => {
+                return Err(ColumnMismatch::Type {
+                    expected: values.type_name(),
+                    found: value_type.name(),
+                });
             }
         }
         self.len += 1;
@@ -153,22 +173,22 @@ impl Column {
     pub fn finish(mut self, len: usize) -> Result<ArrayRef, ArrowError> {
         self.pad(len);
         let array: ArrayRef = match self.values {
-            Values::Null => Arc::new(NullArray::new(len)),
-            Values::Boolean(mut values) => Arc::new(values.finish()),
-            Values::Integer(mut values) => Arc::new(values.finish()),
-            Values::Float(mut values) => Arc::new(values.finish()),
-            Values::String(mut values) => Arc::new(values.finish()),
-            Values::Binary(mut values) => Arc::new(values.finish()),
-            Values::Timestamp(mut values) => Arc::new(values.finish().with_timezone("UTC")),
-            Values::Json { mut texts, .. } => Arc::new(texts.finish()),
-            Values::Array { offsets, mut valid, items } => {
+            ArrayBuilder::Null => Arc::new(NullArray::new(len)),
+            ArrayBuilder::Boolean(mut values) => Arc::new(values.finish()),
+            ArrayBuilder::Integer(mut values) => Arc::new(values.finish()),
+            ArrayBuilder::Float(mut values) => Arc::new(values.finish()),
+            ArrayBuilder::String(mut values) => Arc::new(values.finish()),
+            ArrayBuilder::Binary(mut values) => Arc::new(values.finish()),
+            ArrayBuilder::Timestamp(mut values) => Arc::new(values.finish().with_timezone("UTC")),
+            ArrayBuilder::Json { mut texts, .. } => Arc::new(texts.finish()),
+            ArrayBuilder::Array { offsets, mut valid, items } => {
                 let count = items.len;
                 let items = items.finish(count)?;
                 let field = Arc::new(item_field(items.data_type().clone()));
                 let offsets = OffsetBuffer::new(ScalarBuffer::from(offsets));
                 Arc::new(ListArray::try_new(field, offsets, items, valid.finish())?)
             }
-            Values::Object { mut valid, fields } => {
+            ArrayBuilder::Object { mut valid, fields } => {
                 let (fields, arrays) = finish_fields(fields, len)?;
                 Arc::new(StructArray::try_new_with_length(fields, arrays, valid.finish(), len)?)
             }
@@ -177,19 +197,19 @@ impl Column {
     }
 }
 
-impl Values {
-    fn name(&self) -> &'static str {
+impl ArrayBuilder {
+    fn type_name(&self) -> &'static str {
         match self {
-            Values::Null => "null",
-            Values::Boolean(_) => "boolean",
-            Values::Integer(_) => "integer",
-            Values::Float(_) => "float",
-            Values::String(_) => "string",
-            Values::Binary(_) => "binary",
-            Values::Timestamp(_) => "timestamp",
-            Values::Json { .. } => "json",
-            Values::Array { .. } => "array",
-            Values::Object { .. } => "object",
+            ArrayBuilder::Null => "null",
+            ArrayBuilder::Boolean(_) => "boolean",
+            ArrayBuilder::Integer(_) => "integer",
+            ArrayBuilder::Float(_) => "float",
+            ArrayBuilder::String(_) => "string",
+            ArrayBuilder::Binary(_) => "binary",
+            ArrayBuilder::Timestamp(_) => "timestamp",
+            ArrayBuilder::Json { .. } => "json",
+            ArrayBuilder::Array { .. } => "array",
+            ArrayBuilder::Object { .. } => "object",
         }
     }
 }
@@ -197,22 +217,22 @@ impl Values {
 /// Appends the fields of the next object as row `row` of their columns. `on_field` gets the name of each field before
 /// its value is read.
 pub(crate) fn append_fields<'b>(
-    columns: &mut Named<Column>,
+    columns: &mut FieldMap<Column>,
     decoder: &mut Decoder<'b>,
     row: usize,
-    mut entered: impl FnMut(&'b str),
-) -> Result<(), Misfit> {
-    for _ in 0..definite(decoder.map()?)? {
+    mut on_field: impl FnMut(&'b str),
+) -> Result<(), ColumnMismatch> {
+    for _ in 0..definite_len(decoder.map()?)? {
         let name = decoder.str()?;
-        entered(name);
-        if let Some(place) = columns.place(name) {
-            let column = columns.at(place);
+        on_field(name);
+        if let Some(index) = columns.index_of(name) {
+            let column = columns.value_mut(index);
             column.pad(row);
             column.append(decoder)?;
         } else {
-            let found = Found::next(decoder)?;
-            if found != Found::Null {
-                return Err(Misfit::NoColumn(found.name()));
+            let value_type = ValueType::peek(decoder)?;
+            if value_type != ValueType::Null {
+                return Err(ColumnMismatch::NoColumn(value_type.name()));
             }
             decoder.skip()?;
         }
@@ -222,21 +242,21 @@ pub(crate) fn append_fields<'b>(
 
 /// Returns the arrays of all fields, each with `len` values.
 pub(crate) fn finish_fields(
-    columns: Named<Column>,
+    columns: FieldMap<Column>,
     len: usize,
 ) -> Result<(Fields, Vec<ArrayRef>), ArrowError> {
     let mut fields = Vec::new();
     let mut arrays = Vec::new();
     for (name, column) in columns {
         let array = column.finish(len)?;
-        fields.push(field(&name, array.data_type().clone()));
+        fields.push(nullable_field(&name, array.data_type().clone()));
         arrays.push(array);
     }
     Ok((fields.into(), arrays))
 }
 
 /// Reads a timestamp: a tag, and a map with seconds and microseconds (docs/internals/format/document.md).
-fn timestamp_us(decoder: &mut Decoder<'_>) -> Result<i64, Malformed> {
+fn decode_timestamp_us(decoder: &mut Decoder<'_>) -> Result<i64, Malformed> {
     decoder.tag()?;
     decoder.map()?;
     decoder.i64()?;

@@ -5,17 +5,17 @@ use minicbor::Decoder;
 use serde_json::Value;
 
 use crate::column::Column;
-use crate::kind::{DEPTH_MAX, FIELDS_MAX, Found, Kind, definite};
-use crate::misfit::Misfit;
-use crate::named::Named;
+use crate::column_type::{ColumnType, DEPTH_MAX, FIELDS_MAX, ValueType, definite_len};
+use crate::field_map::FieldMap;
+use crate::mismatch::ColumnMismatch;
 
 /// Columns for the attributes of a record. They come first.
-pub(crate) const ATTRIBUTES: [&str; 6] =
+pub(crate) const BUILT_IN_COLUMNS: [&str; 6] =
     ["$key", "$seq", "$time", "$revision", "$actor", "$transaction"];
 /// Maximum number of columns. Each one needs memory for every row, also if few records have the field.
 const COLUMNS_MAX: usize = 10_000;
 /// The types that a caller can choose.
-const CHOICES: &str =
+const TYPE_NAMES: &str =
     "boolean, integer, float, string, binary, timestamp, json, or one of these with [] for arrays";
 
 /// The columns of a table and their types.
@@ -28,7 +28,7 @@ const CHOICES: &str =
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Columns {
-    fields: Named<Typed>,
+    fields: FieldMap<ColumnSpec>,
     /// Refuse irregular nested values instead of converting them to JSON text.
     is_strict: bool,
     /// Convert a field with values of different types to JSON text instead of refusing it.
@@ -36,8 +36,8 @@ pub struct Columns {
 }
 
 #[derive(Clone, Debug)]
-struct Typed {
-    kind: Kind,
+struct ColumnSpec {
+    column_type: ColumnType,
     /// The caller has chosen the type, so documents do not change it.
     is_chosen: bool,
 }
@@ -45,22 +45,24 @@ struct Typed {
 impl Columns {
     /// Columns with types that the caller has chosen. Other fields of the documents become columns, too.
     pub fn chosen<'a>(types: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Columns> {
-        let mut fields = Named::default();
-        for (name, word) in types {
-            if ATTRIBUTES.contains(&name) {
+        let mut fields = FieldMap::default();
+        for (name, type_name) in types {
+            if BUILT_IN_COLUMNS.contains(&name) {
                 let detail = format!("the type of the column {name} cannot be chosen; remove it");
                 return Err(Error::invalid(detail));
             }
-            let kind = match word.strip_suffix("[]") {
-                Some(items) => choice(items).map(|items| Kind::Array(Box::new(items))),
-                None => choice(word),
+            let column_type = match type_name.strip_suffix("[]") {
+                Some(items) => parse_type(items).map(|items| ColumnType::Array(Box::new(items))),
+                None => parse_type(type_name),
             };
-            let kind = kind.ok_or_else(|| {
-                Error::invalid(format!("invalid type {word:?} of the field {name}: use {CHOICES}"))
+            let column_type = column_type.ok_or_else(|| {
+                Error::invalid(format!(
+                    "invalid type {type_name:?} of the field {name}: use {TYPE_NAMES}"
+                ))
             })?;
-            let column = Typed { kind, is_chosen: true };
-            match fields.place(name) {
-                Some(place) => *fields.at(place) = column,
+            let column = ColumnSpec { column_type, is_chosen: true };
+            match fields.index_of(name) {
+                Some(index) => *fields.value_mut(index) = column,
                 None => {
                     fields.add(name, column);
                 }
@@ -71,13 +73,14 @@ impl Columns {
 
     /// Adds the fields that a JSON Schema declares with a type. `selected` are the fields that the documents have, or
     /// nothing if they have all.
-    pub fn declared(mut self, schema: &Value, selected: &[String]) -> Columns {
+    pub fn with_schema(mut self, schema: &Value, selected: &[String]) -> Columns {
         for (name, schema) in schema["properties"].as_object().into_iter().flatten() {
             let is_selected = selected.is_empty() || selected.contains(name);
-            let is_new = self.fields.place(name).is_none() && !ATTRIBUTES.contains(&name.as_str());
-            let kind = declared(schema, 1);
-            if is_selected && is_new && !matches!(kind, Kind::Null) {
-                self.fields.add(name, Typed { kind, is_chosen: false });
+            let is_new =
+                self.fields.index_of(name).is_none() && !BUILT_IN_COLUMNS.contains(&name.as_str());
+            let column_type = type_from_schema(schema, 1);
+            if is_selected && is_new && !matches!(column_type, ColumnType::Null) {
+                self.fields.add(name, ColumnSpec { column_type, is_chosen: false });
             }
         }
         self
@@ -96,16 +99,16 @@ impl Columns {
 
     /// Adds a column for a field, also if no document has it. The documents determine its type.
     pub fn add(&mut self, name: &str) {
-        if self.fields.place(name).is_none() && !ATTRIBUTES.contains(&name) {
-            self.fields.add(name, Typed { kind: Kind::Null, is_chosen: false });
+        if self.fields.index_of(name).is_none() && !BUILT_IN_COLUMNS.contains(&name) {
+            self.fields.add(name, ColumnSpec { column_type: ColumnType::Null, is_chosen: false });
         }
     }
 
     /// Extends the columns so that the record fits.
     pub fn include(&mut self, record: &Record) -> Result<()> {
         let mut field = "";
-        let included = self.include_fields(record.document.as_bytes(), &mut field);
-        included.map_err(|misfit| misfit.into_error(&record.key, field))
+        let result = self.include_fields(record.document.as_bytes(), &mut field);
+        result.map_err(|mismatch| mismatch.into_error(&record.key, field))
     }
 
     /// `field` becomes the field that is being read.
@@ -113,108 +116,110 @@ impl Columns {
         &mut self,
         document: &'d [u8],
         field: &mut &'d str,
-    ) -> std::result::Result<(), Misfit> {
+    ) -> std::result::Result<(), ColumnMismatch> {
         let mut decoder = Decoder::new(document);
-        for _ in 0..definite(decoder.map()?)? {
+        for _ in 0..definite_len(decoder.map()?)? {
             let name = decoder.str()?;
             *field = name;
-            let place = match self.fields.place(name) {
-                Some(place) => place,
-                None if ATTRIBUTES.contains(&name) => {
-                    return Err(Misfit::NoColumn(Found::next(&decoder)?.name()));
+            let index = match self.fields.index_of(name) {
+                Some(index) => index,
+                None if BUILT_IN_COLUMNS.contains(&name) => {
+                    return Err(ColumnMismatch::NoColumn(ValueType::peek(&decoder)?.name()));
                 }
                 None if self.fields.len() >= COLUMNS_MAX => {
-                    return Err(Misfit::TooMany(COLUMNS_MAX));
+                    return Err(ColumnMismatch::TooManyColumns(COLUMNS_MAX));
                 }
-                None => self.fields.add(name, Typed { kind: Kind::Null, is_chosen: false }),
+                None => self
+                    .fields
+                    .add(name, ColumnSpec { column_type: ColumnType::Null, is_chosen: false }),
             };
-            let column = self.fields.at(place);
+            let column = self.fields.value_mut(index);
             if column.is_chosen {
                 decoder.skip()?;
                 continue;
             }
             let start = decoder.position();
-            let included = column.kind.include(&mut decoder, 1);
-            let becomes_json = match included {
-                Err(Misfit::Irregular) => !self.is_strict,
-                Err(Misfit::Type { .. } | Misfit::Inexact) => self.is_lenient,
+            let result = column.column_type.widen(&mut decoder, 1);
+            let becomes_json = match result {
+                Err(ColumnMismatch::IrregularNesting) => !self.is_strict,
+                Err(ColumnMismatch::Type { .. } | ColumnMismatch::InexactFloat) => self.is_lenient,
                 _ => false,
             };
             if becomes_json {
-                column.kind = Kind::Json;
+                column.column_type = ColumnType::Json;
                 decoder.set_position(start);
                 decoder.skip()?;
             } else {
-                included?;
+                result?;
             }
         }
         Ok(())
     }
 
     /// Ends the inference.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn finish_inference(&mut self) {
         for column in self.fields.values_mut() {
-            if !self.is_strict && !column.kind.has_fields() {
-                column.kind = Kind::Json;
+            if !self.is_strict && !column.column_type.has_fields() {
+                column.column_type = ColumnType::Json;
             }
-            column.kind.sort();
+            column.column_type.sort();
         }
     }
 
-    pub(crate) fn kinds(&self) -> impl Iterator<Item = (&str, &Kind)> {
-        self.fields.iter().map(|(name, column)| (name, &column.kind))
+    pub(crate) fn types(&self) -> impl Iterator<Item = (&str, &ColumnType)> {
+        self.fields.iter().map(|(name, column)| (name, &column.column_type))
     }
 
     /// Empty columns for a batch.
-    pub(crate) fn build(&self) -> Named<Column> {
-        self.fields.map(|column| Column::new(&column.kind))
+    pub(crate) fn new_builders(&self) -> FieldMap<Column> {
+        self.fields.map(|column| Column::new(&column.column_type))
     }
 }
 
-fn choice(word: &str) -> Option<Kind> {
-    Some(match word {
-        "boolean" => Kind::Boolean,
-        "integer" => Kind::Integer { fits_float: true },
-        "float" => Kind::Float,
-        "string" => Kind::String,
-        "binary" => Kind::Binary,
-        "timestamp" => Kind::Timestamp,
-        "json" => Kind::Json,
+fn parse_type(type_name: &str) -> Option<ColumnType> {
+    Some(match type_name {
+        "boolean" => ColumnType::Boolean,
+        "integer" => ColumnType::Integer { fits_float: true },
+        "float" => ColumnType::Float,
+        "string" => ColumnType::String,
+        "binary" => ColumnType::Binary,
+        "timestamp" => ColumnType::Timestamp,
+        "json" => ColumnType::Json,
         _ => return None,
     })
 }
 
 /// The type that a JSON Schema declares (docs/guides/schema.md), or `Null` if it allows several or depends on the
 /// value.
-fn declared(schema: &Value, depth: usize) -> Kind {
+fn type_from_schema(schema: &Value, depth: usize) -> ColumnType {
     if depth > DEPTH_MAX {
-        return Kind::Null;
+        return ColumnType::Null;
     }
     match schema["format"].as_str() {
-        Some("binary") => return Kind::Binary,
-        Some("timestamp") => return Kind::Timestamp,
+        Some("binary") => return ColumnType::Binary,
+        Some("timestamp") => return ColumnType::Timestamp,
         _ => {}
     }
     let types = match &schema["type"] {
         Value::Array(types) => types.as_slice(),
         one => std::slice::from_ref(one),
     };
-    let mut types = types.iter().filter_map(Value::as_str).filter(|word| *word != "null");
-    let (Some(word), None) = (types.next(), types.next()) else { return Kind::Null };
-    match word {
-        "boolean" => Kind::Boolean,
-        "integer" => Kind::Integer { fits_float: true },
-        "number" => Kind::Float,
-        "string" => Kind::String,
-        "array" => Kind::Array(Box::new(declared(&schema["items"], depth + 1))),
+    let mut types = types.iter().filter_map(Value::as_str).filter(|type_name| *type_name != "null");
+    let (Some(type_name), None) = (types.next(), types.next()) else { return ColumnType::Null };
+    match type_name {
+        "boolean" => ColumnType::Boolean,
+        "integer" => ColumnType::Integer { fits_float: true },
+        "number" => ColumnType::Float,
+        "string" => ColumnType::String,
+        "array" => ColumnType::Array(Box::new(type_from_schema(&schema["items"], depth + 1))),
         "object" => {
-            let mut fields = Named::default();
+            let mut fields = FieldMap::default();
             let properties = schema["properties"].as_object().into_iter().flatten();
             for (name, schema) in properties.take(FIELDS_MAX) {
-                fields.add(name, declared(schema, depth + 1));
+                fields.add(name, type_from_schema(schema, depth + 1));
             }
-            Kind::Object(fields)
+            ColumnType::Object(fields)
         }
-        _ => Kind::Null,
+        _ => ColumnType::Null,
     }
 }

@@ -4,9 +4,9 @@ use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
 use blockdb::{Record, Result};
 
+use crate::column_type::ColumnType;
 use crate::columns::Columns;
-use crate::kind::Kind;
-use crate::rows::{Rows, schema};
+use crate::rows::{RowBuffer, schema};
 
 /// Builds batches with fixed columns. Memory is limited by one batch.
 ///
@@ -37,7 +37,7 @@ pub struct Converter {
 impl Converter {
     /// Ends the inference of the columns.
     pub fn new(mut columns: Columns) -> Converter {
-        columns.settle();
+        columns.finish_inference();
         Converter { schema: schema(&columns), columns }
     }
 
@@ -48,7 +48,10 @@ impl Converter {
 
     /// The fields whose column has JSON text.
     pub fn json_fields(&self) -> impl Iterator<Item = &str> {
-        self.columns.kinds().filter(|(_, kind)| matches!(kind, Kind::Json)).map(|(name, _)| name)
+        self.columns
+            .types()
+            .filter(|(_, kind)| matches!(kind, ColumnType::Json))
+            .map(|(name, _)| name)
     }
 
     /// Converts the next records. Returns `None` after the last one, and `invalid_argument` if a value does not fit.
@@ -56,7 +59,7 @@ impl Converter {
         &self,
         records: &mut impl Iterator<Item = Result<Record>>,
     ) -> Result<Option<RecordBatch>> {
-        let rows = Rows::read(records, |_| Ok(()))?;
+        let rows = RowBuffer::read(records, |_| Ok(()))?;
         rows.map(|rows| rows.build(&self.columns, &self.schema)).transpose()
     }
 }

@@ -14,39 +14,39 @@ pub fn export(
     schema: SchemaRef,
     next: impl FnMut() -> Option<Result<RecordBatch>> + Send + 'static,
 ) -> FFI_ArrowArrayStream {
-    FFI_ArrowArrayStream::new(Box::new(Exported { schema, next, is_over: false }))
+    FFI_ArrowArrayStream::new(Box::new(StreamReader { schema, next, is_finished: false }))
 }
 
-struct Exported<F> {
+struct StreamReader<F> {
     schema: SchemaRef,
     next: F,
-    is_over: bool,
+    is_finished: bool,
 }
 
-impl<F: FnMut() -> Option<Result<RecordBatch>>> Iterator for Exported<F> {
+impl<F: FnMut() -> Option<Result<RecordBatch>>> Iterator for StreamReader<F> {
     type Item = std::result::Result<RecordBatch, ArrowError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.is_over {
+        if self.is_finished {
             return None;
         }
         // The caller is a C function, which a panic would abort.
         let batch = catch_unwind(AssertUnwindSafe(&mut self.next)).unwrap_or_else(|_| {
             Some(Err(Error::new(Code::Internal, "reading the records ended by a panic")))
         });
-        self.is_over = !matches!(batch, Some(Ok(_)));
-        batch.map(|batch| batch.map_err(|error| converted(&error)))
+        self.is_finished = !matches!(batch, Some(Ok(_)));
+        batch.map(|batch| batch.map_err(|error| to_arrow_error(&error)))
     }
 }
 
-impl<F: FnMut() -> Option<Result<RecordBatch>>> RecordBatchReader for Exported<F> {
+impl<F: FnMut() -> Option<Result<RecordBatch>>> RecordBatchReader for StreamReader<F> {
     fn schema(&self) -> SchemaRef {
         self.schema.clone()
     }
 }
 
 /// pyarrow raises `ArrowInvalid`, a `ValueError`, for the first kind, and `OSError` for the second.
-fn converted(error: &Error) -> ArrowError {
+fn to_arrow_error(error: &Error) -> ArrowError {
     // The interface passes C strings. A key can contain a zero character.
     let text = error.to_string().replace('\0', "\\0");
     match error.code() {

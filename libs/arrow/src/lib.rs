@@ -24,12 +24,12 @@
 //! ```
 
 mod column;
+mod column_type;
 mod columns;
 mod converter;
 mod export;
-mod kind;
-mod misfit;
-mod named;
+mod field_map;
+mod mismatch;
 mod rows;
 #[cfg(test)]
 mod tests;
@@ -41,7 +41,7 @@ use blockdb::{Record, Records, Result};
 pub use columns::Columns;
 pub use converter::Converter;
 pub use export::export;
-use rows::{Rows, schema};
+use rows::{RowBuffer, schema};
 
 /// Batches with the same columns: `$key`, `$seq`, `$time`, `$revision`, `$actor`, `$transaction`, and the fields of
 /// the documents. It ends after the first error.
@@ -71,14 +71,14 @@ pub fn table(
     mut records: impl Iterator<Item = Result<Record>>,
     mut columns: Columns,
 ) -> Result<Batches> {
-    let mut read = Vec::new();
-    while let Some(rows) = Rows::read(&mut records, |record| columns.include(record))? {
-        read.push(rows);
+    let mut row_batches = Vec::new();
+    while let Some(rows) = RowBuffer::read(&mut records, |record| columns.include(record))? {
+        row_batches.push(rows);
     }
-    columns.settle();
+    columns.finish_inference();
     let schema = schema(&columns);
     // Each batch frees the documents that it was built from.
-    let batches = read.into_iter().map(|rows| rows.build(&columns, &schema));
+    let batches = row_batches.into_iter().map(|rows| rows.build(&columns, &schema));
     let batches = batches.collect::<Result<Vec<_>>>()?;
     Ok(Batches { schema, batches: Box::new(batches.into_iter().map(Ok)) })
 }
@@ -87,22 +87,22 @@ pub fn table(
 /// does not contain them. A later value that does not fit ends the stream with `invalid_argument`.
 pub fn stream(records: Records, mut columns: Columns) -> Result<Batches> {
     let mut records = records.fuse();
-    let mut first = Rows::read(&mut records, |record| columns.include(record))?;
-    columns.settle();
+    let mut first = RowBuffer::read(&mut records, |record| columns.include(record))?;
+    columns.finish_inference();
     let schema = schema(&columns);
-    let of_batches = schema.clone();
-    let mut is_over = false;
+    let batch_schema = schema.clone();
+    let mut is_finished = false;
     let batches = std::iter::from_fn(move || {
-        if is_over {
+        if is_finished {
             return None;
         }
         let rows = match first.take() {
             Some(rows) => Ok(Some(rows)),
-            None => Rows::read(&mut records, |_| Ok(())),
+            None => RowBuffer::read(&mut records, |_| Ok(())),
         };
         let batch =
-            rows.and_then(|rows| rows.map(|rows| rows.build(&columns, &of_batches)).transpose());
-        is_over = !matches!(batch, Ok(Some(_)));
+            rows.and_then(|rows| rows.map(|rows| rows.build(&columns, &batch_schema)).transpose());
+        is_finished = !matches!(batch, Ok(Some(_)));
         batch.transpose()
     });
     Ok(Batches { schema, batches: Box::new(batches) })

@@ -9,8 +9,8 @@ use blockdb::{Code, Error, Record, Result};
 use minicbor::Decoder;
 
 use crate::column::{append_fields, finish_fields};
-use crate::columns::{ATTRIBUTES, Columns};
-use crate::kind::field;
+use crate::column_type::nullable_field;
+use crate::columns::{BUILT_IN_COLUMNS, Columns};
 
 /// Maximum number of records in a batch. Types are inferred from the first batch of a stream, so it is not small.
 const ROWS_MAX: usize = 1 << 16;
@@ -19,7 +19,7 @@ const BYTES_MAX: usize = 64 << 20;
 
 /// Copies of the records of one batch. They keep no shared buffer of the engine alive.
 #[derive(Default)]
-pub(crate) struct Rows {
+pub(crate) struct RowBuffer {
     keys: StringBuilder,
     seqs: Vec<i64>,
     times_us: Vec<i64>,
@@ -31,26 +31,26 @@ pub(crate) struct Rows {
     ends: Vec<usize>,
 }
 
-impl Rows {
+impl RowBuffer {
     /// Reads the records of the next batch, and calls `on_record` for each. Returns `None` after the last one.
     pub fn read(
         records: &mut impl Iterator<Item = Result<Record>>,
-        mut each: impl FnMut(&Record) -> Result<()>,
-    ) -> Result<Option<Rows>> {
-        let mut rows = Rows::default();
+        mut on_record: impl FnMut(&Record) -> Result<()>,
+    ) -> Result<Option<RowBuffer>> {
+        let mut rows = RowBuffer::default();
         while rows.ends.len() < ROWS_MAX && rows.documents.len() < BYTES_MAX {
             let Some(record) = records.next() else { break };
             let record = record?;
-            each(&record)?;
+            on_record(&record)?;
             rows.add(&record)?;
         }
         Ok((!rows.ends.is_empty()).then_some(rows))
     }
 
     fn add(&mut self, record: &Record) -> Result<()> {
-        let number = |value: u64| i64::try_from(value).map_err(|_| beyond(&record.key));
-        self.seqs.push(number(record.seq)?);
-        self.revisions.push(number(record.revision)?);
+        let to_i64 = |value: u64| i64::try_from(value).map_err(|_| overflow_error(&record.key));
+        self.seqs.push(to_i64(record.seq)?);
+        self.revisions.push(to_i64(record.revision)?);
         self.times_us.push(record.timestamp.micros());
         self.keys.append_value(&record.key);
         self.actors.append_option(record.actor.as_deref());
@@ -64,13 +64,13 @@ impl Rows {
     pub fn build(mut self, columns: &Columns, schema: &SchemaRef) -> Result<RecordBatch> {
         let keys = self.keys.finish();
         let rows = self.ends.len();
-        let mut fields = columns.build();
+        let mut fields = columns.new_builders();
         let mut start = 0;
         for (row, end) in self.ends.into_iter().enumerate() {
             let mut decoder = Decoder::new(&self.documents[start..end]);
             let mut field = "";
             append_fields(&mut fields, &mut decoder, row, |name| field = name)
-                .map_err(|misfit| misfit.into_error(keys.value(row), field))?;
+                .map_err(|mismatch| mismatch.into_error(keys.value(row), field))?;
             start = end;
         }
         drop(self.documents);
@@ -82,9 +82,9 @@ impl Rows {
             Arc::new(self.actors.finish()),
             Arc::new(self.transactions.finish()),
         ];
-        let (_, values) = finish_fields(fields, rows).map_err(internal)?;
+        let (_, values) = finish_fields(fields, rows).map_err(internal_error)?;
         arrays.extend(values);
-        RecordBatch::try_new(schema.clone(), arrays).map_err(internal)
+        RecordBatch::try_new(schema.clone(), arrays).map_err(internal_error)
     }
 }
 
@@ -93,17 +93,18 @@ pub(crate) fn schema(columns: &Columns) -> SchemaRef {
     let time = DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()));
     let types =
         [DataType::Utf8, DataType::Int64, time, DataType::Int64, DataType::Utf8, DataType::Utf8];
-    let attributes = ATTRIBUTES.into_iter().zip(types).map(|(name, kind)| field(name, kind));
-    let values = columns.kinds().map(|(name, kind)| field(name, kind.data_type()));
+    let attributes =
+        BUILT_IN_COLUMNS.into_iter().zip(types).map(|(name, kind)| nullable_field(name, kind));
+    let values = columns.types().map(|(name, kind)| nullable_field(name, kind.data_type()));
     Arc::new(Schema::new(attributes.chain(values).collect::<Vec<_>>()))
 }
 
-fn beyond(key: &str) -> Error {
+fn overflow_error(key: &str) -> Error {
     let detail = format!("a number of the record with key '{key}' is beyond 64 bits with a sign");
     Error::new(Code::Corrupt, detail)
 }
 
 /// The arrays are built from the schema, so they always fit.
-fn internal(error: ArrowError) -> Error {
+fn internal_error(error: ArrowError) -> Error {
     Error::new(Code::Internal, format!("the columns do not fit together: {error}"))
 }

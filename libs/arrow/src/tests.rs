@@ -128,7 +128,7 @@ fn a_schema_declares_columns_that_the_first_records_lack() {
         "hidden": { "type": "string" },
     } });
     let selected = ["late", "at", "sum", "lines", "any"].map(str::to_owned);
-    let columns = Columns::default().declared(&schema, &selected);
+    let columns = Columns::default().with_schema(&schema, &selected);
     let batches = stream(records([doc! { "sum": 1 }]), columns).unwrap();
     let schema = batches.schema();
     let kind = |name| schema.field_with_name(name).unwrap().data_type().clone();
@@ -139,14 +139,14 @@ fn a_schema_declares_columns_that_the_first_records_lack() {
 }
 
 /// More documents than the first batch of a stream has, and then `last`.
-fn many(last: Document) -> Records {
+fn overflow_first_batch(last: Document) -> Records {
     records(std::iter::repeat_n(doc! { "n": 1 }, 70_000).chain([last]))
 }
 
 #[test]
 fn a_stream_has_several_batches_and_refuses_what_does_not_fit() {
     let rows = |last| {
-        let batches = stream(many(last), Columns::default()).unwrap();
+        let batches = stream(overflow_first_batch(last), Columns::default()).unwrap();
         batches.map(|batch| batch.map(|batch| batch.num_rows())).collect::<Result<Vec<_>>>()
     };
     assert_eq!(rows(doc! { "n": 2, "other": null }).unwrap(), [65_536, 4_465]);
@@ -155,7 +155,8 @@ fn a_stream_has_several_batches_and_refuses_what_does_not_fit() {
     let new_field = rows(doc! { "late": "x" }).unwrap_err();
     assert!(new_field.detail().contains(r#"use schema={"late": "string"}"#), "{new_field}");
     // A table has the types of all records.
-    let batches = table(many(doc! { "n": 0.5, "late": "x" }), Columns::default()).unwrap();
+    let batches =
+        table(overflow_first_batch(doc! { "n": 0.5, "late": "x" }), Columns::default()).unwrap();
     assert_eq!(batches.schema().field(6).data_type(), &DataType::Float64);
     assert_eq!(batches.map(|batch| batch.unwrap().num_rows()).sum::<usize>(), 70_001);
 }

@@ -9,63 +9,65 @@ use blockdb::api::witness::{Exchange, store};
 use blockdb::hosting::limits::NOTE_BYTES_MAX;
 use blockdb::proof::{Note, NoteSignature};
 use blockdb::{Code, Collection, Cosigned, Error, Result, WitnessReply};
-use blockdb_storage::https::{Sender, Uri};
+use blockdb_storage::https::{PostClient, Uri};
 use blockdb_storage::runtime::{block_on, blocking};
 use futures_util::future::join_all;
 
-pub use address::{Address, addresses, parse_policy};
+pub use address::{WitnessAddress, parse_addresses, parse_policy};
 
 /// Time limit for each response of a witness.
-pub const ANSWER: Duration = Duration::from_secs(10);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// [`ask_once`] for other languages. `witnesses` and `policy` have the form of the settings in `[witness]`. Fails with
+/// [`request_cosignatures`] for other languages. `witnesses` and `policy` have the form of the settings in `[witness]`. Fails with
 /// `unavailable` if fewer witnesses have signed than the policy demands, and with `integrity_violation` if one has
 /// signed another history of the log.
 pub fn ask_now(collection: &Collection, witnesses: &[String], policy: &str) -> Result<Cosigned> {
-    let witnesses = addresses(witnesses)?;
+    let witnesses = parse_addresses(witnesses)?;
     if witnesses.is_empty() {
         return Err(Error::invalid(
             "no witness given: write its URL, a space and its verifier key",
         ));
     }
-    let needed = parse_policy(policy, witnesses.len())?;
-    let cosigned = ask_once(collection, &witnesses, needed, ANSWER)?;
-    cosigned.check(needed)?;
+    let quorum = parse_policy(policy, witnesses.len())?;
+    let cosigned = request_cosignatures(collection, &witnesses, quorum, RESPONSE_TIMEOUT)?;
+    cosigned.check(quorum)?;
     Ok(cosigned)
 }
 
 /// Signs the log of a collection, asks `witnesses` concurrently to cosign the checkpoint, and stores their signatures.
 /// `quorum` of them must sign.
-pub fn ask_once(
+pub fn request_cosignatures(
     collection: &Collection,
-    witnesses: &[Address],
-    needed: usize,
+    witnesses: &[WitnessAddress],
+    quorum: usize,
     timeout: Duration,
 ) -> Result<Cosigned> {
-    block_on(|| async move { ask(collection, witnesses, needed, Sender::new(timeout)?).await })
+    block_on(|| async move {
+        cosign_all(collection, witnesses, quorum, PostClient::new(timeout)?).await
+    })
 }
 
-async fn ask(
+async fn cosign_all(
     collection: &Collection,
-    witnesses: &[Address],
-    needed: usize,
-    sender: Sender,
+    witnesses: &[WitnessAddress],
+    quorum: usize,
+    sender: PostClient,
 ) -> Result<Cosigned> {
-    let signing = collection.clone();
-    let text = blocking(move || signing.checkpoint()).await?;
+    let task_collection = collection.clone();
+    let text = blocking(move || task_collection.checkpoint()).await?;
     let text = &*text;
     let sender = &sender;
-    let answers = witnesses.iter().map(|witness| async move {
+    let responses = witnesses.iter().map(|witness| async move {
         let exchange = Exchange::begin(collection, text, &witness.key, 0)?;
-        cosignature(sender, witness, exchange).await
+        request_cosignature(sender, witness, exchange).await
     });
-    let answers = join_all(answers).await;
+    let responses = join_all(responses).await;
     let mut note = Note::parse(text)?;
     let mut cosigned =
         Cosigned { note: String::new(), witnesses: Vec::new(), failures: Vec::new() };
-    for (witness, answer) in witnesses.iter().zip(answers) {
+    for (witness, response) in witnesses.iter().zip(responses) {
         let name = witness.key.name().to_owned();
-        match answer.and_then(|line| note.put(line)) {
+        match response.and_then(|line| note.put(line)) {
             Ok(()) => cosigned.witnesses.push(name),
             Err(error) => cosigned.failures.push((name, error)),
         }
@@ -75,22 +77,22 @@ async fn ask(
         let collection = collection.clone();
         let text = cosigned.note.clone();
         let keys: Vec<_> = witnesses.iter().map(|witness| witness.key.clone()).collect();
-        blocking(move || store(&collection, &text, &keys, needed)).await?;
+        blocking(move || store(&collection, &text, &keys, quorum)).await?;
     }
     Ok(cosigned)
 }
 
 /// Asks one witness. The steps that read the database run on threads for blocking work.
-pub async fn cosignature(
-    sender: &Sender,
-    address: &Address,
+pub async fn request_cosignature(
+    sender: &PostClient,
+    address: &WitnessAddress,
     mut exchange: Exchange,
 ) -> Result<NoteSignature> {
     loop {
-        let (body, mut asked) = blocking(move || Ok((exchange.request()?, exchange))).await?;
+        let (body, mut pending) = blocking(move || Ok((exchange.request()?, exchange))).await?;
         let reply = post(sender, &address.url, body).await?;
-        let (taken, next) = blocking(move || Ok((asked.take(&reply)?, asked))).await?;
-        match taken {
+        let (outcome, next) = blocking(move || Ok((pending.take(&reply)?, pending))).await?;
+        match outcome {
             Some(signature) => return Ok(signature),
             None => exchange = next,
         }
@@ -98,9 +100,9 @@ pub async fn cosignature(
 }
 
 /// Sends a request to a witness. Fails with `unavailable` if there is no response in time.
-async fn post(sender: &Sender, url: &Uri, body: String) -> Result<WitnessReply> {
-    let answer = sender.exchange(url, "text/plain; charset=utf-8", body.into(), NOTE_BYTES_MAX);
-    let failed = |why: String| Error::new(Code::Unavailable, format!("{url}: {why}"));
-    let (status, body) = answer.await.map_err(failed)?;
+async fn post(sender: &PostClient, url: &Uri, body: String) -> Result<WitnessReply> {
+    let response = sender.post(url, "text/plain; charset=utf-8", body.into(), NOTE_BYTES_MAX);
+    let to_error = |why: String| Error::new(Code::Unavailable, format!("{url}: {why}"));
+    let (status, body) = response.await.map_err(to_error)?;
     Ok(WitnessReply { status, body: String::from_utf8_lossy(&body).into_owned() })
 }

@@ -20,19 +20,19 @@
 //! # Ok::<(), blockdb::Error>(())
 //! ```
 
-mod audits;
-mod checked;
-mod exporting;
-mod folder;
-mod memory;
+mod auditor_folder;
+mod auditor_settings;
+mod checked_files;
+mod commitment_audits;
+mod deadline;
+mod export;
+mod full_verify;
 mod options;
-mod pace;
-mod roots;
+mod root_history;
 mod round;
-mod settings;
 mod state;
+mod state_store;
 mod verdict;
-mod verifying;
 mod webhook;
 
 use std::fmt;
@@ -41,37 +41,37 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
-use blockdb::hosting::system::read_found;
+use blockdb::hosting::system::read_if_exists;
 use blockdb::proof::{Assessment, Standing, VerifierKeys};
 use blockdb::{Code, Error, Result, Trust};
 use serde_json::json;
 
-use self::audits::Audits;
-pub use self::exporting::Exported;
-pub use self::folder::AuditorFolder;
-use self::memory::Memory;
+pub use self::auditor_folder::AuditorFolder;
+pub use self::auditor_settings::DatabaseAddress;
+use self::auditor_settings::{AuditorSettings, HistoryIncidents};
+use self::commitment_audits::AuditSigner;
+use self::deadline::ProgressDeadline;
+pub use self::export::AuditorExport;
+use self::full_verify::FullVerification;
 pub use self::options::MonitorOptions;
-use self::pace::Pace;
-use self::round::{Found, Task};
-pub use self::settings::Address;
-use self::settings::{Events, Settings};
-use self::state::{Alarm, Kind, Round};
-use self::verifying::Whole;
+use self::round::{RoundEvent, RoundTask};
+use self::state::{Alarm, AlarmKind, RoundResults};
+use self::state_store::MonitorStateStore;
 use self::webhook::Webhook;
 
 /// The file in the monitor's folder in which its database client stores the newest verified checkpoints.
-const CHECKPOINTS: &str = "checkpoints";
+const CHECKPOINTS_FILE: &str = "checkpoints";
 /// Limit of the rounds that have timed out, and whose threads still wait for the server. Above it, no new round
 /// begins.
-const ABANDONED_MAX: usize = 20;
+const ABANDONED_ROUNDS_MAX: usize = 20;
 /// How often the request to stop is checked.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Time limit for each response of the webhook.
-const WEBHOOK_ANSWER: Duration = Duration::from_secs(10);
+const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The importance of a line in the log of a monitor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Level {
+pub enum MonitorLogLevel {
     /// Progress.
     Info,
     /// Something has failed, and is tried again in the next round.
@@ -80,19 +80,19 @@ pub enum Level {
     Alarm,
 }
 
-impl fmt::Display for Level {
+impl fmt::Display for MonitorLogLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Level::Info => "info",
-            Level::Warning => "warning",
-            Level::Alarm => "alarm",
+            MonitorLogLevel::Info => "info",
+            MonitorLogLevel::Warning => "warning",
+            MonitorLogLevel::Alarm => "alarm",
         })
     }
 }
 
 /// The command for which rounds run.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+enum RoundPurpose {
     Monitor,
     Verify,
     /// The user does not see the verdict of such a round, and so cannot accept what it reports.
@@ -100,7 +100,7 @@ enum Purpose {
 }
 
 /// Receives the lines of the log.
-type Log = Box<dyn Fn(Level, &str) + Send>;
+type LogSink = Box<dyn Fn(MonitorLogLevel, &str) + Send>;
 
 /// A monitor of one server. It holds the lock of its folder until it is dropped. Its methods block, so an asynchronous program
 /// gives it a thread.
@@ -108,22 +108,22 @@ pub struct Monitor {
     options: MonitorOptions,
     webhook: Option<Webhook>,
     /// The persistent state, and the lock of the folder.
-    memory: Memory,
+    state_store: MonitorStateStore,
     /// `None` unless the folder is that of an auditor.
-    settings: Option<Settings>,
-    purpose: Purpose,
+    settings: Option<AuditorSettings>,
+    purpose: RoundPurpose,
     /// The time of the newest signature of a witness that this round has seen.
     witnessed_us: Option<i64>,
-    audits: Audits,
-    log: Log,
+    audit_signer: AuditSigner,
+    log: LogSink,
     /// The threads of rounds that have timed out. They can still be blocked on the server.
-    abandoned: Vec<thread::JoinHandle<()>>,
+    abandoned_rounds: Vec<thread::JoinHandle<()>>,
     /// Whether the webhook has not accepted a message in this round.
     has_webhook_failed: bool,
     /// The findings of the running round, without the alarms and failures of the persistent state.
-    found: Assessment,
+    findings: Assessment,
     /// The verdict of the last finished round, also without these alarms and failures.
-    concluded: Assessment,
+    last_verdict: Assessment,
 }
 
 impl Monitor {
@@ -134,60 +134,60 @@ impl Monitor {
     /// damaged.
     pub fn open(
         mut options: MonitorOptions,
-        log: impl Fn(Level, &str) + Send + 'static,
+        log: impl Fn(MonitorLogLevel, &str) + Send + 'static,
     ) -> Result<Monitor> {
-        if options.is_of_server()
+        if options.is_remote()
             || !options.folder.is_dir()
-            || Settings::read(&options.folder)?.is_none()
+            || AuditorSettings::read(&options.folder)?.is_none()
         {
             options.check_url()?;
         }
-        let webhook = options.webhook.as_deref().map(|url| Webhook::new(url, WEBHOOK_ANSWER));
+        let webhook = options.webhook.as_deref().map(|url| Webhook::new(url, WEBHOOK_TIMEOUT));
         let webhook = webhook.transpose()?;
         options.accept_successors()?;
-        let mut memory = Memory::open(&options.folder, options.clock.clone())?;
-        let settings = Settings::read(&options.folder)?;
+        let mut state_store = MonitorStateStore::open(&options.folder, options.clock.clone())?;
+        let settings = AuditorSettings::read(&options.folder)?;
         if let Some(settings) = &settings {
             options.keys =
-                VerifierKeys::parse(&format!("{}{}", options.keys, settings.trusted()?))?;
+                VerifierKeys::parse(&format!("{}{}", options.keys, settings.trusted_keys()?))?;
             options.ignore.extend(settings.accepted.dropped.iter().cloned());
         }
         options.keys.require_witnesses(options.witnesses_min)?;
         // Otherwise the failures of a collection's next log would be ignored too.
-        options.ignored_logs().for_each(|origin| drop(memory.state.logs.remove(origin)));
+        options.ignored_logs().for_each(|origin| drop(state_store.state.logs.remove(origin)));
 
         // Wrong files are errors of the user, and are reported before the first round.
         let keys = options.keys.to_string();
-        let checkpoints = options.folder.join(CHECKPOINTS);
+        let checkpoints = options.folder.join(CHECKPOINTS_FILE);
         options.connect = options.connect.impatient().verifier_key(&keys).state(&checkpoints);
         options.open = options.open.verifier_key(&keys).state(&checkpoints);
         options.connect.security()?;
-        Trust::from_config(&memory.host.vfs, Some(&keys), Some(&checkpoints))?;
+        Trust::from_config(&state_store.host.vfs, Some(&keys), Some(&checkpoints))?;
         let log = Box::new(log);
-        let abandoned = Vec::new();
-        let audits = Audits::open(&memory.host, &options)?;
+        let abandoned_rounds = Vec::new();
+        let audit_signer = AuditSigner::open(&state_store.host, &options)?;
         Ok(Monitor {
             options,
             webhook,
             settings,
             witnessed_us: None,
-            purpose: Purpose::Monitor,
-            memory,
-            audits,
+            purpose: RoundPurpose::Monitor,
+            state_store,
+            audit_signer,
             log,
-            abandoned,
+            abandoned_rounds,
             has_webhook_failed: false,
-            found: Assessment::default(),
-            concluded: Assessment::default(),
+            findings: Assessment::default(),
+            last_verdict: Assessment::default(),
         })
     }
 
     /// Closes the alarms about contradictions and broken rules, which the user has examined. Returns their number.
     pub fn acknowledge(&mut self) -> Result<usize> {
-        let closed = self.memory.state.acknowledge();
-        self.memory.store()?;
+        let closed = self.state_store.state.acknowledge();
+        self.state_store.save()?;
         self.log(
-            Level::Info,
+            MonitorLogLevel::Info,
             &format!("{closed} alarms about contradictions and broken rules are closed"),
         );
         Ok(closed)
@@ -197,19 +197,27 @@ impl Monitor {
     ///
     /// An error means that the monitor cannot store its state. [`Monitor::assessment`] returns what the round has found.
     pub fn run_once(&mut self, stop: &AtomicBool) -> Result<()> {
-        self.only_round(None, stop)
+        self.run_single_round(None, stop)
     }
 
-    fn only_round(&mut self, whole: Option<&mut Whole<'_>>, stop: &AtomicBool) -> Result<()> {
-        self.concluded = Assessment::default();
-        self.concluded.require("history", Standing::Open, "the round was stopped before its end");
-        self.round(true, whole, stop)
+    fn run_single_round(
+        &mut self,
+        full_scan: Option<&mut FullVerification<'_>>,
+        stop: &AtomicBool,
+    ) -> Result<()> {
+        self.last_verdict = Assessment::default();
+        self.last_verdict.require(
+            "history",
+            Standing::Open,
+            "the round was stopped before its end",
+        );
+        self.run_round(true, full_scan, stop)
     }
 
     /// Runs rounds with a pause of `interval`, until another thread sets `stop`. Errors are those of [`Monitor::run_once`].
     pub fn run(&mut self, interval: Duration, stop: &AtomicBool) -> Result<()> {
         loop {
-            self.round(false, None, stop)?;
+            self.run_round(false, None, stop)?;
             if !wait(interval, stop) {
                 return Ok(());
             }
@@ -218,43 +226,57 @@ impl Monitor {
 
     /// Runs one round, and stores, logs and sends its result. Unless `is_single`, a round without new leaves is not
     /// logged.
-    fn round(
+    fn run_round(
         &mut self,
-        is_only: bool,
-        whole: Option<&mut Whole<'_>>,
+        is_single: bool,
+        full_scan: Option<&mut FullVerification<'_>>,
         stop: &AtomicBool,
     ) -> Result<()> {
-        let mut round = Round::default();
+        let mut round = RoundResults::default();
         let mut leaves = 0;
         self.has_webhook_failed = false;
-        self.found = Assessment::default();
+        self.findings = Assessment::default();
         self.witnessed_us = None;
-        self.settings.iter_mut().for_each(|it| it.reported = Events::default());
-        let is_first =
-            self.memory.state.logs.is_empty() || !self.options.folder.join(CHECKPOINTS).exists();
-        let Some(answered) = self.verify(&mut round, &mut leaves, whole, stop)? else {
+        self.settings.iter_mut().for_each(|it| it.reported = HistoryIncidents::default());
+        let is_first = self.state_store.state.logs.is_empty()
+            || !self.options.folder.join(CHECKPOINTS_FILE).exists();
+        let Some(server_result) = self.drive_round(&mut round, &mut leaves, full_scan, stop)?
+        else {
             return Ok(());
         };
-        if let Err(error) = &answered {
-            self.log(Level::Warning, &format!("{}: {}", self.options.url, error.detail()));
+        if let Err(error) = &server_result {
+            self.log(
+                MonitorLogLevel::Warning,
+                &format!("{}: {}", self.options.url, error.detail()),
+            );
         }
-        let logs = round.logs();
-        let now_us = self.memory.now_us();
-        let patience_us = micros(self.options.patience);
-        let state = &mut self.memory.state;
-        let raised = state.conclude(round, answered, &self.options.ignore, patience_us, now_us);
-        self.announce(&raised)?;
-        self.conclude_verdict(logs, is_first)?;
-        if is_only || leaves > 0 {
-            self.log(Level::Info, &format!("{logs} logs are verified, with {leaves} new entries"));
+        let logs = round.verified_count();
+        let now_us = self.state_store.now_us();
+        let absence_timeout_us = micros(self.options.patience);
+        let state = &mut self.state_store.state;
+        let new_alarms = state.finish_round(
+            round,
+            server_result,
+            &self.options.ignore,
+            absence_timeout_us,
+            now_us,
+        );
+        self.publish_alarms(&new_alarms)?;
+        self.finish_verdict(logs, is_first)?;
+        if is_single || leaves > 0 {
+            self.log(
+                MonitorLogLevel::Info,
+                &format!("{logs} logs are verified, with {leaves} new entries"),
+            );
         }
         Ok(())
     }
 
     /// Stores the state, logs the new alarms, and sends those that are due.
-    fn announce(&mut self, raised: &[Alarm]) -> Result<()> {
-        let state = &mut self.memory.state;
-        if let Some(settings) = self.settings.as_mut().filter(|_| self.purpose == Purpose::Monitor)
+    fn publish_alarms(&mut self, new_alarms: &[Alarm]) -> Result<()> {
+        let state = &mut self.state_store.state;
+        if let Some(settings) =
+            self.settings.as_mut().filter(|_| self.purpose == RoundPurpose::Monitor)
         {
             settings.has_webhook = self.webhook.is_some();
         }
@@ -262,66 +284,73 @@ impl Monitor {
         if self.webhook.is_none() && !self.settings.as_ref().is_some_and(|it| it.has_webhook) {
             state.alarms.iter_mut().for_each(|alarm| alarm.is_due = false);
         }
-        state.forget_settled();
+        state.prune_resolved_alarms();
         // Stored before it is sent, so that a crash loses no alarm.
-        self.memory.store()?;
-        for Alarm { subject, detail, since, .. } in raised {
-            self.log(Level::Alarm, &format!("{subject}, since {since}: {detail}"));
+        self.state_store.save()?;
+        for Alarm { subject, detail, since, .. } in new_alarms {
+            self.log(MonitorLogLevel::Alarm, &format!("{subject}, since {since}: {detail}"));
         }
-        self.deliver()
+        self.deliver_alarms()
     }
 
     /// Starts the thread of a round, and handles its events until it ends or times out. Returns `None` if `stop` is
     /// set. The inner error is a failure of the server, and the outer one a failure of the monitor.
-    fn verify(
+    fn drive_round(
         &mut self,
-        round: &mut Round,
+        round: &mut RoundResults,
         leaves: &mut u64,
-        mut whole: Option<&mut Whole<'_>>,
+        mut full_scan: Option<&mut FullVerification<'_>>,
         stop: &AtomicBool,
     ) -> Result<Option<Result<()>>> {
-        self.abandoned.retain(|thread| !thread.is_finished());
-        if self.abandoned.len() > ABANDONED_MAX {
+        self.abandoned_rounds.retain(|thread| !thread.is_finished());
+        if self.abandoned_rounds.len() > ABANDONED_ROUNDS_MAX {
             let detail = "the server keeps too many requests open without a response";
             return Ok(Some(Err(Error::new(Code::Unavailable, detail))));
         }
         // Let the copy apply the erasures and drops whose delay is over.
-        let delay_us = self.options.erasure_delay.map_or(self.memory.state.delay_us, micros);
-        let now_us = self.memory.now_us();
-        self.memory.state.delay_us = delay_us;
-        let watches = self.memory.state.watches.values_mut();
-        let released: usize = watches.map(|watch| watch.release(delay_us, now_us)).sum();
+        let erasure_delay_us =
+            self.options.erasure_delay.map_or(self.state_store.state.delay_us, micros);
+        let now_us = self.state_store.now_us();
+        self.state_store.state.delay_us = erasure_delay_us;
+        let watches = self.state_store.state.watches.values_mut();
+        let released: usize =
+            watches.map(|watch| watch.release_due_removals(erasure_delay_us, now_us)).sum();
         if released > 0 && self.options.copy.is_some() {
             self.log(
-                Level::Info,
+                MonitorLogLevel::Info,
                 &format!("the copy now follows {released} erasures or drops that have waited"),
             );
         }
         // Start the round with a copy of the state. Only this thread changes the state itself.
-        let stored = read_found(&*self.memory.host.vfs, &self.options.folder.join(CHECKPOINTS), 1)?;
-        let sizes = self.memory.state.logs.iter().map(|(origin, log)| (origin.clone(), log.size));
-        let task = Task {
+        let stored = read_if_exists(
+            &*self.state_store.host.vfs,
+            &self.options.folder.join(CHECKPOINTS_FILE),
+            1,
+        )?;
+        let sizes =
+            self.state_store.state.logs.iter().map(|(origin, log)| (origin.clone(), log.size));
+        let task = RoundTask {
             options: self.options.clone(),
-            is_of_auditor: self.settings.is_some(),
-            whole: whole.as_ref().map(|it| it.options.clone()),
-            sizes: sizes.collect(),
+            has_auditor_folder: self.settings.is_some(),
+            full_scan: full_scan.as_ref().map(|it| it.options.clone()),
+            verified_sizes: sizes.collect(),
             has_checkpoints: stored.is_some(),
 
-            watches: self.memory.state.watches.clone(),
-            delay_us,
-            listed_us: self.memory.state.listed_us,
-            begun_us: now_us,
+            watches: self.state_store.state.watches.clone(),
+            erasure_delay_us,
+            listed_us: self.state_store.state.listed_us,
+            started_us: now_us,
         };
-        let (send, found) = channel();
-        let thread = thread::spawn(move || task.run(&send));
-        let clock = self.memory.host.clock.clone();
-        let mut pace = Pace::new(clock.monotonic_us());
+        let (sender, receiver) = channel();
+        let thread = thread::spawn(move || task.run(&sender));
+        let clock = self.state_store.host.clock.clone();
+        let mut deadline = ProgressDeadline::new(clock.monotonic_us());
         // Apply the events of the round. Progress extends its deadline.
         loop {
             if stop.load(Ordering::Relaxed) {
                 return Ok(None);
             }
-            let message = found.recv_timeout(LOOK);
+            let message = receiver.recv_timeout(POLL_INTERVAL);
             let now_us = clock.monotonic_us();
             match message {
                 Err(RecvTimeoutError::Timeout) => {}
@@ -329,98 +358,98 @@ impl Monitor {
                     let detail = "the responses of the server have caused a panic";
                     return Ok(Some(Err(Error::new(Code::Internal, detail))));
                 }
-                Ok(Found::Progress { bytes }) => pace.note_leaves(bytes, now_us),
-                Ok(Found::Verified { collection, origin, size, is_newest }) => {
-                    pace.note_log(now_us);
-                    let state = &mut self.memory.state;
-                    let before = state.logs.get(&origin).map_or(0, |log| log.size);
-                    state.note_verified(&origin, &collection, size);
-                    *leaves += size.saturating_sub(before);
+                Ok(RoundEvent::Progress { bytes }) => deadline.extend_for_leaves(bytes, now_us),
+                Ok(RoundEvent::Verified { collection, origin, size, is_newest }) => {
+                    deadline.extend_for_log(now_us);
+                    let state = &mut self.state_store.state;
+                    let old_size = state.logs.get(&origin).map_or(0, |log| log.size);
+                    state.record_verified(&origin, &collection, size);
+                    *leaves += size.saturating_sub(old_size);
                     match is_newest {
-                        true => round.note_verified(origin, collection),
-                        false => self.memory.store()?,
+                        true => round.record_verified(origin, collection),
+                        false => self.state_store.save()?,
                     }
                 }
-                Ok(Found::Failed { collection, error }) => {
-                    self.log(Level::Warning, &format!("{collection}: {}", error.detail()));
-                    let wall_us = self.memory.now_us();
+                Ok(RoundEvent::Failed { collection, error }) => {
+                    self.log(MonitorLogLevel::Warning, &format!("{collection}: {}", error.detail()));
+                    let wall_us = self.state_store.now_us();
                     let ignored = &self.options.ignore;
-                    let state = &mut self.memory.state;
-                    let raised = state.note_contradiction(&collection, &error, ignored, wall_us);
-                    if let Some(alarm) = raised {
-                        self.announce(&[alarm])?;
+                    let state = &mut self.state_store.state;
+                    let new_alarms = state.raise_contradiction(&collection, &error, ignored, wall_us);
+                    if let Some(alarm) = new_alarms {
+                        self.publish_alarms(&[alarm])?;
                     }
-                    round.note_failure(&self.memory.state, &collection, error);
+                    round.record_failure(&self.state_store.state, &collection, error);
                 }
-                Ok(Found::NewerKey { line }) => self.note_newer_key(&line),
-                Ok(Found::Ignored { collection }) => {
+                Ok(RoundEvent::NewerKey { line }) => self.warn_newer_key(&line),
+                Ok(RoundEvent::Ignored { collection }) => {
                     let text = format!(
                         "the collection {collection:?} exists, and is not verified because of --ignore"
                     );
-                    self.note_open("ignored", text, false);
+                    self.report_unproven("ignored", text, false);
                 }
-                Ok(Found::Replacing { origin }) => {
+                Ok(RoundEvent::LogReplaced { origin }) => {
                     if let Some(settings) = &mut self.settings {
                         settings.reported.replacing.insert(origin);
                     }
                 }
-                Ok(Found::Missing { origin }) => {
+                Ok(RoundEvent::LogMissing { origin }) => {
                     if let Some(settings) = &mut self.settings {
                         settings.reported.dropped.insert(origin);
                     }
                 }
-                Ok(Found::Witnessed { time_us }) => {
+                Ok(RoundEvent::Witnessed { time_us }) => {
                     self.witnessed_us = self.witnessed_us.max(Some(time_us));
                 }
-                Ok(Found::Limited(why)) => self.found.mention(
+                Ok(RoundEvent::ListingUnverified(why)) => self.findings.mention(
                     "history",
                     Standing::Open,
                     format!("{why}, so the server can hide collections"),
                 ),
-                Ok(Found::Listed { watches, time_us }) => {
-                    self.memory.state.watches.extend(watches);
-                    self.memory.state.listed_us = time_us;
+                Ok(RoundEvent::CollectionsListed { watches, time_us }) => {
+                    self.state_store.state.watches.extend(watches);
+                    self.state_store.state.listed_us = time_us;
                 }
-                Ok(Found::Judged(judged)) => self.note_judged(judged)?,
-                Ok(Found::Kept { copy, state }) => self.log(
-                    Level::Warning,
+                Ok(RoundEvent::RemovalsChecked(judgement)) => self.handle_removals(judgement)?,
+                Ok(RoundEvent::CopyRetainsRemoved { copy, state }) => self.log(
+                    MonitorLogLevel::Warning,
                     &format!(
                         "the copy keeps removed documents; `blockdb --db NEW restore {} --at {state}` brings them back",
                         copy.display()
                     ),
                 ),
-                Ok(Found::KeptAuditLog) => self.note_kept_audit_log(),
-                Ok(Found::Auditing) => pace = Pace::new(now_us),
-                Ok(Found::Audited { collection, findings }) => self.note_audit(&collection, &findings)?,
-                Ok(Found::Unaudited { collection }) => self.note_unaudited(collection),
-                Ok(Found::Signed) => pace.note_log(now_us),
-                Ok(Found::Copied(report)) if report.blocks > 0 => {
+                Ok(RoundEvent::CopyRetainsAuditLog) => self.warn_retained_audit_log(),
+                Ok(RoundEvent::AuditProgress) => deadline = ProgressDeadline::new(now_us),
+                Ok(RoundEvent::Audited { collection, findings }) => self.handle_audit_findings(&collection, &findings)?,
+                Ok(RoundEvent::Unaudited { collection }) => self.warn_unaudited(collection),
+                Ok(RoundEvent::CheckpointReceived) => deadline.extend_for_log(now_us),
+                Ok(RoundEvent::Copied(report)) if report.blocks > 0 => {
                     let blocks = report.blocks;
                     let records = report.records;
                     self.log(
-                        Level::Info,
+                        MonitorLogLevel::Info,
                         &format!("{blocks} blocks were copied; the copy has {records} records"),
                     );
                 }
-                Ok(Found::Copied(_)) => {}
-                Ok(Found::Read { done, total }) => whole.iter().for_each(|it| (it.progress)(done, total)),
-                Ok(Found::Reported(report)) => {
-                    if let Some(whole) = &mut whole {
-                        whole.report = Ok(*report);
+                Ok(RoundEvent::Copied(_)) => {}
+                Ok(RoundEvent::ScanProgress { done, total }) => full_scan.iter().for_each(|it| (it.progress)(done, total)),
+                Ok(RoundEvent::ScanReport(report)) => {
+                    if let Some(full_scan) = &mut full_scan {
+                        full_scan.report = Ok(*report);
                     }
                 }
-                Ok(Found::Ended(mut answered)) => {
-                    if let Some(whole) = whole
-                        && let Err(error) = answered
+                Ok(RoundEvent::Ended(mut server_result)) => {
+                    if let Some(full_scan) = full_scan
+                        && let Err(error) = server_result
                     {
-                        answered = Err(whole.note_failure(error)?);
+                        server_result = Err(full_scan.record_failure(error)?);
                     }
-                    return Ok(Some(answered));
+                    return Ok(Some(server_result));
                 }
             }
-            // The user of `verify` sees its progress, and can interrupt it.
-            if whole.is_none() && pace.is_over(now_us) {
-                self.abandoned.push(thread);
+            // The user of `drive_round` sees its progress, and can interrupt it.
+            if full_scan.is_none() && deadline.is_expired(now_us) {
+                self.abandoned_rounds.push(thread);
                 let detail = "the server does not respond, or sends its responses too slowly";
                 return Ok(Some(Err(Error::new(Code::Unavailable, detail))));
             }
@@ -428,26 +457,30 @@ impl Monitor {
     }
 
     /// Sends the alarms that the webhook has not received. The first failure ends this until the next round.
-    fn deliver(&mut self) -> Result<()> {
+    fn deliver_alarms(&mut self) -> Result<()> {
         let Some(webhook) = self.webhook.as_ref().filter(|_| !self.has_webhook_failed) else {
             return Ok(());
         };
-        while let Some(place) = self.memory.state.alarms.iter().position(|alarm| alarm.is_due) {
-            let alarm = &mut self.memory.state.alarms[place];
-            if let Err(error) = webhook.post(message(&self.options.url, alarm)) {
+        while let Some(index) = self.state_store.state.alarms.iter().position(|alarm| alarm.is_due)
+        {
+            let alarm = &mut self.state_store.state.alarms[index];
+            if let Err(error) = webhook.post(alarm_json(&self.options.url, alarm)) {
                 self.has_webhook_failed = true;
-                self.log(Level::Warning, &format!("{}; it gets the alarms later", error.detail()));
+                self.log(
+                    MonitorLogLevel::Warning,
+                    &format!("{}; it gets the alarms later", error.detail()),
+                );
                 break;
             }
             alarm.is_due = false;
             // A crash repeats at most one message.
-            self.memory.store()?;
+            self.state_store.save()?;
         }
-        self.memory.state.forget_settled();
-        self.memory.store()
+        self.state_store.state.prune_resolved_alarms();
+        self.state_store.save()
     }
 
-    fn log(&self, level: Level, text: &str) {
+    fn log(&self, level: MonitorLogLevel, text: &str) {
         (self.log)(level, text);
     }
 }
@@ -459,27 +492,27 @@ fn micros(time: Duration) -> i64 {
 /// Waits for the next round. Returns false if `stop` is set.
 #[allow(clippy::disallowed_methods, reason = "this delay is never replayed")]
 fn wait(time: Duration, stop: &AtomicBool) -> bool {
-    let mut left = time;
-    while !left.is_zero() && !stop.load(Ordering::Relaxed) {
-        let pause = left.min(LOOK);
+    let mut remaining = time;
+    while !remaining.is_zero() && !stop.load(Ordering::Relaxed) {
+        let pause = remaining.min(POLL_INTERVAL);
         thread::sleep(pause);
-        left -= pause;
+        remaining -= pause;
     }
     !stop.load(Ordering::Relaxed)
 }
 
 /// The JSON message about an alarm. Chat services show the field `text`.
-fn message(server: &str, alarm: &Alarm) -> String {
+fn alarm_json(server: &str, alarm: &Alarm) -> String {
     let Alarm { id, kind, subject, detail, since, raised_at, .. } = alarm;
-    let word = match kind {
-        Kind::Contradiction => "CONTRADICTION",
-        Kind::Retention => "BROKEN RULE",
-        Kind::Absence => "MISSING",
-        Kind::Unchecked => "NOT CHECKED",
-        Kind::Erasure => "REMOVAL",
+    let label = match kind {
+        AlarmKind::Contradiction => "CONTRADICTION",
+        AlarmKind::Retention => "BROKEN RULE",
+        AlarmKind::Absence => "MISSING",
+        AlarmKind::Unchecked => "NOT CHECKED",
+        AlarmKind::Erasure => "REMOVAL",
     };
     json!({
-        "text": format!("BlockDB monitor, {word}: {subject} at {server}, since {since}: {detail}"),
+        "text": format!("BlockDB monitor, {label}: {subject} at {server}, since {since}: {detail}"),
         "id": id,
         "kind": kind,
         "server": server,

@@ -23,8 +23,8 @@ use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 use x509_tsp::{Accuracy, MessageImprint, TimeStampReq, TspVersion};
 
-use algorithms::{Original, supported};
-use message::Message;
+use algorithms::{PatchedTbs, supported_algorithms};
+use message::SignedMessage;
 pub use receipt::{Stamped, check};
 
 const ID_SHA1: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.14.3.2.26");
@@ -50,7 +50,7 @@ const CRITICAL_POLICIES: &[u8] = &[0x06, 0x03, 0x55, 0x1d, 0x20, 0x01, 0x01, 0xf
 /// The length of an RSA key of 2,048 bits without its encoding.
 const RSA_KEY_BYTES_MIN: usize = 256;
 
-const NOT_VALID_THEN: &str = "the certificate of its signer was not valid at that time";
+const VALIDITY_MESSAGE: &str = "the certificate of its signer was not valid at that time";
 
 /// The certificates of an authority, which the user trusts.
 #[derive(Clone, Debug)]
@@ -60,7 +60,7 @@ pub struct Authority {
 
 /// A request for a time stamp.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct TimestampRequest {
     text: Vec<u8>,
     nonce: Int,
 }
@@ -85,7 +85,7 @@ struct SigningCertificate {
 
 /// `TSTInfo`, the signed content of a token. The type of `x509_tsp` refuses times with fractions of a second.
 #[derive(Clone, Debug, Sequence)]
-struct Info {
+struct TstInfo {
     version: TspVersion,
     policy: ObjectIdentifier,
     message_imprint: MessageImprint,
@@ -104,21 +104,21 @@ struct Info {
 }
 
 /// A token that was verified.
-struct Opened {
+struct VerifiedToken {
     /// The text existed before this time.
     time: Timestamp,
     /// The subject of the signer's certificate, in the form of RFC 4514.
     signer: String,
-    info: Info,
+    info: TstInfo,
 }
 
-impl Request {
+impl TimestampRequest {
     /// A request for `text`, whose hash is sent. `random` becomes the nonce.
     pub fn new(text: &str, mut random: [u8; 8]) -> Result<Self> {
         // A positive number without leading zeros.
         random[0] = (random[0] & 0x7f) | 0x40;
-        let nonce = Int::new(&random).map_err(internal)?;
-        Ok(Request { text: text.as_bytes().to_vec(), nonce })
+        let nonce = Int::new(&random).map_err(encoding_error)?;
+        Ok(TimestampRequest { text: text.as_bytes().to_vec(), nonce })
     }
 
     /// The body of the request, of the type `application/timestamp-query`.
@@ -131,20 +131,20 @@ impl Request {
                     oid: ID_SHA256,
                     parameters: Some(Any::null()),
                 },
-                hashed_message: OctetString::new(hash.as_ref()).map_err(internal)?,
+                hashed_message: OctetString::new(hash.as_ref()).map_err(encoding_error)?,
             },
             req_policy: None,
             nonce: Some(self.nonce.clone()),
             cert_req: true,
             extensions: None,
         };
-        request.to_der().map_err(internal)
+        request.to_der().map_err(encoding_error)
     }
 
     /// Verifies the response of the authority, and returns its token.
-    pub fn read(&self, answer: &[u8], authority: &Authority) -> Result<Vec<u8>> {
-        let token = message::token_of(answer)?;
-        let Opened { info, .. } = authority.open(&token, &self.text)?;
+    pub fn verify_response(&self, response: &[u8], authority: &Authority) -> Result<Vec<u8>> {
+        let token = message::token_from_response(response)?;
+        let VerifiedToken { info, .. } = authority.verify_token(&token, &self.text)?;
         match info.nonce.as_ref() == Some(&self.nonce) {
             true => Ok(token),
             false => Err(invalid("it is the response to another request")),
@@ -191,30 +191,35 @@ impl Authority {
     ///
     /// Returns `integrity_violation` with the cause if the token is invalid.
     pub fn verify(&self, token: &[u8], text: &str) -> Result<Timestamp> {
-        self.open(token, text.as_bytes()).map(|opened| opened.time)
+        self.verify_token(token, text.as_bytes()).map(|verified| verified.time)
     }
 
-    fn open(&self, token: &[u8], text: &[u8]) -> Result<Opened> {
-        let message = Message::parse(token)?;
-        let signed = message.content.econtent.as_ref();
-        let signed = signed.filter(|_| message.content.econtent_type == ID_TST_INFO);
-        let signed = signed.ok_or_else(|| invalid("the message has no time"))?.value();
-        let info = Info::from_der(signed).map_err(malformed)?;
+    fn verify_token(&self, token: &[u8], text: &[u8]) -> Result<VerifiedToken> {
+        let message = SignedMessage::parse(token)?;
+        let content = message.content.econtent.as_ref();
+        let content = content.filter(|_| message.content.econtent_type == ID_TST_INFO);
+        let content = content.ok_or_else(|| invalid("the message has no time"))?.value();
+        let info = TstInfo::from_der(content).map_err(malformed)?;
 
         let imprint = &info.message_imprint;
-        let hash = digest_of(&imprint.hash_algorithm.oid)?;
+        let hash = digest_algorithm(&imprint.hash_algorithm.oid)?;
         if imprint.hashed_message.as_bytes() != digest::digest(hash, text).as_ref() {
             return Err(invalid("it belongs to another checkpoint"));
         }
         let mut certificates: Vec<_> =
             message.certificates.iter().cloned().map(CertificateDer::from).collect();
         certificates.extend(self.certificates.iter().cloned());
-        let certificate = check_signature(&message, signed, &certificates)?;
+        let certificate = check_signature(&message, content, &certificates)?;
 
-        let time = time_of(&info.time).ok_or_else(|| invalid("its time is malformed"))?;
+        let time =
+            parse_generalized_time(&info.time).ok_or_else(|| invalid("its time is malformed"))?;
         self.check_certificate(certificate, &certificates, time)?;
         let signer = Certificate::from_der(certificate).map_err(malformed)?.tbs_certificate.subject;
-        Ok(Opened { time: latest(time, &info), signer: signer.to_string(), info })
+        Ok(VerifiedToken {
+            time: latest_possible_time(time, &info),
+            signer: signer.to_string(),
+            info,
+        })
     }
 
     /// Checks that the signer's certificate is for time stamps, that it was valid then, and that it is trusted or that a
@@ -222,7 +227,7 @@ impl Authority {
     fn check_certificate(
         &self,
         certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         time: Duration,
     ) -> Result<()> {
         let parsed = Certificate::from_der(certificate).map_err(malformed)?;
@@ -239,24 +244,27 @@ impl Authority {
             let begin = validity.not_before.to_unix_duration();
             return match (begin..=validity.not_after.to_unix_duration()).contains(&time) {
                 true => Ok(()),
-                false => Err(invalid(NOT_VALID_THEN)),
+                false => Err(invalid(VALIDITY_MESSAGE)),
             };
         }
         let anchors = self.certificates.iter().map(anchor_from_trusted_cert);
-        let anchors = anchors.collect::<Result<Vec<_>, _>>().map_err(|error| refused(&error))?;
-        let mut originals = Vec::new();
-        let certificate = with_any_policy(certificate, &mut originals)?;
-        let others = others.iter().map(|other| with_any_policy(other, &mut originals));
-        let others = others.collect::<Result<Vec<_>>>()?;
-        let algorithms = supported(&originals);
+        let anchors =
+            anchors.collect::<Result<Vec<_>, _>>().map_err(|error| certificate_error(&error))?;
+        let mut patches = Vec::new();
+        let certificate = with_any_policy(certificate, &mut patches)?;
+        let intermediates = intermediates.iter().map(|other| with_any_policy(other, &mut patches));
+        let intermediates = intermediates.collect::<Result<Vec<_>>>()?;
+        let algorithms = supported_algorithms(&patches);
         let algorithms: Vec<_> =
             algorithms.iter().map(|it| it as &dyn SignatureVerificationAlgorithm).collect();
-        let signer = EndEntityCert::try_from(&certificate).map_err(|error| refused(&error))?;
+        let signer =
+            EndEntityCert::try_from(&certificate).map_err(|error| certificate_error(&error))?;
         let time = UnixTime::since_unix_epoch(time);
         // The certificates between the signer and the authority need not name a purpose.
         let usage = KeyUsage::required_if_present(TIME_STAMPING);
-        let path = signer.verify_for_usage(&algorithms, &anchors, &others, time, usage, None, None);
-        path.map(drop).map_err(|error| refused(&error))
+        let path =
+            signer.verify_for_usage(&algorithms, &anchors, &intermediates, time, usage, None, None);
+        path.map(drop).map_err(|error| certificate_error(&error))
     }
 }
 
@@ -267,81 +275,82 @@ impl Authority {
 /// restricts nothing (RFC 5280 section 6.1). Critical constraints on policies are still refused.
 fn with_any_policy(
     der: &CertificateDer<'_>,
-    originals: &mut Vec<Original>,
+    patches: &mut Vec<PatchedTbs>,
 ) -> Result<CertificateDer<'static>> {
-    let mut changed = der.to_vec();
+    let mut patched = der.to_vec();
     let windows = der.windows(CRITICAL_POLICIES.len()).enumerate();
-    let places: Vec<usize> =
+    let offsets: Vec<usize> =
         windows.filter(|(_, it)| *it == CRITICAL_POLICIES).map(|(at, _)| at).collect();
     let has_extension = || {
         let parsed = Certificate::from_der(der).ok().and_then(|it| it.tbs_certificate.extensions);
         parsed.is_some_and(|all| all.iter().any(|it| it.extn_id == ID_POLICIES && it.critical))
     };
     // If these bytes appear once, they are that extension and not a part of a key or a name.
-    if let [at] = places[..]
+    if let [at] = offsets[..]
         && has_extension()
     {
-        changed[at + CRITICAL_POLICIES.len() - 1] = 0;
-        let signed = |der: &[u8]| -> Result<Vec<u8>> {
+        patched[at + CRITICAL_POLICIES.len() - 1] = 0;
+        let tbs_bytes = |der: &[u8]| -> Result<Vec<u8>> {
             let first = message::sequence(der)?.first().copied().unwrap_or(AnyRef::NULL);
             first.to_der().map_err(malformed)
         };
-        originals.push(Original { patched: signed(&changed)?, signed: signed(der)? });
+        patches.push(PatchedTbs { patched: tbs_bytes(&patched)?, signed: tbs_bytes(der)? });
     }
-    Ok(changed.into())
+    Ok(patched.into())
 }
 
 /// The time since 1970. RFC 3161 section 2.4.2 allows any number of digits after the seconds.
-fn time_of(time: &Any) -> Option<Duration> {
+fn parse_generalized_time(time: &Any) -> Option<Duration> {
     let text = std::str::from_utf8(time.value()).ok()?.strip_suffix('Z')?;
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, "0"));
     if fraction.is_empty() || !fraction.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;
     }
-    let whole = Any::new(time.tag(), format!("{seconds}Z").into_bytes()).ok()?;
-    let whole: GeneralizedTime = whole.decode_as().ok()?;
+    let whole_seconds = Any::new(time.tag(), format!("{seconds}Z").into_bytes()).ok()?;
+    let whole_seconds: GeneralizedTime = whole_seconds.decode_as().ok()?;
     let nanos: u64 = format!("{fraction:0<9}").get(..9)?.parse().ok()?;
-    Some(whole.to_unix_duration() + Duration::from_nanos(nanos))
+    Some(whole_seconds.to_unix_duration() + Duration::from_nanos(nanos))
 }
 
 /// The latest time that the token allows: its time and the stated inaccuracy.
-fn latest(time: Duration, info: &Info) -> Timestamp {
-    let inexact = info.accuracy.as_ref().map_or(Duration::ZERO, |accuracy| {
+fn latest_possible_time(time: Duration, info: &TstInfo) -> Timestamp {
+    let inaccuracy = info.accuracy.as_ref().map_or(Duration::ZERO, |accuracy| {
         let part = |part: Option<i16>| u64::from(part.unwrap_or(0).unsigned_abs());
         let parts = Duration::from_millis(part(accuracy.millis))
             + Duration::from_micros(part(accuracy.micros));
         parts.saturating_add(Duration::from_secs(accuracy.seconds.unwrap_or(0)))
     });
-    let latest = time.saturating_add(inexact).as_nanos().div_ceil(1000);
+    let latest = time.saturating_add(inaccuracy).as_nanos().div_ceil(1000);
     Timestamp::from_micros(i64::try_from(latest).unwrap_or(i64::MAX))
 }
 
 /// Verifies the signature of `content`. Returns the certificate of the signer.
 fn check_signature<'c>(
-    message: &Message<'_>,
-    signed: &[u8],
+    message: &SignedMessage<'_>,
+    content: &[u8],
     certificates: &'c [CertificateDer<'static>],
 ) -> Result<&'c CertificateDer<'static>> {
-    let hash = digest_of(&message.digest.oid)?;
+    let hash = digest_algorithm(&message.digest.oid)?;
     let digest = OctetString::from_der(&message.attribute(ID_MESSAGE_DIGEST)?);
     let content_type = ObjectIdentifier::from_der(&message.attribute(ID_CONTENT_TYPE)?);
-    let is_its = digest.is_ok_and(|it| it.as_bytes() == digest::digest(hash, signed).as_ref());
-    if !is_its || content_type != Ok(ID_TST_INFO) {
+    let digest_matches =
+        digest.is_ok_and(|it| it.as_bytes() == digest::digest(hash, content).as_ref());
+    if !digest_matches || content_type != Ok(ID_TST_INFO) {
         return Err(invalid("its signature is for another message"));
     }
-    let certificate = signer_of(message, certificates)?;
+    let certificate = signer_certificate(message, certificates)?;
     let key = Certificate::from_der(certificate)
         .map_err(malformed)?
         .tbs_certificate
         .subject_public_key_info;
-    let kind = content_of(&key.algorithm)?;
+    let key_algorithm = algorithm_id_bytes(&key.algorithm)?;
     let bytes = key.subject_public_key.raw_bytes();
     if [ID_RSA, ID_RSA_PSS].contains(&key.algorithm.oid) && bytes.len() < RSA_KEY_BYTES_MIN {
         return Err(unsupported("an RSA key of less than 2,048 bits"));
     }
 
     // A token can name only the kind of its key as the algorithm. So the key and the hash decide.
-    let (pss, others) = match message.digest.oid {
+    let (pss, non_pss) = match message.digest.oid {
         ID_SHA256 => (alg_id::RSA_PSS_SHA256, vec![alg_id::RSA_PKCS1_SHA256, alg_id::ECDSA_SHA256]),
         ID_SHA384 => (alg_id::RSA_PSS_SHA384, vec![alg_id::RSA_PKCS1_SHA384, alg_id::ECDSA_SHA384]),
         _ => (
@@ -350,12 +359,12 @@ fn check_signature<'c>(
         ),
     };
     let is_pss = message.algorithm.oid == ID_RSA_PSS || key.algorithm.oid == ID_RSA_PSS;
-    let signatures = if is_pss { vec![pss] } else { others };
-    let all = supported(&[]);
-    let fits = all.iter().find(|it| {
-        *it.public_key_alg_id() == kind[..] && signatures.contains(&it.signature_alg_id())
+    let signatures = if is_pss { vec![pss] } else { non_pss };
+    let all = supported_algorithms(&[]);
+    let matching = all.iter().find(|it| {
+        *it.public_key_alg_id() == key_algorithm[..] && signatures.contains(&it.signature_alg_id())
     });
-    let Some(algorithm) = fits else {
+    let Some(algorithm) = matching else {
         let curve = key
             .algorithm
             .parameters
@@ -365,24 +374,25 @@ fn check_signature<'c>(
         let hash = message.digest.oid;
         return Err(unsupported(&format!("a key of the type {key} with the hash {hash}")));
     };
-    let holds = |form: &Vec<u8>| algorithm.verify_signature(bytes, form, message.signature).is_ok();
-    if message.signed_forms()?.iter().any(holds) {
+    let verifies =
+        |form: &Vec<u8>| algorithm.verify_signature(bytes, form, message.signature).is_ok();
+    if message.attribute_encodings()?.iter().any(verifies) {
         return Ok(certificate);
     }
-    if message.algorithm.oid == ID_RSA_PSS && content_of(&message.algorithm)? != *pss {
+    if message.algorithm.oid == ID_RSA_PSS && algorithm_id_bytes(&message.algorithm)? != *pss {
         return Err(unsupported("RSA-PSS with a salt or a mask that does not match its hash"));
     }
     Err(invalid("its signature is wrong"))
 }
 
 /// An algorithm identifier in DER without the tag and length of its sequence, as webpki compares it.
-fn content_of(algorithm: &AlgorithmIdentifierOwned) -> Result<Vec<u8>> {
+fn algorithm_id_bytes(algorithm: &AlgorithmIdentifierOwned) -> Result<Vec<u8>> {
     Ok(Any::encode_from(algorithm).map_err(malformed)?.value().to_vec())
 }
 
 /// The certificate whose hash the signer has signed.
-fn signer_of<'c>(
-    message: &Message<'_>,
+fn signer_certificate<'c>(
+    message: &SignedMessage<'_>,
     certificates: &'c [CertificateDer<'static>],
 ) -> Result<&'c CertificateDer<'static>> {
     let (attribute, default) = match message.attribute(ID_SIGNING_CERTIFICATE_V2) {
@@ -394,16 +404,16 @@ fn signer_of<'c>(
     let algorithm = id.algorithm.as_ref().map_or(default, |algorithm| algorithm.oid);
     let hash = match algorithm {
         ID_SHA1 => &SHA1_FOR_LEGACY_USE_ONLY,
-        other => digest_of(&other)?,
+        other => digest_algorithm(&other)?,
     };
-    let is_it = |certificate: &&CertificateDer<'_>| {
+    let is_signer = |certificate: &&CertificateDer<'_>| {
         digest::digest(hash, certificate.as_ref()).as_ref() == id.hash.as_bytes()
     };
-    let found = certificates.iter().find(is_it);
+    let found = certificates.iter().find(is_signer);
     found.ok_or_else(|| invalid("the certificate of its signer is missing"))
 }
 
-fn digest_of(oid: &ObjectIdentifier) -> Result<&'static digest::Algorithm> {
+fn digest_algorithm(oid: &ObjectIdentifier) -> Result<&'static digest::Algorithm> {
     match *oid {
         ID_SHA256 => Ok(&SHA256),
         ID_SHA384 => Ok(&SHA384),
@@ -427,17 +437,17 @@ fn malformed(error: der::Error) -> Error {
 }
 
 /// The certificate of the signer is not accepted.
-fn refused(error: &webpki::Error) -> Error {
+fn certificate_error(error: &webpki::Error) -> Error {
     match error {
         webpki::Error::CertExpired { .. } | webpki::Error::CertNotValidYet { .. } => {
-            invalid(NOT_VALID_THEN)
+            invalid(VALIDITY_MESSAGE)
         }
         webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => {
             invalid("another authority has signed it")
         }
         // A trusted certificate has the name of the issuer, but another kind of key.
         webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(found)
-            if supported(&[])
+            if supported_algorithms(&[])
                 .iter()
                 .any(|it| *it.public_key_alg_id() == found.public_key_algorithm_id[..]) =>
         {
@@ -454,7 +464,7 @@ fn refused(error: &webpki::Error) -> Error {
     }
 }
 
-fn internal(error: der::Error) -> Error {
+fn encoding_error(error: der::Error) -> Error {
     Error::new(Code::Internal, format!("a request for a time stamp cannot be encoded: {error}"))
 }
 
@@ -468,7 +478,7 @@ mod tests {
     fn a_time_can_have_fractions_of_a_second() {
         let read = |text: &str| {
             let time = Any::new(Tag::GeneralizedTime, text.as_bytes()).unwrap();
-            time_of(&time).map(|time| time.as_nanos())
+            parse_generalized_time(&time).map(|time| time.as_nanos())
         };
         for (text, nanos) in [
             ("19700101000001Z", 1_000_000_000),

@@ -23,12 +23,12 @@ pub struct Inclusion {
     /// The root of the tree.
     pub root: String,
     /// The steps, from the leaf upwards.
-    pub path: Vec<Step>,
+    pub path: Vec<PathStep>,
 }
 
 /// A sibling of a node on the path.
 #[derive(Debug, Serialize)]
-pub struct Step {
+pub struct PathStep {
     /// `left` or `right`.
     pub side: &'static str,
     /// The hash of the sibling.
@@ -45,13 +45,13 @@ pub struct Step {
 ///
 /// Errors: `not_found` if the leaf is not in a closed block, `integrity_violation` if the path does not lead to the
 /// signed root.
-pub fn of(database: &Database, name: &str, seq: u64) -> Result<Inclusion> {
+pub fn build_path(database: &Database, name: &str, seq: u64) -> Result<Inclusion> {
     // The note comes first, so that the tiles contain its tree.
-    let signed = database.prover().last_checkpoint(name)?.map(|note| note.signed);
+    let signed = database.prover().last_checkpoint(name)?.map(|note| note.tree_head);
     let signed = signed.filter(|signed| signed.size > seq);
     let view = database.collection(name)?;
-    let (tiles, closed) = view.tree();
-    let size = signed.map_or(closed, |signed| signed.size);
+    let (tiles, sealed_size) = view.tree();
+    let size = signed.map_or(sealed_size, |signed| signed.size);
     if seq >= size {
         let detail = match seq < view.end_seq {
             true => format!("position {seq} is not in a closed block yet; try again in a moment"),
@@ -62,11 +62,13 @@ pub fn of(database: &Database, name: &str, seq: u64) -> Result<Inclusion> {
     let leaf_hash = tiles.node(0, seq)?;
     let mut node = leaf_hash;
     let mut path = Vec::new();
-    for (hash, (first, end)) in inclusion_path(&tiles, seq, size)?.iter().zip(siblings(seq, size)) {
+    for (hash, (first, end)) in
+        inclusion_path(&tiles, seq, size)?.iter().zip(sibling_ranges(seq, size))
+    {
         let is_left = end <= seq;
         node = if is_left { hash_node(hash, &node) } else { hash_node(&node, hash) };
         let side = if is_left { "left" } else { "right" };
-        path.push(Step { side, hash: hex(hash), first, end, parent: hex(&node) });
+        path.push(PathStep { side, hash: hex(hash), first, end, parent: hex(&node) });
     }
     if signed.is_some_and(|signed| signed.root != node) {
         let detail = format!(
@@ -80,7 +82,7 @@ pub fn of(database: &Database, name: &str, seq: u64) -> Result<Inclusion> {
 }
 
 /// The leaves below each sibling, lowest sibling first. A tree splits at the largest power of two below its size.
-fn siblings(seq: u64, size: u64) -> impl Iterator<Item = (u64, u64)> {
+fn sibling_ranges(seq: u64, size: u64) -> impl Iterator<Item = (u64, u64)> {
     let mut first = 0;
     let mut end = size;
     let mut ranges = Vec::new();
@@ -104,7 +106,7 @@ mod tests {
     #[test]
     fn the_siblings_are_those_of_the_example_in_the_specification() {
         // RFC 9162, section 2.1.5: [b, h, l], [c, g, l], [f, j, k] and [i, k].
-        let ranges = |seq| siblings(seq, 7).collect::<Vec<_>>();
+        let ranges = |seq| sibling_ranges(seq, 7).collect::<Vec<_>>();
         assert_eq!(ranges(0), [(1, 2), (2, 4), (4, 7)]);
         assert_eq!(ranges(3), [(2, 3), (0, 2), (4, 7)]);
         assert_eq!(ranges(4), [(5, 6), (6, 7), (0, 4)]);

@@ -1,7 +1,7 @@
 //! The files of the console. They are built from `console/` and committed, so that `cargo build` needs no Node.
 
 /// The path of the console. The paths of its files begin with it.
-pub const HOME: &str = "/console";
+pub const BASE_PATH: &str = "/console";
 
 /// The media type of pages.
 pub const HTML: &str = "text/html; charset=utf-8";
@@ -13,26 +13,26 @@ pub const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self
 
 /// One file of the console.
 #[derive(Clone, Copy, Debug)]
-pub struct Page {
+pub struct StaticFile {
     /// The path at which a server offers it.
     pub path: &'static str,
     /// Its media type.
-    pub media: &'static str,
+    pub media_type: &'static str,
     /// Its content.
     pub text: &'static str,
 }
 
 /// All files.
-pub const PAGES: [Page; 3] = [
-    Page { path: HOME, media: HTML, text: include_str!("../pages/index.html") },
-    Page {
+pub const PAGES: [StaticFile; 3] = [
+    StaticFile { path: BASE_PATH, media_type: HTML, text: include_str!("../pages/index.html") },
+    StaticFile {
         path: "/console/console.js",
-        media: "text/javascript; charset=utf-8",
+        media_type: "text/javascript; charset=utf-8",
         text: include_str!("../pages/console.js"),
     },
-    Page {
+    StaticFile {
         path: "/console/console.css",
-        media: "text/css; charset=utf-8",
+        media_type: "text/css; charset=utf-8",
         text: include_str!("../pages/console.css"),
     },
 ];

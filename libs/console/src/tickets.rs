@@ -21,7 +21,11 @@ pub struct Tickets {
 impl Tickets {
     /// Draws the token and the first ticket.
     pub fn new(random: Arc<dyn Random>) -> Tickets {
-        Tickets { token: draw(&*random), ticket: Mutex::new(draw(&*random)), random }
+        Tickets {
+            token: random_secret(&*random),
+            ticket: Mutex::new(random_secret(&*random)),
+            random,
+        }
     }
 
     /// The ticket that is valid now.
@@ -30,29 +34,29 @@ impl Tickets {
     }
 
     /// Returns the token if `candidate` is the valid ticket, and replaces this ticket by a new one.
-    pub fn exchange(&self, given: &str) -> Option<&str> {
+    pub fn exchange(&self, candidate: &str) -> Option<&str> {
         let mut ticket = self.ticket.lock().unwrap_or_else(PoisonError::into_inner);
-        is_same(given, &ticket).then(|| {
-            *ticket = draw(&*self.random);
+        matches_secret(candidate, &ticket).then(|| {
+            *ticket = random_secret(&*self.random);
             self.token.as_str()
         })
     }
 
     /// Whether `candidate` is the token.
-    pub fn accepts(&self, given: &str) -> bool {
-        is_same(given, &self.token)
+    pub fn accepts(&self, candidate: &str) -> bool {
+        matches_secret(candidate, &self.token)
     }
 }
 
-fn draw(random: &dyn Random) -> String {
+fn random_secret(random: &dyn Random) -> String {
     let mut bytes = [0; 32];
     random.fill_unique(&mut bytes);
     hex(&bytes)
 }
 
 /// Compares hashes, so that the duration does not show how many characters of a guess are right.
-fn is_same(given: &str, secret: &str) -> bool {
-    hash_leaf(given.as_bytes()) == hash_leaf(secret.as_bytes())
+fn matches_secret(candidate: &str, secret: &str) -> bool {
+    hash_leaf(candidate.as_bytes()) == hash_leaf(secret.as_bytes())
 }
 
 #[cfg(test)]

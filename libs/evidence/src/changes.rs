@@ -9,7 +9,7 @@ use crate::CheckedEvidence;
 use crate::reader::completeness::Completeness;
 
 /// Turns the filter of a `period` into one of PostgreSQL's commits, if the collection follows a table.
-pub fn in_commit_times(collection: &Collection, period: Document) -> Result<Document> {
+pub fn to_source_time_filter(collection: &Collection, period: Document) -> Result<Document> {
     match period.try_to_object()?.remove("$time") {
         Some(range) if collection.describe()?.settings.is_followed() => {
             Document::from_value(&Object::from_iter([(TIME, range)]))
@@ -20,7 +20,7 @@ pub fn in_commit_times(collection: &Collection, period: Document) -> Result<Docu
 
 /// The record with the earlier values of its changed columns in `_change.before`, and with all those that a migration has changed in
 /// `_change.migrated`.
-pub fn with_before(record: Record, previous: Option<&Document>) -> Result<Record> {
+pub fn with_previous_values(record: Record, previous: Option<&Document>) -> Result<Record> {
     let Some(previous) = previous.map(Document::try_to_object).transpose()? else {
         return Ok(record);
     };
@@ -39,7 +39,7 @@ pub fn with_before(record: Record, previous: Option<&Document>) -> Result<Record
 
 impl CheckedEvidence {
     /// For a period of a followed table, the documents that its records replace, by the positions of these records. Erased ones are missing.
-    pub fn replaced(&self) -> Result<Option<BTreeMap<u64, Document>>> {
+    pub fn previous_documents(&self) -> Result<Option<BTreeMap<u64, Document>>> {
         let Completeness::Period(verdict) = &self.findings.completeness else { return Ok(None) };
         if !verdict.period.is_of_source() {
             return Ok(None);

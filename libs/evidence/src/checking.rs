@@ -6,7 +6,7 @@ use blockdb::proof::{Assessment, CheckOptions, Reader, VerifierKeys};
 use blockdb::{AnswerOptions, Checked, Code, Error, Result};
 
 use crate::pages;
-use crate::reader::assessing::{self, FOREIGN_PAGE, assess_page};
+use crate::reader::assessing::{self, UNKNOWN_PAGE_MESSAGE, assess_page};
 use crate::reader::file::{EvidenceFile, Remarks};
 use crate::reader::proofs::Findings;
 
@@ -20,7 +20,7 @@ pub struct CheckedEvidence {
     /// Its answer, as `check_answer` takes it.
     pub answer: Option<Vec<u8>>,
     /// The signed checkpoints of its proofs.
-    pub notes: Vec<String>,
+    pub signed_checkpoints: Vec<String>,
     /// The maker's description, which is not proven.
     pub remarks: Remarks,
     /// Whether the HTML around the data is a page that BlockDB writes. If not, a browser may show other records.
@@ -32,7 +32,11 @@ pub struct CheckedEvidence {
 impl CheckedEvidence {
     /// Returns `unverified` unless [`CheckedEvidence::is_page_known`].
     pub fn require_known_page(&self) -> Result<()> {
-        if self.is_page_known { Ok(()) } else { Err(Error::new(Code::Unverified, FOREIGN_PAGE)) }
+        if self.is_page_known {
+            Ok(())
+        } else {
+            Err(Error::new(Code::Unverified, UNKNOWN_PAGE_MESSAGE))
+        }
     }
 }
 
@@ -59,9 +63,9 @@ pub fn assess(
     html: &[u8],
     reader: &Reader<'_>,
     options: CheckOptions<'_>,
-    asked: Option<AnswerOptions<'_>>,
+    required_query: Option<AnswerOptions<'_>>,
 ) -> Result<CheckedEvidence> {
-    let mut checked = assess_data(html, reader, options, asked)?;
+    let mut checked = assess_data(html, reader, options, required_query)?;
     assess_page(&mut checked.assessment, checked.is_page_known);
     Ok(checked)
 }
@@ -70,19 +74,20 @@ fn assess_data(
     html: &[u8],
     reader: &Reader<'_>,
     options: CheckOptions<'_>,
-    asked: Option<AnswerOptions<'_>>,
+    required_query: Option<AnswerOptions<'_>>,
 ) -> Result<CheckedEvidence> {
     let file = EvidenceFile::read(html)?;
-    let (findings, assessment) = assessing::assess(&file, reader, options, asked)?;
+    let (findings, assessment) = assessing::assess(&file, reader, options, required_query)?;
     let Findings { records, anchor, fingerprints, completeness } = findings;
-    let notes = assessing::notes(&file, &completeness)?.into_iter().collect();
+    let signed_checkpoints =
+        assessing::signed_checkpoints(&file, &completeness)?.into_iter().collect();
     let records = records.into_iter().map(|record| Checked::of(record, assessment.clone()));
     let records = records.collect::<Result<_>>()?;
     Ok(CheckedEvidence {
         findings: Findings { records, anchor, fingerprints, completeness },
         is_page_known: pages::is_known(&file.page_hash),
         receipts: file.receipts,
-        notes,
+        signed_checkpoints,
         answer: file.answer,
         remarks: file.remarks,
         assessment,
@@ -91,19 +96,23 @@ fn assess_data(
 
 /// What a database must contain if an evidence file is of its history.
 #[derive(Clone, Debug)]
-pub struct Expectation {
+pub struct ExpectedHistory {
     /// The signed checkpoints of the file, one after the other.
-    pub notes: String,
+    pub signed_checkpoints: String,
     /// Its answer, for a database that audits it.
     pub answer: Option<Vec<u8>>,
 }
 
 /// Checks the data of an evidence file with `keys`, and returns what `verify` compares with the log.
-pub fn expectation(html: &[u8], keys: &VerifierKeys) -> Result<Expectation> {
+pub fn expected_history(html: &[u8], keys: &VerifierKeys) -> Result<ExpectedHistory> {
     let file = EvidenceFile::read(html)?;
     let keys = keys.without_requirements();
     let (findings, _) =
         assessing::assess(&file, &Reader::new(&keys), CheckOptions::default(), None)?;
-    let notes = assessing::notes(&file, &findings.completeness)?.into_iter().collect();
-    Ok(Expectation { notes, answer: file.answer.filter(|bytes| !is_period(bytes)) })
+    let signed_checkpoints =
+        assessing::signed_checkpoints(&file, &findings.completeness)?.into_iter().collect();
+    Ok(ExpectedHistory {
+        signed_checkpoints,
+        answer: file.answer.filter(|bytes| !is_period(bytes)),
+    })
 }

@@ -14,11 +14,11 @@ use blockdb::{
     Timestamp, check_with,
 };
 
-use crate::answering::{Answered, Unanswered, ask};
-use crate::connecting::connect;
+use crate::completeness_request::{CompletenessProof, UnprovenReason, request_completeness};
+use crate::consistency::add_consistency_proof;
 use crate::pages::evidence_page;
 use crate::reader::file::{RECORDS_MAX, Remarks};
-use crate::reader::proofs::examine;
+use crate::reader::proofs::check_proofs;
 
 /// Bytes of all receipts and the answer in one file. There is room for the largest document.
 pub const RECEIPTS_BYTES_MAX: usize = 20 << 20;
@@ -82,7 +82,7 @@ pub struct Evidence {
     /// The fingerprints of the keys that have signed them.
     pub fingerprints: Vec<String>,
     /// Why the file does not prove that no other record matches. `None` if it has an answer.
-    pub unanswered: Option<Unanswered>,
+    pub unproven_reason: Option<UnprovenReason>,
     /// Whether a database that is open for writing would prove completeness up to a later time.
     pub is_stale: bool,
     /// Whether the witnesses of the collection have not signed in time.
@@ -115,22 +115,29 @@ pub fn collect_for(
     now: Timestamp,
     recipient: Recipient<'_>,
 ) -> Result<Evidence> {
-    complete(db, name, selection, matches(&db.collection(name), selection)?, now, recipient)
+    build_evidence(
+        db,
+        name,
+        selection,
+        find_matches(&db.collection(name), selection)?,
+        now,
+        recipient,
+    )
 }
 
 /// The records that a query has found.
 pub(crate) struct Matches {
     records: Vec<Record>,
     /// Whether more records match than the selection's limit.
-    is_cut: bool,
+    is_truncated: bool,
 }
 
 /// Makes the file. The collection can have changed since the query that returned `matched`.
-pub(crate) fn complete(
+pub(crate) fn build_evidence(
     db: &Db,
     name: &str,
     selection: &Selection,
-    found: Matches,
+    matched: Matches,
     now: Timestamp,
     recipient: Recipient<'_>,
 ) -> Result<Evidence> {
@@ -138,75 +145,81 @@ pub(crate) fn complete(
     let key_lines = db.verifier_key()?;
     let keys = VerifierKeys::parse(&key_lines)?;
     // Request the completeness proof, and wait until the witnesses have cosigned its checkpoint.
-    let mut was_answered = false;
-    let made = recipient.witnessed(&collection, |last| {
-        let answered = match found.is_cut {
-            true => Err(Unanswered::by_limit()),
-            false => ask(db, name, selection, &keys, last)?,
+    let mut had_proof = false;
+    let witnessed = recipient.witnessed(&collection, |last| {
+        let completeness = match matched.is_truncated {
+            true => Err(UnprovenReason::over_limit()),
+            false => request_completeness(db, name, selection, &keys, last)?,
         };
-        let note = match (&answered, found.records.iter().max_by_key(|record| record.seq)) {
-            (Ok(answered), _) => answered.head.checkpoint.clone(),
+        let note = match (&completeness, matched.records.iter().max_by_key(|record| record.seq)) {
+            (Ok(completeness), _) => completeness.head.checkpoint.clone(),
             // A retry for a cosigned checkpoint must not drop the completeness proof of the first attempt.
-            (Err(why), _) if was_answered => {
-                return Err(Error::new(Code::PreconditionFailed, why.detail.as_str()));
+            (Err(reason), _) if had_proof => {
+                return Err(Error::new(Code::PreconditionFailed, reason.detail.as_str()));
             }
-            (Err(why), None) => return Err(no_match(why)),
+            (Err(reason), None) => return Err(no_match(reason)),
             (Err(_), Some(newest)) => {
                 TlogProof::parse(&prove(&collection, newest, None)?.proof)?.checkpoint
             }
         };
-        was_answered = answered.is_ok();
-        Ok((answered, note))
+        had_proof = completeness.is_ok();
+        Ok((completeness, note))
     })?;
-    let mut answered = made.proof;
-    let is_stale = answered.as_ref().is_ok_and(|it| it.is_stale(now.micros()));
-    let period = answered.as_ref().ok().and_then(|it| it.period.clone());
-    let records = match &mut answered {
-        Ok(answered) => in_order(&collection, selection, answered, found.records)?,
-        Err(_) => found.records,
+    let mut completeness = witnessed.proof;
+    let is_stale = completeness.as_ref().is_ok_and(|it| it.is_stale(now.micros()));
+    let period = completeness.as_ref().ok().and_then(|it| it.period.clone());
+    let records = match &mut completeness {
+        Ok(completeness) => sort_like_query(&collection, selection, completeness, matched.records)?,
+        Err(_) => matched.records,
     };
     // Request the receipts. The completeness proof is included if it fits next to them.
-    let held = answered.as_ref().ok().map(|answered| &answered.head.checkpoint[..]);
-    let (receipts, link) = prove_all(&collection, &records, held)?;
-    let witnesses = common_witnesses(&receipts, held)?;
-    let room = RECEIPTS_BYTES_MAX - receipts.iter().map(Vec::len).sum::<usize>();
-    let answer = answered.map(|answered| answered.encode(link)).and_then(|answer| {
-        if answer.len() <= room { Ok(answer) } else { Err(Unanswered::by_size()) }
-    });
+    let answer_checkpoint =
+        completeness.as_ref().ok().map(|completeness| &completeness.head.checkpoint[..]);
+    let (receipts, consistency_proof) = prove_all(&collection, &records, answer_checkpoint)?;
+    let witnesses = common_witnesses(&receipts, answer_checkpoint)?;
+    let free_bytes = RECEIPTS_BYTES_MAX - receipts.iter().map(Vec::len).sum::<usize>();
+    let answer = completeness.map(|completeness| completeness.encode(consistency_proof)).and_then(
+        |answer| {
+            if answer.len() <= free_bytes { Ok(answer) } else { Err(UnprovenReason::too_large()) }
+        },
+    );
 
-    if let (Some(_), Err(why)) = (&period, &answer) {
-        return Err(too_large(&why.detail));
+    if let (Some(_), Err(reason)) = (&period, &answer) {
+        return Err(too_large(&reason.detail));
     }
     // A file that its reader would refuse is never written.
     let check_one = |receipt: &[u8], options: CheckOptions<'_>| check_with(receipt, &keys, options);
     let included = answer.as_deref().ok();
-    let findings = examine(&receipts, included, &keys, CheckOptions::default(), check_one)?;
-    for (found, proven) in records.iter().zip(&findings.records) {
-        if found.seq != proven.record.seq || found.document != proven.record.document {
-            return Err(removed(found));
+    let findings = check_proofs(&receipts, included, &keys, CheckOptions::default(), check_one)?;
+    for (matched, proven) in records.iter().zip(&findings.records) {
+        if matched.seq != proven.record.seq || matched.document != proven.record.document {
+            return Err(removed_meanwhile(matched));
         }
     }
     let html = evidence_page(&selection.remarks(key_lines, now)?, included, &receipts);
     Ok(Evidence {
-        html: connect(html, &collection, recipient)?,
+        html: add_consistency_proof(html, &collection, recipient)?,
         period,
         records: records.len(),
         fingerprints: findings.fingerprints,
-        unanswered: answer.err(),
+        unproven_reason: answer.err(),
         is_stale,
-        lacks_witnesses: made.lacks_witnesses,
+        lacks_witnesses: witnessed.lacks_witnesses,
         witnesses,
     })
 }
 
 /// The witnesses that have signed the checkpoints of all receipts, and `answer_checkpoint`.
-fn common_witnesses(receipts: &[Vec<u8>], other: Option<&str>) -> Result<BTreeSet<String>> {
-    let mut notes = BTreeSet::from_iter(other.map(str::to_owned));
+fn common_witnesses(
+    receipts: &[Vec<u8>],
+    answer_checkpoint: Option<&str>,
+) -> Result<BTreeSet<String>> {
+    let mut notes = BTreeSet::from_iter(answer_checkpoint.map(str::to_owned));
     for receipt in receipts {
         notes.insert(TlogProof::parse(&Receipt::decode(receipt)?.proof)?.checkpoint);
     }
-    let each = notes.iter().map(|note| witnesses_of(note)).collect::<Result<Vec<_>>>()?;
-    Ok(each.into_iter().reduce(|common, names| &common & &names).unwrap_or_default())
+    let witness_sets = notes.iter().map(|note| witnesses_of(note)).collect::<Result<Vec<_>>>()?;
+    Ok(witness_sets.into_iter().reduce(|common, names| &common & &names).unwrap_or_default())
 }
 
 /// The names of the witnesses in a signed checkpoint. Lines named `blockdb/...` carry leaves, and are not signatures.
@@ -219,14 +232,14 @@ pub(crate) fn witnesses_of(note: &str) -> Result<BTreeSet<String>> {
 }
 
 /// Reads the records of a selection. It stops at the first record beyond a limit.
-pub(crate) fn matches(collection: &Collection, selection: &Selection) -> Result<Matches> {
+pub(crate) fn find_matches(collection: &Collection, selection: &Selection) -> Result<Matches> {
     let limit = selection.limit.map(|limit| limit.saturating_add(1));
     let mut records = Vec::new();
     let mut bytes = 0;
     for record in (Selection { limit, ..selection.clone() }).find(collection)?.iter()? {
         let record = record?;
         if selection.limit == Some(records.len() as u64) {
-            return Ok(Matches { records, is_cut: true });
+            return Ok(Matches { records, is_truncated: true });
         }
         if records.len() == RECORDS_MAX {
             let detail =
@@ -237,34 +250,37 @@ pub(crate) fn matches(collection: &Collection, selection: &Selection) -> Result<
         check_bytes(bytes)?;
         records.push(record);
     }
-    Ok(Matches { records, is_cut: false })
+    Ok(Matches { records, is_truncated: false })
 }
 
 /// Takes the records of an answer, and sorts them like the query result `matched`. Those that a query omits, such as
 /// soft deletes, come last.
-fn in_order(
+fn sort_like_query(
     collection: &Collection,
     selection: &Selection,
-    answered: &mut Answered,
-    found: Vec<Record>,
+    completeness: &mut CompletenessProof,
+    matched: Vec<Record>,
 ) -> Result<Vec<Record>> {
-    let places_in = |found: &[Record]| -> HashMap<u64, usize> {
-        found.iter().map(|record| record.seq).zip(0..).collect()
+    let ranks_in = |matched: &[Record]| -> HashMap<u64, usize> {
+        matched.iter().map(|record| record.seq).zip(0..).collect()
     };
-    let mut records = std::mem::take(&mut answered.records);
-    let mut places = places_in(&found);
-    if answered.period.is_some() && selection.sort.is_empty() {
+    let mut records = std::mem::take(&mut completeness.records);
+    let mut ranks = ranks_in(&matched);
+    if completeness.period.is_some() && selection.sort.is_empty() {
         records.sort_by_key(|record| record.seq);
         return Ok(records);
     }
-    if !selection.sort.is_empty() && records.iter().any(|it| !places.contains_key(&it.seq)) {
+    if !selection.sort.is_empty() && records.iter().any(|it| !ranks.contains_key(&it.seq)) {
         // Records were written after the query. It is repeated for the state that the answer shows.
-        let all_revisions = selection.all_revisions || answered.period.is_some();
-        let then =
-            Selection { as_of_seq: Some(answered.last_seq), all_revisions, ..selection.clone() };
-        places = places_in(&matches(collection, &then)?.records);
+        let all_revisions = selection.all_revisions || completeness.period.is_some();
+        let at_answer = Selection {
+            as_of_seq: Some(completeness.last_seq),
+            all_revisions,
+            ..selection.clone()
+        };
+        ranks = ranks_in(&find_matches(collection, &at_answer)?.records);
     }
-    records.sort_by_key(|record| places.get(&record.seq).copied().unwrap_or(usize::MAX));
+    records.sort_by_key(|record| ranks.get(&record.seq).copied().unwrap_or(usize::MAX));
     Ok(records)
 }
 
@@ -275,17 +291,19 @@ fn in_order(
 pub(crate) fn prove_all(
     collection: &Collection,
     records: &[Record],
-    other: Option<&str>,
+    answer_checkpoint: Option<&str>,
 ) -> Result<(Vec<Vec<u8>>, Option<ConsistencyProof>)> {
     let Some(last) = records.iter().max_by_key(|record| record.seq) else {
         return Ok((Vec::new(), None));
     };
-    let mut anchor_receipt = prove(collection, last, other)?;
+    let mut anchor_receipt = prove(collection, last, answer_checkpoint)?;
     let anchor = TlogProof::parse(&anchor_receipt.proof)?;
     let anchor_size = size_of_log(&anchor)?;
     // The path between two sizes is the same in both directions.
-    let link = anchor_receipt.since.take().filter(|proof| proof.held_size != anchor_size);
-    let link = link.map(|proof| ConsistencyProof { held_size: anchor_size, ..proof });
+    let consistency_proof =
+        anchor_receipt.since.take().filter(|proof| proof.held_size != anchor_size);
+    let consistency_proof =
+        consistency_proof.map(|proof| ConsistencyProof { held_size: anchor_size, ..proof });
     let mut receipts = Vec::with_capacity(records.len());
     let mut bytes = 0;
     for record in records {
@@ -301,20 +319,26 @@ pub(crate) fn prove_all(
         check_bytes(bytes)?;
         receipts.push(receipt);
     }
-    Ok((receipts, link))
+    Ok((receipts, consistency_proof))
 }
 
 /// The receipt of a record with its document. A file never withholds a document, because its answer would show it.
-fn prove(collection: &Collection, record: &Record, held: Option<&str>) -> Result<Receipt> {
+fn prove(
+    collection: &Collection,
+    record: &Record,
+    since_checkpoint: Option<&str>,
+) -> Result<Receipt> {
     let revision = Some(record.revision);
-    let since = held.map(str::to_owned);
+    let since = since_checkpoint.map(str::to_owned);
     let receipt = match collection
         .prove_with(&record.key, &ProveOptions { revision, since, ..Default::default() })
     {
-        Err(error) if error.code() == Code::NotFound => Err(removed(record).note(error.detail())),
+        Err(error) if error.code() == Code::NotFound => {
+            Err(removed_meanwhile(record).note(error.detail()))
+        }
         receipt => Receipt::decode(&receipt?),
     }?;
-    if receipt.opening.is_some() { Ok(receipt) } else { Err(removed(record)) }
+    if receipt.opening.is_some() { Ok(receipt) } else { Err(removed_meanwhile(record)) }
 }
 
 fn size_of_log(proof: &TlogProof) -> Result<u64> {
@@ -331,13 +355,14 @@ pub(crate) fn check_bytes(bytes: usize) -> Result<()> {
     Err(too_large(&detail))
 }
 
-fn no_match(why: &Unanswered) -> Error {
+fn no_match(reason: &UnprovenReason) -> Error {
     let detail = "no record matches; change the filter or the period";
-    let code = if why.code == Code::ReadOnly { Code::ReadOnly } else { Code::NotFound };
-    Error::new(code, detail).note(format!("the file cannot prove that none exists: {}", why.detail))
+    let code = if reason.code == Code::ReadOnly { Code::ReadOnly } else { Code::NotFound };
+    Error::new(code, detail)
+        .note(format!("the file cannot prove that none exists: {}", reason.detail))
 }
 
-fn removed(record: &Record) -> Error {
+fn removed_meanwhile(record: &Record) -> Error {
     let seq = record.seq;
     let detail = format!(
         "the record with seq {seq} was erased or replaced while the file was made; try again"

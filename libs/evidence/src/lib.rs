@@ -37,11 +37,11 @@
 //! # Ok::<(), blockdb::Error>(())
 //! ```
 
-mod answering;
 mod changes;
 mod checking;
 mod collecting;
-mod connecting;
+mod completeness_request;
+mod consistency;
 mod pages;
 mod period;
 mod reader;
@@ -52,10 +52,10 @@ mod tests;
 use blockdb::hosting::text;
 use blockdb::{error, proof};
 
-pub use answering::Unanswered;
-pub use changes::{in_commit_times, with_before};
-pub use checking::{CheckedEvidence, Expectation, assess, check, expectation};
+pub use changes::{to_source_time_filter, with_previous_values};
+pub use checking::{CheckedEvidence, ExpectedHistory, assess, check, expected_history};
 pub use collecting::{Evidence, RECEIPTS_BYTES_MAX, Selection, collect, collect_for};
+pub use completeness_request::UnprovenReason;
 pub use period::{
     CheckPeriodOptions, CheckedPeriod, PeriodOptions, PeriodReader, PeriodReport, PeriodWriter,
     check_period, prove_period,

@@ -8,18 +8,18 @@ use blockdb::proof::ConsistencyProof;
 
 use crate::proof::period::is_period;
 use crate::reader::file::{
-    ANSWER_VERSION_LINE, EMPTY_PERIOD_VERSION_LINE, OPENING, PERIOD_OPENING, Remarks,
+    ANSWER_VERSION_LINE, EMPTY_PERIOD_VERSION_LINE, OPENING_TAG, PERIOD_OPENING, Remarks,
     SINCE_VERSION_LINE, VERSION_LINE, checksum_line,
 };
 
 /// The verifier as WebAssembly. It replaces [`VERIFIER_PLACEHOLDER`] in both pages.
 const VERIFIER: &[u8] = include_bytes!("../pages/verifier.wasm.gz");
-const VERIFIER_MARK: &str = "{{verifier}}";
+const VERIFIER_PLACEHOLDER: &str = "{{verifier}}";
 /// The hashes of the pages that this version and earlier ones write, one per line.
 const KNOWN_PAGES: &str = include_str!("../pages/known-pages.txt");
 
 static CHECKER: LazyLock<String> =
-    LazyLock::new(|| complete(include_str!("../pages/checker.html")));
+    LazyLock::new(|| embed_verifier(include_str!("../pages/checker.html")));
 
 /// The checker: one HTML file that checks a dropped receipt, answer or evidence file. It contains its Content-Security-Policy.
 pub fn checker_page() -> &'static str {
@@ -43,15 +43,16 @@ pub fn evidence_page(remarks: &Remarks, answer: Option<&[u8]>, receipts: &[Vec<u
         STANDARD.encode_string(bytes, &mut block);
         block.push('\n');
     }
-    let page = complete(include_str!("../pages/evidence.html"));
-    let (before, after) = page.split_once(OPENING).expect("the page has an empty data block");
+    let page = embed_verifier(include_str!("../pages/evidence.html"));
+    let (before, after) = page.split_once(OPENING_TAG).expect("the page has an empty data block");
     let period = period.map(|bytes| format!("{PERIOD_OPENING}{}\n", STANDARD.encode(bytes)));
-    [before, OPENING, &block, &checksum_line(&block), &period.unwrap_or_default(), after].concat()
+    [before, OPENING_TAG, &block, &checksum_line(&block), &period.unwrap_or_default(), after]
+        .concat()
 }
 
 /// The file `html`, which [`evidence_page`] has made, with a consistency proof from the reader's checkpoint.
-pub fn with_since(html: &str, proof: &ConsistencyProof) -> String {
-    let parts = html.split_once(OPENING).and_then(|(before, rest)| {
+pub fn with_consistency_proof(html: &str, proof: &ConsistencyProof) -> String {
+    let parts = html.split_once(OPENING_TAG).and_then(|(before, rest)| {
         let (lines, rest) = rest.split_once('\n')?.1.split_once("\nsha256 ")?;
         Some((before, lines, rest.split_once('\n')?.1))
     });
@@ -59,7 +60,7 @@ pub fn with_since(html: &str, proof: &ConsistencyProof) -> String {
     let since =
         STANDARD.encode([&proof.held_size.to_be_bytes(), proof.path.as_flattened()].concat());
     let block = format!("{SINCE_VERSION_LINE}\nsince {since}\n{lines}\n");
-    [before, OPENING, &block, &checksum_line(&block), after].concat()
+    [before, OPENING_TAG, &block, &checksum_line(&block), after].concat()
 }
 
 /// Whether this version or an earlier one writes the page with this hash.
@@ -67,6 +68,6 @@ pub fn is_known(page_hash: &str) -> bool {
     KNOWN_PAGES.lines().any(|line| line == page_hash)
 }
 
-fn complete(page: &str) -> String {
-    page.replacen(VERIFIER_MARK, &STANDARD.encode(VERIFIER), 1)
+fn embed_verifier(page: &str) -> String {
+    page.replacen(VERIFIER_PLACEHOLDER, &STANDARD.encode(VERIFIER), 1)
 }

@@ -7,7 +7,7 @@ use blockdb::{Code, Collection, CollectionOptions, Db, Error, Record, Result, Ti
 use tempfile::TempDir;
 
 use crate::pages::evidence_page;
-use crate::reader::file::{EvidenceFile, OPENING};
+use crate::reader::file::{EvidenceFile, OPENING_TAG};
 use crate::{CheckedEvidence, RECORDS_MAX, Remarks, Selection, check, collect, is_html};
 
 /// A database with three orders, of which `o-1` has two revisions.
@@ -29,12 +29,12 @@ impl Shop {
         Shop { db, orders, _dir: dir }
     }
 
-    fn make(&self, selection: &Selection) -> Result<String> {
+    fn evidence_html(&self, selection: &Selection) -> Result<String> {
         Ok(collect(&self.db, "orders", selection, Timestamp::from_micros(0))?.html)
     }
 
-    fn all(&self) -> String {
-        self.make(&Selection::default()).unwrap()
+    fn evidence_for_all(&self) -> String {
+        self.evidence_html(&Selection::default()).unwrap()
     }
 
     fn keys(&self) -> VerifierKeys {
@@ -52,7 +52,7 @@ impl Shop {
     }
 
     /// The error for a well-formed file with these receipts.
-    fn refusal(&self, receipts: &[Vec<u8>]) -> Error {
+    fn check_error(&self, receipts: &[Vec<u8>]) -> Error {
         let error = self.check(evidence_page(&Remarks::default(), None, receipts)).unwrap_err();
         assert_eq!(error.code(), Code::IntegrityViolation, "{error}");
         error
@@ -75,7 +75,7 @@ fn a_file_has_the_records_that_find_returns() {
             &[("o-1", 2), ("o-2", 1), ("o-3", 1), ("o-1", 1)],
         ),
     ] {
-        let records = shop.records(shop.make(&selection).unwrap());
+        let records = shop.records(shop.evidence_html(&selection).unwrap());
         let found: Vec<_> = records.iter().map(|it| (it.key.as_str(), it.revision)).collect();
         assert_eq!(found, expected);
         assert_eq!(records, selection.find(&shop.orders).unwrap().all().unwrap());
@@ -98,7 +98,7 @@ fn personal_keys_are_shown_and_erased_records_are_left_out() {
 fn no_match_and_too_many_matches_are_errors() {
     let shop = Shop::new();
     let none = Selection { filter: doc! { "total": 1 }.to_object(), ..Selection::default() };
-    assert_eq!(shop.make(&none).unwrap_err().code(), Code::NotFound);
+    assert_eq!(shop.evidence_html(&none).unwrap_err().code(), Code::NotFound);
 
     let many = shop.db.create_collection("many", Default::default()).unwrap();
     many.insert_many((0..=RECORDS_MAX).map(|number| (format!("{number}"), doc! {}))).unwrap();
@@ -108,23 +108,26 @@ fn no_match_and_too_many_matches_are_errors() {
     for key in ["large-1", "large-2"] {
         shop.orders.put(key, doc! { "text": ("x".repeat(11 << 20)) }, None).unwrap();
     }
-    assert!(shop.make(&Selection::default()).unwrap_err().detail().contains("exceed 20 MiB"));
+    assert!(
+        shop.evidence_html(&Selection::default()).unwrap_err().detail().contains("exceed 20 MiB")
+    );
 }
 
 #[test]
 fn a_changed_byte_anywhere_in_the_data_fails() {
     let shop = Shop::new();
-    let html = shop.make(&Selection { limit: Some(1), ..Selection::default() }).unwrap();
+    let html = shop.evidence_html(&Selection { limit: Some(1), ..Selection::default() }).unwrap();
     // The page is left out, because reading it for each byte would take long.
-    let mut block =
-        html.as_bytes()[html.find(OPENING).unwrap()..html.rfind("</script>").unwrap() + 9].to_vec();
+    let mut block = html.as_bytes()
+        [html.find(OPENING_TAG).unwrap()..html.rfind("</script>").unwrap() + 9]
+        .to_vec();
     let keys = shop.keys();
     assert!(check(&block, &keys, CheckOptions::default()).is_ok());
-    for place in 0..block.len() {
+    for offset in 0..block.len() {
         for mask in [0x01, 0x20, 0x80] {
-            block[place] ^= mask;
-            assert!(check(&block, &keys, CheckOptions::default()).is_err(), "{place} {mask}");
-            block[place] ^= mask;
+            block[offset] ^= mask;
+            assert!(check(&block, &keys, CheckOptions::default()).is_err(), "{offset} {mask}");
+            block[offset] ^= mask;
         }
     }
 }
@@ -132,18 +135,18 @@ fn a_changed_byte_anywhere_in_the_data_fails() {
 #[test]
 fn a_changed_document_fails_also_with_a_new_checksum() {
     let shop = Shop::new();
-    let mut receipts = shop.check(shop.all()).unwrap().receipts;
+    let mut receipts = shop.check(shop.evidence_for_all()).unwrap().receipts;
     let mut receipt = Receipt::decode(&receipts[1]).unwrap();
     receipt.opening.as_mut().unwrap().body = doc! { "total": 99 }.as_bytes().to_vec();
     receipts[1] = receipt.encode();
-    assert!(shop.refusal(&receipts).detail().starts_with("record 2 of 3: body:"));
+    assert!(shop.check_error(&receipts).detail().starts_with("record 2 of 3: body:"));
 }
 
 #[test]
 fn the_keys_in_the_file_prove_nothing() {
     let shop = Shop::new();
     let other = Shop::new();
-    let html = shop.all();
+    let html = shop.evidence_for_all();
     assert_eq!(other.check(&html).unwrap_err().code(), Code::IntegrityViolation);
     let without = check(html.as_bytes(), &VerifierKeys::new(), CheckOptions::default());
     assert_eq!(without.unwrap_err().code(), Code::Unverified);
@@ -152,12 +155,12 @@ fn the_keys_in_the_file_prove_nothing() {
 #[test]
 fn a_second_block_an_empty_list_and_a_duplicate_are_refused() {
     let shop = Shop::new();
-    let html = shop.all();
-    let twice = format!("<!-- {} -->{html}", &html[html.find(OPENING).unwrap()..]);
+    let html = shop.evidence_for_all();
+    let twice = format!("<!-- {} -->{html}", &html[html.find(OPENING_TAG).unwrap()..]);
     assert!(shop.check(twice).unwrap_err().detail().contains("2 data blocks"));
-    assert!(shop.refusal(&[]).detail().contains("no record"));
+    assert!(shop.check_error(&[]).detail().contains("no record"));
     let receipt = shop.orders.prove("o-2").unwrap();
-    assert!(shop.refusal(&[receipt.clone(), receipt]).detail().contains("twice"));
+    assert!(shop.check_error(&[receipt.clone(), receipt]).detail().contains("twice"));
     assert_eq!(shop.check("<html></html>").unwrap_err().code(), Code::InvalidArgument);
 }
 
@@ -168,7 +171,7 @@ fn receipts_of_different_checkpoints_need_a_consistency_proof() {
     shop.orders.put("o-4", doc! {}, None).unwrap();
     let anchor = shop.orders.prove("o-4").unwrap();
     let since = shop.orders.checkpoint().ok();
-    assert!(shop.refusal(&[earlier, anchor.clone()]).detail().contains("same history"));
+    assert!(shop.check_error(&[earlier, anchor.clone()]).detail().contains("same history"));
 
     // The log grows while a file is made.
     shop.orders.put("o-5", doc! {}, None).unwrap();
@@ -182,13 +185,15 @@ fn receipts_of_different_checkpoints_need_a_consistency_proof() {
 
     let other = shop.db.create_collection("other", Default::default()).unwrap();
     other.insert(("x", doc! {})).unwrap();
-    assert!(shop.refusal(&[other.prove("x").unwrap(), anchor]).detail().contains("another log"));
+    assert!(
+        shop.check_error(&[other.prove("x").unwrap(), anchor]).detail().contains("another log")
+    );
 }
 
 #[test]
 fn a_changed_page_around_valid_data_is_reported() {
     let shop = Shop::new();
-    let html = shop.all();
+    let html = shop.evidence_for_all();
     for changed in [html.replace("<main>", "<main>o-9 is proven"), format!("{html}<p>")] {
         let checked = shop.check(changed).unwrap();
         assert_eq!(checked.findings.records.len(), 3);
@@ -199,10 +204,10 @@ fn a_changed_page_around_valid_data_is_reported() {
 #[test]
 fn line_ends_and_encodings_do_not_matter() {
     let shop = Shop::new();
-    let html = shop.all();
+    let html = shop.evidence_for_all();
     let windows = format!("\u{FEFF}{}", html.replace('\n', "\r\n"));
-    let wide: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for bytes in [windows.into_bytes(), wide] {
+    let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [windows.into_bytes(), utf16] {
         assert!(is_html(&bytes));
         assert_eq!(
             EvidenceFile::read(&bytes).unwrap(),
@@ -218,7 +223,7 @@ fn during_a_rotation_the_old_key_and_the_new_one_prove_the_file() {
     let old = shop.keys();
     shop.db.rotate_key().unwrap();
     shop.orders.put("o-4", doc! {}, None).unwrap();
-    let html = shop.all();
+    let html = shop.evidence_for_all();
     let with_old = check(html.as_bytes(), &old, CheckOptions::default()).unwrap().findings;
     let with_both = shop.check(&html).unwrap().findings;
     assert_eq!((with_old.fingerprints.len(), with_both.fingerprints.len()), (1, 2));

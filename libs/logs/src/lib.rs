@@ -11,25 +11,25 @@
 
 mod notices;
 mod outbox;
-mod store;
+mod writer;
 
 use std::sync::Arc;
 
 use blockdb::{Db, Result};
 
 pub use notices::Logger;
-pub use outbox::{Outbox, Patience, Wait};
+pub use outbox::{FlushTimeout, FlushWait, Outbox};
 
 /// The longest wait without progress, in milliseconds. At the end of a process, pino waits ten seconds for a
 /// transport.
 pub const TIMEOUT_MS: u64 = 5000;
 
 /// Returns the database for the lines. It is called again after a failure.
-pub type Open = Arc<dyn Fn() -> Result<Db> + Send + Sync>;
+pub type OpenDb = Arc<dyn Fn() -> Result<Db> + Send + Sync>;
 
-/// The kind of database that [`Open`] returns.
+/// The kind of database that [`OpenDb`] returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum LogDbKind {
     /// A database of the program, which the outbox never closes.
     Borrowed,
     /// A folder.
@@ -40,7 +40,7 @@ pub enum Place {
 
 /// Where lines are stored.
 #[derive(Clone)]
-pub struct Target {
+pub struct LogTarget {
     /// The logger whose lines these are.
     pub logger: Logger,
     /// The name of this machine, for the outbox's own lines.
@@ -48,9 +48,9 @@ pub struct Target {
     /// The collection. It is created if it is missing.
     pub collection: String,
     /// The kind of the database.
-    pub place: Place,
+    pub db_kind: LogDbKind,
     /// Opens the database.
-    pub open: Open,
+    pub open: OpenDb,
     /// The size of the buffer. Further lines wait for free space, or are dropped while the database is unavailable.
-    pub bytes_max: u64,
+    pub buffer_bytes_max: u64,
 }

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use blockdb::{Document, Object, Result, Value};
 
-use crate::Target;
+use crate::LogTarget;
 
 /// The text of a refused line is cut at this size, so that its notice fits into a document.
 const TEXT_BYTES_MAX: usize = 8 << 20;
@@ -35,7 +35,7 @@ pub fn time_of(line: &Document) -> Result<Value> {
     Ok(line.get("time")?.unwrap_or(Value::Null))
 }
 
-impl Target {
+impl LogTarget {
     pub(crate) fn warn(&self, message: &str) {
         let name = match self.logger {
             Logger::Python => "blockdb.logging",

@@ -7,69 +7,69 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use blockdb::hosting::system::{Host, KeySource, not_started};
+use blockdb::hosting::system::{Host, KeyGenerator, spawn_error};
 use blockdb::{Code, Document, Result};
 
 use crate::notices::{Dropped, time_of};
-use crate::store::{Line, Store};
-use crate::{Logger, Open, Place, TIMEOUT_MS, Target};
+use crate::writer::{KeyedLine, LineWriter};
+use crate::{LogDbKind, LogTarget, Logger, OpenDb, TIMEOUT_MS};
 
 /// A batch ends with the line that reaches this size.
 const BATCH_BYTES: u64 = 4 << 20;
 /// The memory of a line besides its document.
-const LINE_BYTES: u64 = 128;
+const LINE_OVERHEAD_BYTES: u64 = 128;
 /// How long a caller waits for the connection to a server.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a failure that can pass by itself.
-const RETRY: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The pause doubles up to this after other failures. A server records each refused token.
 const REFUSED_RETRY_MAX: Duration = Duration::from_secs(30);
 /// The name of the writing thread.
 const THREAD: &str = "blockdb-logs";
 
 /// The lines of one process that are not yet stored. After it is dropped, its thread stores the rest and ends.
-pub struct Outbox(Arc<Shared>);
+pub struct Outbox(Arc<OutboxInner>);
 
-struct Shared {
+struct OutboxInner {
     /// The destination and the size of the buffer. The writing thread has its own copy, in which it
     /// can replace `open`.
-    target: Target,
+    target: LogTarget,
     /// The real clock, randomness and threads.
     host: Host,
     /// Generates the key of a line when it is added, so that a retry writes the same key.
-    keys: KeySource,
+    keys: KeyGenerator,
     /// Shared between the callers and the writing thread. It is never held during a write, and both
     /// condition variables wait with it.
-    state: Mutex<State>,
+    state: Mutex<BufferState>,
     /// Wakes the writing thread.
-    added: Condvar,
+    item_added: Condvar,
     /// Wakes the callers.
-    written: Condvar,
+    batch_written: Condvar,
 }
 
 enum Item {
-    Line(Line),
+    Line(KeyedLine),
     Dropped(String, Dropped),
     /// Closes the database. Later lines open it again, with this function if there is one.
-    Close(Option<Open>),
+    Close(Option<OpenDb>),
 }
 
-/// The buffer and the progress of the writing thread, guarded by `Shared::state`.
+/// The buffer and the progress of the writing thread, guarded by `OutboxInner::state`.
 #[derive(Default)]
-struct State {
+struct BufferState {
     /// The items that the writing thread has not taken yet, oldest first.
     queue: VecDeque<Item>,
     /// The number of items that were ever added.
-    added: u64,
+    items_added: u64,
     /// The number of items that are finished. Only the writing thread advances it, after each batch. A `FlushWait`
     /// ends when it reaches its `items_target`.
-    finished: u64,
+    items_finished: u64,
     /// The size of the lines that are not stored yet.
-    bytes: u64,
+    pending_bytes: u64,
     /// The number of lines that would be reported as not stored if the process ended now.
-    lines: u64,
+    pending_lines: u64,
     /// The number of lines that were refused even as text.
-    lost: u64,
+    lost_lines: u64,
     /// Whether the database was opened since the last `Item::Close`. Until then, a caller waits
     /// only briefly for a server.
     is_connected: bool,
@@ -84,35 +84,43 @@ struct State {
 
 /// How long a caller waits for its lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
+pub enum FlushTimeout {
     /// For a call of the logger: while the database makes progress. After a timeout, such calls do not wait until the
     /// database makes progress again.
-    Call,
+    LogCall,
     /// For the end of the process: while the database makes progress. The number of lost lines is printed.
-    End,
+    ProcessExit,
     /// For this time.
-    For(Duration),
+    Fixed(Duration),
 }
 
 /// A wait for the lines that were added before it began.
-pub struct Wait {
-    shared: Arc<Shared>,
-    patience: Patience,
+pub struct FlushWait {
+    shared: Arc<OutboxInner>,
+    timeout: FlushTimeout,
     /// The number of items that must be finished.
-    mark: u64,
+    items_target: u64,
     /// The number of finished items at the last progress, and its monotonic time.
-    seen: u64,
-    since_us: u64,
+    items_seen: u64,
+    last_progress_us: u64,
 }
 
 impl Outbox {
     /// Starts the writing thread. The database is opened for the first line.
-    pub fn start(target: Target) -> Result<Outbox> {
-        let (state, added, written, keys) = Default::default();
-        let shared = Arc::new(Shared { target, host: Host::real(), keys, state, added, written });
-        let own = shared.clone();
-        let started = shared.host.threads.start(THREAD, Box::new(move || own.work()));
-        started.map_err(|cause| not_started(THREAD, &cause))?;
+    pub fn start(target: LogTarget) -> Result<Outbox> {
+        let (state, item_added, batch_written, keys) = Default::default();
+        let shared = Arc::new(OutboxInner {
+            target,
+            host: Host::real(),
+            keys,
+            state,
+            item_added,
+            batch_written,
+        });
+        let writer_shared = shared.clone();
+        let started =
+            shared.host.threads.start(THREAD, Box::new(move || writer_shared.run_writer()));
+        started.map_err(|cause| spawn_error(THREAD, &cause))?;
         Ok(Outbox(shared))
     }
 
@@ -120,11 +128,11 @@ impl Outbox {
     /// counted. If it is full and the database works, the result is false: wait with [`FlushTimeout::LogCall`], and
     /// add the line again.
     pub fn add(&self, line: &Document) -> Result<bool> {
-        let Shared { target, host, keys, .. } = &*self.0;
+        let OutboxInner { target, host, keys, .. } = &*self.0;
         let key = || keys.next(host.clock.wall_us(), &*host.random).to_string();
         let mut state = self.0.lock();
-        if state.bytes == 0 || state.bytes < target.bytes_max {
-            state.bytes += bytes_of(line);
+        if state.pending_bytes == 0 || state.pending_bytes < target.buffer_bytes_max {
+            state.pending_bytes += buffered_bytes(line);
             self.0.push(&mut state, Item::Line((key(), line.clone())));
         } else if !state.is_failing && !state.is_stalled {
             return Ok(false);
@@ -139,63 +147,80 @@ impl Outbox {
                 "the buffer is full, so new lines are dropped and counted; see {option}"
             ));
         }
-        state.lines += 1;
+        state.pending_lines += 1;
         Ok(true)
     }
 
     /// Closes the database after the earlier lines. A later line opens it again, with `open` if it is given.
-    pub fn close(&self, open: Option<Open>) {
+    pub fn close(&self, open: Option<OpenDb>) {
         self.0.push(&mut self.0.lock(), Item::Close(open));
     }
 
     /// Begins to wait for the lines that were added so far.
-    pub fn wait(&self, patience: Patience) -> Wait {
+    pub fn wait(&self, timeout: FlushTimeout) -> FlushWait {
         let state = self.0.lock();
-        let since_us = self.0.host.clock.monotonic_us();
-        Wait { shared: self.0.clone(), patience, mark: state.added, seen: state.finished, since_us }
+        let last_progress_us = self.0.host.clock.monotonic_us();
+        FlushWait {
+            shared: self.0.clone(),
+            timeout,
+            items_target: state.items_added,
+            items_seen: state.items_finished,
+            last_progress_us,
+        }
     }
 
     /// The number of lines since the previous call that the collection has refused even as text.
     pub fn take_lost(&self) -> u64 {
-        std::mem::take(&mut self.0.lock().lost)
+        std::mem::take(&mut self.0.lock().lost_lines)
     }
 }
 
 impl Drop for Outbox {
     fn drop(&mut self) {
         self.0.lock().is_dropped = true;
-        self.0.added.notify_one();
+        self.0.item_added.notify_one();
     }
 }
 
-impl Wait {
+impl FlushWait {
     /// Blocks for at most `slice`. Returns whether the lines are stored, or `None` if the wait goes on.
-    pub fn advance(&mut self, slice: Duration) -> Option<bool> {
-        let Shared { target, host, written, .. } = &*self.shared;
+    pub fn poll(&mut self, slice: Duration) -> Option<bool> {
+        let OutboxInner { target, host, batch_written, .. } = &*self.shared;
         let mut state = self.shared.lock();
         let begun_us = host.clock.monotonic_us();
-        while state.finished < self.mark {
-            if self.patience == Patience::Call && state.is_stalled {
+        while state.items_finished < self.items_target {
+            if self.timeout == FlushTimeout::LogCall && state.is_stalled {
                 return Some(false);
             }
             let now_us = host.clock.monotonic_us();
-            if state.finished > self.seen && !matches!(self.patience, Patience::For(_)) {
-                self.seen = state.finished;
-                self.since_us = now_us;
+            if state.items_finished > self.items_seen
+                && !matches!(self.timeout, FlushTimeout::Fixed(_))
+            {
+                self.items_seen = state.items_finished;
+                self.last_progress_us = now_us;
             }
-            let limit = match self.patience {
-                Patience::For(time) => time,
-                Patience::Call if target.place == Place::Server && !state.is_connected => CONNECT,
-                Patience::Call | Patience::End => Duration::from_millis(TIMEOUT_MS),
+            let limit = match self.timeout {
+                FlushTimeout::Fixed(time) => time,
+                FlushTimeout::LogCall
+                    if target.db_kind == LogDbKind::Server && !state.is_connected =>
+                {
+                    CONNECT_TIMEOUT
+                }
+                FlushTimeout::LogCall | FlushTimeout::ProcessExit => {
+                    Duration::from_millis(TIMEOUT_MS)
+                }
             };
-            let left = limit.saturating_sub(Duration::from_micros(now_us - self.since_us));
-            if left.is_zero() {
-                self.give_up(&mut state, limit);
+            let remaining =
+                limit.saturating_sub(Duration::from_micros(now_us - self.last_progress_us));
+            if remaining.is_zero() {
+                self.report_timeout(&mut state, limit);
                 return Some(false);
             }
-            let left = left.min(slice.checked_sub(Duration::from_micros(now_us - begun_us))?);
-            let (guard, waited) =
-                written.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner);
+            let remaining =
+                remaining.min(slice.checked_sub(Duration::from_micros(now_us - begun_us))?);
+            let (guard, waited) = batch_written
+                .wait_timeout(state, remaining)
+                .unwrap_or_else(PoisonError::into_inner);
             state = guard;
             if waited.timed_out() && slice.is_zero() {
                 return None;
@@ -206,37 +231,39 @@ impl Wait {
 
     /// Blocks until the wait ends. Returns whether the lines are stored.
     pub fn finish(mut self) -> bool {
-        self.advance(Duration::MAX) == Some(true)
+        self.poll(Duration::MAX) == Some(true)
     }
 
-    fn give_up(&self, state: &mut State, limit: Duration) {
-        let message = match self.patience {
-            Patience::For(_) => return,
-            Patience::Call => {
+    fn report_timeout(&self, state: &mut BufferState, limit: Duration) {
+        let message = match self.timeout {
+            FlushTimeout::Fixed(_) => return,
+            FlushTimeout::LogCall => {
                 format!("no line was stored for {limit:?}; calls do not wait until this changes")
             }
-            Patience::End => format!("the process ends, and {} lines are not stored", state.lines),
+            FlushTimeout::ProcessExit => {
+                format!("the process ends, and {} lines are not stored", state.pending_lines)
+            }
         };
         state.is_stalled = true;
         self.shared.target.warn(&message);
     }
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl OutboxInner {
+    fn lock(&self) -> MutexGuard<'_, BufferState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn push(&self, state: &mut State, item: Item) {
+    fn push(&self, state: &mut BufferState, item: Item) {
         state.queue.push_back(item);
-        state.added += 1;
-        self.added.notify_one();
+        state.items_added += 1;
+        self.item_added.notify_one();
     }
 
     /// The main loop of the writing thread.
-    fn work(&self) {
-        let mut store = Store::new(self.target.clone());
-        while let Some((items, bytes)) = self.take() {
+    fn run_writer(&self) {
+        let mut writer = LineWriter::new(self.target.clone());
+        while let Some((items, bytes)) = self.take_batch() {
             let count = items.len();
             let mut lines = 0;
             let mut batch = Vec::new();
@@ -257,39 +284,39 @@ impl Shared {
                     Item::Close(open) => close = Some(open),
                 }
             }
-            let lost = if batch.is_empty() { 0 } else { self.write(&mut store, &batch) };
+            let lost = if batch.is_empty() { 0 } else { self.write(&mut writer, &batch) };
             if let Some(open) = &close {
-                store.close();
+                writer.close();
                 if let Some(open) = open {
-                    store.target.open = open.clone();
+                    writer.target.open = open.clone();
                 }
             }
 
             // Publish the progress, and wake the callers.
             let mut state = self.lock();
-            state.finished += count as u64;
-            state.bytes -= bytes;
-            state.lines -= lines;
-            state.lost += lost;
+            state.items_finished += count as u64;
+            state.pending_bytes -= bytes;
+            state.pending_lines -= lines;
+            state.lost_lines += lost;
             state.is_connected &= close.is_none();
             state.is_failing = false;
             state.is_stalled = false;
-            self.written.notify_all();
+            self.batch_written.notify_all();
         }
-        store.close();
+        writer.close();
     }
 
     /// Waits for one item, and takes those that already follow it, with the size of their lines. `None` at the end.
-    fn take(&self) -> Option<(Vec<Item>, u64)> {
-        let is_idle = |state: &mut State| state.queue.is_empty() && !state.is_dropped;
-        let woken = self.added.wait_while(self.lock(), is_idle);
+    fn take_batch(&self) -> Option<(Vec<Item>, u64)> {
+        let is_idle = |state: &mut BufferState| state.queue.is_empty() && !state.is_dropped;
+        let woken = self.item_added.wait_while(self.lock(), is_idle);
         let mut state = woken.unwrap_or_else(PoisonError::into_inner);
         let mut items = Vec::new();
         let mut bytes = 0;
         while bytes < BATCH_BYTES && !matches!(items.last(), Some(Item::Close(_))) {
             let Some(item) = state.queue.pop_front() else { break };
             if let Item::Line((_, line)) = &item {
-                bytes += bytes_of(line);
+                bytes += buffered_bytes(line);
             }
             items.push(item);
         }
@@ -298,14 +325,14 @@ impl Shared {
 
     /// Repeats the write until it succeeds. Each new kind of failure is printed once. Returns the number of lost
     /// lines.
-    fn write(&self, store: &mut Store, batch: &[Line]) -> u64 {
+    fn write(&self, writer: &mut LineWriter, batch: &[KeyedLine]) -> u64 {
         let name = &self.target.collection;
         let mut failure = None::<Code>;
-        let mut pause = RETRY;
+        let mut pause = RETRY_DELAY;
         loop {
-            let written = store.open().and_then(|db| {
+            let written = writer.open().and_then(|db| {
                 self.lock().is_connected = true;
-                store.write(&db, batch, failure.is_some())
+                writer.write(&db, batch, failure.is_some())
             });
             let error = match written {
                 Ok(lost) if failure.is_none() => return lost,
@@ -323,25 +350,25 @@ impl Shared {
                 ));
             }
             // Opening again replaces a dead connection, reads the file of the token, and recovers from a failed disk.
-            if self.target.place == Place::Server || !error.retryable() {
-                store.close();
+            if self.target.db_kind == LogDbKind::Server || !error.retryable() {
+                writer.close();
             }
-            pause = if error.retryable() { RETRY } else { REFUSED_RETRY_MAX.min(2 * pause) };
+            pause = if error.retryable() { RETRY_DELAY } else { REFUSED_RETRY_MAX.min(2 * pause) };
 
             let mut state = self.lock();
             state.is_failing = true;
             // Other options for opening can end the failure, so they also apply to earlier lines.
             for item in &state.queue {
                 if let Item::Close(Some(open)) = item {
-                    store.target.open = open.clone();
+                    writer.target.open = open.clone();
                 }
             }
             // New lines do not shorten the pause.
-            drop(self.added.wait_timeout_while(state, pause, |_| true));
+            drop(self.item_added.wait_timeout_while(state, pause, |_| true));
         }
     }
 }
 
-fn bytes_of(line: &Document) -> u64 {
-    line.len_bytes() as u64 + LINE_BYTES
+fn buffered_bytes(line: &Document) -> u64 {
+    line.len_bytes() as u64 + LINE_OVERHEAD_BYTES
 }

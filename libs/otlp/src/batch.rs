@@ -5,17 +5,17 @@
 //! A key stays after an erasure, so its hash has a secret: otherwise it would confirm a guess of the record.
 
 use blockdb::hosting::limits::DOCUMENT_BYTES_MAX;
-use blockdb::hosting::supervision::LargeMemory;
+use blockdb::hosting::supervision::MemoryReservation;
 use blockdb::hosting::system::Host;
 use blockdb::hosting::text::hex;
 use blockdb::{Code, Document, Error, Result, Timestamp};
 use ring::digest::{Context, SHA256};
 use ring::hmac;
 
-use crate::fields::{Fields, Origin};
+use crate::fields::{FieldSource, RecordFields};
 use crate::limits::{DOCUMENTS_BYTES_MAX, RECORDS_MAX};
-use crate::records::{INVALID, RecordReader};
-use crate::values::Values;
+use crate::records::{INVALID_PREFIX, RecordReader};
+use crate::values::AnyValueReader;
 use crate::{Encoding, Signal, json, wire};
 
 /// The part of SHA-256 in a key. Only requests with the same nanosecond can collide.
@@ -25,7 +25,7 @@ const COPY_BYTES: u64 = 16;
 
 /// The records of one request.
 #[derive(Debug, Default)]
-pub struct Batch {
+pub struct OtlpBatch {
     /// The hash of the request, without a secret.
     hash: Vec<u8>,
     /// Each document with its position in the request.
@@ -43,48 +43,48 @@ pub struct Batch {
 }
 
 /// The beginning of all keys of a request.
-pub(crate) struct Keys(String);
+pub(crate) struct KeyPrefix(String);
 
-impl Keys {
+impl KeyPrefix {
     /// The key of the record at `position`, which is below [`RECORDS_MAX`].
-    pub fn at(&self, position: u64) -> String {
+    pub fn key_at(&self, position: u64) -> String {
         format!("{}{position:05}", self.0)
     }
 }
 
 /// The fields that all records of a resource or of a scope get.
 #[derive(Default)]
-struct Inherited<'a> {
-    fields: Fields<'a>,
+struct InheritedFields<'a> {
+    fields: RecordFields<'a>,
     /// Their cost in each record.
     bytes: u64,
 }
 
-impl Batch {
+impl OtlpBatch {
     /// Reads the uncompressed body of an export request. Errors: `invalid_argument` if it is malformed, and
     /// `too_large` if it exceeds one of the [limits](crate::limits).
-    pub fn read(signal: Signal, encoding: Encoding, body: &[u8]) -> Result<Batch> {
-        let mut batch = Batch::default();
+    pub fn read(signal: Signal, encoding: Encoding, body: &[u8]) -> Result<OtlpBatch> {
+        let mut batch = OtlpBatch::default();
         let converted;
         let request = match encoding {
             Encoding::Protobuf => body,
             Encoding::Json => {
                 converted = json::to_protobuf(signal, body)?;
-                batch.warning = converted.invalid.map(kept_as_invalid);
+                batch.warning = converted.invalid_field.map(malformed_warning);
                 &converted.message
             }
         };
         let count = check_size(request)?;
         batch.documents.reserve(count as usize);
-        let mut memory = LargeMemory::default();
+        let mut memory = MemoryReservation::default();
         // Logs and traces have the same numbers for their resources, scopes and records.
-        for of_resource in wire::repeated(request, 1) {
-            let of_resource = of_resource?;
-            let resource = Inherited::of(of_resource, Origin::Resource)?;
-            for of_scope in wire::repeated(of_resource, 2) {
-                let of_scope = of_scope?;
-                let scope = Inherited::of(of_scope, Origin::Scope)?;
-                for record in wire::repeated(of_scope, 2) {
+        for resource_group in wire::repeated(request, 1) {
+            let resource_group = resource_group?;
+            let resource = InheritedFields::read(resource_group, FieldSource::Resource)?;
+            for scope_group in wire::repeated(resource_group, 2) {
+                let scope_group = scope_group?;
+                let scope = InheritedFields::read(scope_group, FieldSource::Scope)?;
+                for record in wire::repeated(scope_group, 2) {
                     batch.add(signal, record?, &resource, &scope)?;
                     memory.grow_to(batch.bytes)?;
                 }
@@ -95,7 +95,7 @@ impl Batch {
         }
         // On processors without instructions for SHA-256, `ring` is about twice as fast as `sha2`.
         let mut hash = Context::new(&SHA256);
-        hash.update(signal.collection().as_bytes());
+        hash.update(signal.default_collection().as_bytes());
         hash.update(request);
         batch.hash = hash.finish().as_ref().to_vec();
         Ok(batch)
@@ -107,14 +107,14 @@ impl Batch {
     }
 
     /// Lets the records be stored even if an equal request was stored before.
-    pub fn keep_repeats(mut self) -> Batch {
+    pub fn keep_repeats(mut self) -> OtlpBatch {
         self.keeps_repeats = true;
         self
     }
 
     /// Gives the records the time of their arrival, if none of them has a time. Such a request can equal an earlier
     /// one with other events, so it never counts as a repeat.
-    pub(crate) fn complete(&mut self, host: &Host) -> Result<()> {
+    pub(crate) fn prepare_keys(&mut self, host: &Host) -> Result<()> {
         if self.newest_ns == 0 {
             let now_us = host.clock.wall_us();
             self.newest_ns = now_us.max(0) as u64 * 1000;
@@ -136,32 +136,32 @@ impl Batch {
     }
 
     /// The keys of its records.
-    pub(crate) fn keys(&self, secret: &[u8]) -> Keys {
+    pub(crate) fn keys(&self, secret: &[u8]) -> KeyPrefix {
         self.keys_with(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), &self.hash).as_ref())
     }
 
     /// The keys that earlier versions gave them.
-    pub(crate) fn plain_keys(&self) -> Keys {
+    pub(crate) fn legacy_keys(&self) -> KeyPrefix {
         self.keys_with(&self.hash)
     }
 
-    fn keys_with(&self, hash: &[u8]) -> Keys {
-        Keys(format!("{:016x}-{}-", self.newest_ns, hex(&hash[..HASH_BYTES])))
+    fn keys_with(&self, hash: &[u8]) -> KeyPrefix {
+        KeyPrefix(format!("{:016x}-{}-", self.newest_ns, hex(&hash[..HASH_BYTES])))
     }
 
     fn add(
         &mut self,
         signal: Signal,
         record: &[u8],
-        resource: &Inherited<'_>,
-        scope: &Inherited<'_>,
+        resource: &InheritedFields<'_>,
+        scope: &InheritedFields<'_>,
     ) -> Result<()> {
         let position = self.documents.len() as u64 + self.rejected;
         let mut reader = RecordReader::default();
-        let fields = Fields::inheriting(&resource.fields, &scope.fields);
-        let document = check_part(record).and_then(|()| match signal {
-            Signal::Logs => reader.log(record, fields),
-            Signal::Traces => reader.span(record, fields),
+        let fields = RecordFields::inheriting(&resource.fields, &scope.fields);
+        let document = check_message_size(record).and_then(|()| match signal {
+            Signal::Logs => reader.read_log(record, fields),
+            Signal::Traces => reader.read_span(record, fields),
         });
         let mut bytes = resource.bytes + scope.bytes;
         match document {
@@ -177,33 +177,36 @@ impl Batch {
         }
         self.newest_ns = self.newest_ns.max(reader.ended_ns);
         if reader.has_invalid_id {
-            self.warning.get_or_insert_with(|| kept_as_invalid("id"));
+            self.warning.get_or_insert_with(|| malformed_warning("id"));
         }
         self.bytes += bytes;
-        check_documents(self.bytes)
+        check_total_size(self.bytes)
     }
 }
 
-impl<'a> Inherited<'a> {
+impl<'a> InheritedFields<'a> {
     /// Reads the `Resource` of a `ResourceLogs`, or the `InstrumentationScope` of a `ScopeLogs`, or the same for
     /// spans.
-    fn of(parent: &'a [u8], origin: Origin) -> Result<Self> {
-        let mut inherited = Inherited::default();
-        let mut values = Values::default();
-        let is_scope = origin == Origin::Scope;
+    fn read(parent: &'a [u8], origin: FieldSource) -> Result<Self> {
+        let mut inherited = InheritedFields::default();
+        let mut values = AnyValueReader::default();
+        let is_scope = origin == FieldSource::Scope;
         let (mut name, mut version, mut schema_url, mut dropped) = Default::default();
         for part in wire::fields(parent) {
             let part = part?;
             match part.number {
                 1 => {
-                    check_part(part.bytes()?)?;
+                    check_message_size(part.bytes()?)?;
                     for field in wire::fields(part.bytes()?) {
                         let field = field?;
                         match (is_scope, field.number) {
                             (true, 1) => name = field.text()?,
                             (true, 2) => version = field.text()?,
                             (true, 3) | (false, 1) => {
-                                inherited.fields.attribute(origin, values.pair(field.bytes()?, 0)?);
+                                inherited.fields.add_attribute(
+                                    origin,
+                                    values.read_key_value(field.bytes()?, 0)?,
+                                );
                             }
                             (true, 4) | (false, 2) => dropped = field.varint()? as u32,
                             _ => {}
@@ -219,10 +222,10 @@ impl<'a> Inherited<'a> {
             true => ["otel.scope.schema_url", "otel.scope.dropped_attributes_count"],
             false => ["otel.resource.schema_url", "otel.resource.dropped_attributes_count"],
         };
-        inherited.fields.own_text("otel.scope.name", name);
-        inherited.fields.own_text("otel.scope.version", version);
-        inherited.fields.own_text(url_name, schema_url);
-        inherited.fields.own_if_set(dropped_name, dropped);
+        inherited.fields.add_if_nonempty("otel.scope.name", name);
+        inherited.fields.add_if_nonempty("otel.scope.version", version);
+        inherited.fields.add_if_nonempty(url_name, schema_url);
+        inherited.fields.add_if_nonzero(dropped_name, dropped);
         inherited.bytes += values.count * COPY_BYTES;
         Ok(inherited)
     }
@@ -236,31 +239,31 @@ fn check_size(request: &[u8]) -> Result<u64> {
     };
     let mut count = 0;
     let mut bytes = 0;
-    for of_resource in wire::repeated(request, 1) {
-        let of_resource = of_resource?;
-        let resource_bytes = inherited_bytes(of_resource)?;
-        for of_scope in wire::repeated(of_resource, 2) {
-            let of_scope = of_scope?;
+    for resource_group in wire::repeated(request, 1) {
+        let resource_group = resource_group?;
+        let resource_bytes = inherited_bytes(resource_group)?;
+        for scope_group in wire::repeated(resource_group, 2) {
+            let scope_group = scope_group?;
             let before = count;
-            for record in wire::repeated(of_scope, 2) {
+            for record in wire::repeated(scope_group, 2) {
                 record?;
                 count += 1;
-                check_records(count)?;
+                check_record_count(count)?;
             }
-            bytes += (count - before) * (resource_bytes + inherited_bytes(of_scope)?);
+            bytes += (count - before) * (resource_bytes + inherited_bytes(scope_group)?);
         }
     }
-    check_documents(bytes).map(|()| count)
+    check_total_size(bytes).map(|()| count)
 }
 
 /// Fails with `too_large` if a request cannot have `count` records.
-pub fn check_records(count: u64) -> Result<()> {
+pub fn check_record_count(count: u64) -> Result<()> {
     let limit = "the number of records in a request";
     if count <= RECORDS_MAX { Ok(()) } else { Err(too_large(limit, count, RECORDS_MAX)) }
 }
 
 /// Refuses a record, resource or scope that is larger than a document, before it is read.
-fn check_part(message: &[u8]) -> Result<()> {
+fn check_message_size(message: &[u8]) -> Result<()> {
     let bytes = message.len() as u64;
     let bytes_max = DOCUMENT_BYTES_MAX as u64;
     match bytes <= bytes_max {
@@ -271,7 +274,7 @@ fn check_part(message: &[u8]) -> Result<()> {
     }
 }
 
-fn check_documents(bytes: u64) -> Result<()> {
+fn check_total_size(bytes: u64) -> Result<()> {
     let limit = "the size of all records in bytes, each with the attributes of its resource,";
     match bytes <= DOCUMENTS_BYTES_MAX {
         true => Ok(()),
@@ -286,6 +289,6 @@ pub fn too_large(limit: &str, found: u64, max: u64) -> Error {
     Error::new(Code::TooLarge, detail)
 }
 
-fn kept_as_invalid(what: &str) -> String {
-    format!("a record has a malformed {what}, which is stored in a field {INVALID}*")
+fn malformed_warning(what: &str) -> String {
+    format!("a record has a malformed {what}, which is stored in a field {INVALID_PREFIX}*")
 }

@@ -6,7 +6,7 @@ use blockdb::{Error, Result};
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 
 /// A gRPC message begins with a flag for compression and its length (gRPC over HTTP/2, "Requests").
-pub const HEAD_BYTES: usize = 5;
+pub const HEADER_BYTES: usize = 5;
 /// Memory is requested in pieces of this size.
 const PIECE_BYTES: u64 = 256 << 10;
 /// A decoder of zstd needs at most 8 MiB, as RFC 9659 demands for HTTP.
@@ -14,14 +14,14 @@ const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 
 /// The length that the beginning of a gRPC body declares for its message. `None` if the head is incomplete.
 pub fn declared_bytes(body: &[u8]) -> Option<u64> {
-    Some(u32::from_be_bytes(body.get(1..HEAD_BYTES)?.try_into().ok()?).into())
+    Some(u32::from_be_bytes(body.get(1..HEADER_BYTES)?.try_into().ok()?).into())
 }
 
 /// Returns the only message of a gRPC body, and whether it is compressed.
 pub fn unframe(body: &[u8]) -> Result<(&[u8], bool)> {
     match declared_bytes(body) {
-        Some(bytes) if bytes == (body.len() - HEAD_BYTES) as u64 && body[0] <= 1 => {
-            Ok((&body[HEAD_BYTES..], body[0] == 1))
+        Some(bytes) if bytes == (body.len() - HEADER_BYTES) as u64 && body[0] <= 1 => {
+            Ok((&body[HEADER_BYTES..], body[0] == 1))
         }
         _ => Err(Error::invalid(format!(
             "the body of {} bytes is not exactly one gRPC message",
@@ -51,7 +51,7 @@ impl Compression {
     pub const NAMES: &str = "gzip,deflate,zstd";
 
     /// The compression with this name in a header.
-    pub fn named(name: &str) -> Option<Compression> {
+    pub fn from_name(name: &str) -> Option<Compression> {
         match name {
             "gzip" | "x-gzip" => Some(Compression::Gzip),
             "deflate" | "zlib" => Some(Compression::Deflate),
@@ -67,7 +67,7 @@ pub fn decompress(
     compression: Compression,
     compressed: &[u8],
     bytes_max: u64,
-    mut take: impl FnMut(u64) -> Result<()>,
+    mut reserve: impl FnMut(u64) -> Result<()>,
 ) -> Result<Vec<u8>> {
     let name = format!("{compression:?}").to_lowercase();
     let invalid = |error| Error::invalid(format!("the body is not valid {name}: {error}"));
@@ -90,6 +90,6 @@ pub fn decompress(
             let limit = "the size of the decompressed body in bytes";
             return Err(crate::batch::too_large(limit, plain.len() as u64, bytes_max));
         }
-        take(read as u64)?;
+        reserve(read as u64)?;
     }
 }

@@ -31,15 +31,15 @@
 //! ```
 
 mod batch;
+mod cow_value;
 mod fields;
 pub mod framing;
-mod held;
+mod ingest;
 mod json;
 pub mod limits;
 mod protocol;
 mod records;
 mod schema;
-mod storing;
 pub mod trace;
 mod values;
 mod wire;
@@ -47,6 +47,6 @@ mod wire;
 #[cfg(test)]
 mod tests;
 
-pub use batch::Batch;
+pub use batch::OtlpBatch;
+pub use ingest::{IngestOutcome, prepare, store};
 pub use protocol::{Encoding, Signal};
-pub use storing::{Stored, prepare, store};

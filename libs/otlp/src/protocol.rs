@@ -3,7 +3,7 @@
 use prost::Message;
 use serde_json::json;
 
-use crate::Stored;
+use crate::IngestOutcome;
 use crate::schema::{ExportResponse, PartialSuccess, RpcStatus};
 
 /// The kind of records in a request.
@@ -17,7 +17,7 @@ pub enum Signal {
 
 impl Signal {
     /// The collection for requests that name none.
-    pub fn collection(self) -> &'static str {
+    pub fn default_collection(self) -> &'static str {
         match self {
             Signal::Logs => "logs",
             Signal::Traces => "spans",
@@ -36,14 +36,14 @@ pub enum Encoding {
 
 impl Encoding {
     /// The encoding of an HTTP body with this `Content-Type`.
-    pub fn of(content_type: &str) -> Option<Encoding> {
+    pub fn from_content_type(content_type: &str) -> Option<Encoding> {
         let media = content_type.split(';').next()?.trim();
         let all = [Encoding::Protobuf, Encoding::Json];
-        all.into_iter().find(|encoding| media.eq_ignore_ascii_case(encoding.media()))
+        all.into_iter().find(|encoding| media.eq_ignore_ascii_case(encoding.media_type()))
     }
 
     /// The media type in HTTP.
-    pub fn media(self) -> &'static str {
+    pub fn media_type(self) -> &'static str {
         match self {
             Encoding::Protobuf => "application/x-protobuf",
             Encoding::Json => "application/json",
@@ -51,7 +51,7 @@ impl Encoding {
     }
 
     /// The body of a successful response. It reports rejected records and warnings as a partial success.
-    pub fn success(self, signal: Signal, stored: &Stored) -> Vec<u8> {
+    pub fn success_body(self, signal: Signal, stored: &IngestOutcome) -> Vec<u8> {
         let Some(error_message) = stored.message.clone() else {
             return if self == Encoding::Json { b"{}".to_vec() } else { Vec::new() };
         };
@@ -71,7 +71,7 @@ impl Encoding {
     }
 
     /// The body of an HTTP response that reports a failure. `code` is a status code of gRPC.
-    pub fn failure(self, code: i32, message: &str) -> Vec<u8> {
+    pub fn failure_body(self, code: i32, message: &str) -> Vec<u8> {
         match self {
             Encoding::Protobuf => RpcStatus { code, message: message.to_owned() }.encode_to_vec(),
             Encoding::Json => json!({ "code": code, "message": message }).to_string().into_bytes(),

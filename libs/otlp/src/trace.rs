@@ -14,7 +14,7 @@ pub const TRACE_INDEX: &str = "by_trace";
 
 /// A record at its position in the tree.
 #[derive(Clone, Debug)]
-pub struct Node {
+pub struct TraceNode {
     /// The span, or a log record.
     pub record: Record,
     /// Whether it is a span.
@@ -48,28 +48,29 @@ pub fn is_indexed(info: &CollectionInfo) -> bool {
 
 /// Whether the collection is meant for records with trace ids.
 pub fn has_traces(info: &CollectionInfo) -> bool {
-    is_indexed(info) || [Signal::Logs, Signal::Traces].iter().any(|it| it.collection() == info.name)
+    is_indexed(info)
+        || [Signal::Logs, Signal::Traces].iter().any(|it| it.default_collection() == info.name)
 }
 
 /// Returns the records of the trace `id` in `collections`. Each span is followed by its spans and log records, in the
 /// order of their times.
-pub fn read(collections: &[Collection], id: &str) -> Result<Vec<Node>> {
+pub fn read(collections: &[Collection], id: &str) -> Result<Vec<TraceNode>> {
     let mut nodes = Vec::new();
     for collection in collections {
         for record in collection.find(doc! { "trace_id": id })?.iter()? {
-            nodes.push(Node::of(record?)?);
+            nodes.push(TraceNode::from_record(record?)?);
         }
     }
     // The sort is stable, so records of the same nanosecond keep the order in which they were sent.
     nodes.sort_by_key(|node| (node.time_ns.is_none(), node.time_ns));
-    let places = arrange(&mut nodes)?;
-    let mut placed: Vec<(usize, Node)> = places.into_iter().zip(nodes).collect();
-    placed.sort_unstable_by_key(|(place, _)| *place);
-    Ok(placed.into_iter().map(|(_, node)| node).collect())
+    let positions = order_depth_first(&mut nodes)?;
+    let mut ordered: Vec<(usize, TraceNode)> = positions.into_iter().zip(nodes).collect();
+    ordered.sort_unstable_by_key(|(position, _)| *position);
+    Ok(ordered.into_iter().map(|(_, node)| node).collect())
 }
 
-impl Node {
-    fn of(record: Record) -> Result<Node> {
+impl TraceNode {
+    fn from_record(record: Record) -> Result<TraceNode> {
         let start = record.document.get(SPAN_START)?;
         let is_span = start.is_some();
         let mut time_ns = start.as_ref().and_then(Value::as_i64).filter(|ns| *ns > 0);
@@ -78,45 +79,45 @@ impl Node {
                 time_ns = record.document.get(name)?.as_ref().and_then(Value::as_i64);
             }
         }
-        Ok(Node { record, is_span, time_ns, depth: 0, lacks_parent: false })
+        Ok(TraceNode { record, is_span, time_ns, depth: 0, lacks_parent: false })
     }
 }
 
 /// Sets the depth of each node, and returns its position in the output. There is no recursion, because senders choose
 /// the depth.
-fn arrange(nodes: &mut [Node]) -> Result<Vec<usize>> {
+fn order_depth_first(nodes: &mut [TraceNode]) -> Result<Vec<usize>> {
     let mut spans = HashMap::new();
-    for (at, node) in nodes.iter().enumerate().filter(|(_, node)| node.is_span) {
+    for (index, node) in nodes.iter().enumerate().filter(|(_, node)| node.is_span) {
         if let Some(id) = node.record.document.text("span_id")? {
-            spans.entry(id).or_insert(at);
+            spans.entry(id).or_insert(index);
         }
     }
     let mut roots = Vec::new();
     let mut children = vec![Vec::new(); nodes.len()];
-    let mut names_parent = Vec::with_capacity(nodes.len());
-    for (at, node) in nodes.iter().enumerate() {
+    let mut has_parent_id = Vec::with_capacity(nodes.len());
+    for (index, node) in nodes.iter().enumerate() {
         let parent =
             node.record.document.text(if node.is_span { "parent_span_id" } else { "span_id" })?;
-        names_parent.push(parent.is_some());
+        has_parent_id.push(parent.is_some());
         match parent.and_then(|id| spans.get(id)) {
-            Some(parent) => children[*parent].push(at),
-            None => roots.push(at),
+            Some(parent) => children[*parent].push(index),
+            None => roots.push(index),
         }
     }
     // No root leads to spans that are each other's parents. So every span is tried as a root afterwards.
-    let in_cycles: Vec<usize> = (0..nodes.len()).filter(|at| nodes[*at].is_span).collect();
-    let mut places = vec![usize::MAX; nodes.len()];
+    let in_cycles: Vec<usize> = (0..nodes.len()).filter(|index| nodes[*index].is_span).collect();
+    let mut positions = vec![usize::MAX; nodes.len()];
     let mut next = 0;
     let mut stack: Vec<(usize, usize)> =
-        roots.into_iter().chain(in_cycles).rev().map(|at| (at, 0)).collect();
-    while let Some((at, depth)) = stack.pop() {
-        if places[at] == usize::MAX {
-            places[at] = next;
+        roots.into_iter().chain(in_cycles).rev().map(|index| (index, 0)).collect();
+    while let Some((index, depth)) = stack.pop() {
+        if positions[index] == usize::MAX {
+            positions[index] = next;
             next += 1;
-            nodes[at].depth = depth;
-            nodes[at].lacks_parent = depth == 0 && names_parent[at];
-            stack.extend(children[at].iter().rev().map(|child| (*child, depth + 1)));
+            nodes[index].depth = depth;
+            nodes[index].lacks_parent = depth == 0 && has_parent_id[index];
+            stack.extend(children[index].iter().rev().map(|child| (*child, depth + 1)));
         }
     }
-    Ok(places)
+    Ok(positions)
 }

@@ -8,7 +8,7 @@ use prost::encoding::decode_varint;
 
 /// One field of a message.
 #[derive(Clone, Copy, Debug)]
-pub struct Field<'a> {
+pub struct WireField<'a> {
     /// Its number in the definition of the message.
     pub number: u64,
     content: Content<'a>,
@@ -23,7 +23,7 @@ enum Content<'a> {
 }
 
 /// The fields of `message` in their order. The iterator ends after an error.
-pub fn fields(mut message: &[u8]) -> impl Iterator<Item = Result<Field<'_>>> {
+pub fn fields(mut message: &[u8]) -> impl Iterator<Item = Result<WireField<'_>>> {
     std::iter::from_fn(move || {
         (!message.is_empty()).then(|| next_field(&mut message).inspect_err(|_| message = &[]))
     })
@@ -37,23 +37,23 @@ pub fn repeated(message: &[u8], number: u64) -> impl Iterator<Item = Result<&[u8
     })
 }
 
-fn next_field<'a>(rest: &mut &'a [u8]) -> Result<Field<'a>> {
-    let ended = || malformed("a field is longer than its message");
+fn next_field<'a>(rest: &mut &'a [u8]) -> Result<WireField<'a>> {
+    let truncated = || malformed("a field is longer than its message");
     let key = decode_varint(rest).map_err(malformed)?;
     let number = key >> 3;
     let content = match key & 7 {
         _ if number == 0 => return Err(malformed("a field has the number 0")),
         0 => Content::Varint(decode_varint(rest).map_err(malformed)?),
-        1 => Content::Fixed64(u64::from_le_bytes(take_array(rest).ok_or_else(ended)?)),
+        1 => Content::Fixed64(u64::from_le_bytes(take_array(rest).ok_or_else(truncated)?)),
         2 => {
             let length = usize::try_from(decode_varint(rest).map_err(malformed)?);
             let bytes = length.ok().and_then(|length| rest.split_off(..length));
-            Content::Bytes(bytes.ok_or_else(ended)?)
+            Content::Bytes(bytes.ok_or_else(truncated)?)
         }
-        5 => Content::Fixed32(u32::from_le_bytes(take_array(rest).ok_or_else(ended)?)),
+        5 => Content::Fixed32(u32::from_le_bytes(take_array(rest).ok_or_else(truncated)?)),
         other => return Err(malformed(format!("field {number} has the wire type {other}"))),
     };
-    Ok(Field { number, content })
+    Ok(WireField { number, content })
 }
 
 fn take_array<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
@@ -67,7 +67,7 @@ fn malformed(what: impl Display) -> Error {
     ))
 }
 
-impl<'a> Field<'a> {
+impl<'a> WireField<'a> {
     /// The content of a message, a text or bytes.
     pub fn bytes(self) -> Result<&'a [u8]> {
         if let Content::Bytes(bytes) = self.content { Ok(bytes) } else { Err(self.wrong_type()) }

@@ -3,7 +3,7 @@
 use std::thread::{Builder, Scope, ScopedJoinHandle};
 
 use blockdb::Result;
-use blockdb::hosting::system::not_started;
+use blockdb::hosting::system::spawn_error;
 
 pub(crate) fn spawn<'scope, T: Send + 'scope>(
     scope: &'scope Scope<'scope, '_>,
@@ -11,7 +11,7 @@ pub(crate) fn spawn<'scope, T: Send + 'scope>(
     body: impl FnOnce() -> T + Send + 'scope,
 ) -> Result<ScopedJoinHandle<'scope, T>> {
     let builder = Builder::new().name(name.to_owned());
-    builder.spawn_scoped(scope, body).map_err(|error| not_started(name, &error))
+    builder.spawn_scoped(scope, body).map_err(|error| spawn_error(name, &error))
 }
 
 /// Waits for the thread's result, and continues its panic.

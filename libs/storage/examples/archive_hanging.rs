@@ -26,11 +26,11 @@ fn document() -> blockdb::Document {
 }
 
 /// Inserts new records for `duration`, and returns their number per second.
-fn rate(db: &Db, threads: u64, length: Duration) -> blockdb::Result<f64> {
-    let (events, begun, document) = (db.collection("events"), Instant::now(), document());
+fn measure_insert_rate(db: &Db, threads: u64, duration: Duration) -> blockdb::Result<f64> {
+    let (events, started_at, document) = (db.collection("events"), Instant::now(), document());
     let before = events.count()?;
     let write = || -> blockdb::Result<()> {
-        while begun.elapsed() < length {
+        while started_at.elapsed() < duration {
             events.insert(document.clone())?;
         }
         Ok(())
@@ -39,13 +39,13 @@ fn rate(db: &Db, threads: u64, length: Duration) -> blockdb::Result<f64> {
         let writers: Vec<_> = (0..threads).map(|_| scope.spawn(write)).collect();
         writers.into_iter().try_for_each(|writer| writer.join().expect("no panic"))
     })?;
-    Ok((events.count()? - before) as f64 / begun.elapsed().as_secs_f64())
+    Ok((events.count()? - before) as f64 / started_at.elapsed().as_secs_f64())
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
     let threads: u64 = arguments.next().map_or(Ok(8), |word| word.parse())?;
-    let length =
+    let duration =
         Duration::try_from_secs_f64(arguments.next().map_or(Ok(3.0), |word| word.parse())?)?;
     let (stores, folder) = (MemoryStores::default(), tempfile::tempdir_in(".")?);
     let options = Options::new().archive_stores(Arc::new(stores.clone()));
@@ -63,13 +63,13 @@ fn main() -> Result<(), Box<dyn Error>> {
         for hangs in [number % 2 == 0, number % 2 == 1] {
             // After an opening, no cache has the archived record. Without settings, no further segment moves.
             let db = options.open(folder.path())?;
-            stores.hang(hangs);
+            stores.set_hanging(hangs);
             let repeat = || db.collection("events").insert(("old-5", document())).err();
             let (measured, hanging, refusal) = std::thread::scope(|scope| {
                 let repeated = scope.spawn(repeat);
-                let measured = rate(&db, threads, length);
-                let hanging = stores.held().hanging;
-                stores.hang(false);
+                let measured = measure_insert_rate(&db, threads, duration);
+                let hanging = stores.state().blocked_requests;
+                stores.set_hanging(false);
                 (measured, hanging, repeated.join().expect("no panic"))
             });
             if hangs != (hanging > 0)

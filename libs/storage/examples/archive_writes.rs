@@ -17,18 +17,18 @@ const ROUNDS: u64 = 9;
 const DOCUMENT_BYTES: usize = 500;
 
 /// Inserts records for `duration`, and returns their number per second and the archived bytes.
-fn round(
+fn run_round(
     options: &Options,
     dir: &Path,
     threads: u64,
-    length: Duration,
+    duration: Duration,
 ) -> blockdb::Result<(f64, u64)> {
     let db = options.open(dir)?;
-    let (events, begun) = (db.collection("events"), Instant::now());
+    let (events, started_at) = (db.collection("events"), Instant::now());
     let before = events.count()?;
     let random = blockdb::hosting::system::Host::real().random;
     let write = || {
-        while begun.elapsed() < length {
+        while started_at.elapsed() < duration {
             let mut value = vec![0; DOCUMENT_BYTES];
             random.fill(&mut value[..DOCUMENT_BYTES / 2]);
             events.insert(doc! { "value": Value::Binary(value) })?;
@@ -41,7 +41,7 @@ fn round(
             .into_iter()
             .try_for_each(|writer| -> blockdb::Result<()> { writer.join().expect("no panic") })
     })?;
-    let rate = (events.count()? - before) as f64 / begun.elapsed().as_secs_f64();
+    let rate = (events.count()? - before) as f64 / started_at.elapsed().as_secs_f64();
     let archived = events.describe()?.archive.map_or(0, |archive| archive.bytes);
     db.close().map(|()| (rate, archived))
 }
@@ -50,13 +50,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
     let place = arguments.next().ok_or("name a folder, or s3://bucket/prefix")?;
     let threads: u64 = arguments.next().map_or(Ok(8), |word| word.parse())?;
-    let length =
+    let duration =
         Duration::try_from_secs_f64(arguments.next().map_or(Ok(4.0), |word| word.parse())?)?;
     let settings = ArchiveSettings { place, after: "0s".into(), ..Default::default() };
-    blockdb_storage::reach_archive(&settings)?;
-    let both = [Options::new(), blockdb_storage::options().archive(settings)];
+    blockdb_storage::probe_archive(&settings)?;
+    let variants = [Options::new(), blockdb_storage::options().archive(settings)];
     let folder = tempfile::tempdir_in(".")?;
-    for (side, options) in both.iter().enumerate() {
+    for (side, options) in variants.iter().enumerate() {
         let db = options.open(folder.path().join(side.to_string()))?;
         db.create_collection("events", Default::default())?;
         db.close()?;
@@ -66,8 +66,12 @@ fn main() -> Result<(), Box<dyn Error>> {
         let mut rates = [0.0; 2];
         for turn in 0..2 {
             let side = ((number + turn) % 2) as usize;
-            let (rate, bytes) =
-                round(&both[side], &folder.path().join(side.to_string()), threads, length)?;
+            let (rate, bytes) = run_round(
+                &variants[side],
+                &folder.path().join(side.to_string()),
+                threads,
+                duration,
+            )?;
             (rates[side], archived) = (rate, archived.max(bytes));
             sums[side] += rate / ROUNDS as f64;
         }

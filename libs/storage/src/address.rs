@@ -7,45 +7,48 @@ use percent_encoding::percent_decode_str;
 use url::Url;
 
 /// Names of unfinished files begin with this.
-pub const TEMPORARY: &str = ".blockdb-put-";
+pub const TEMP_FILE_PREFIX: &str = ".blockdb-put-";
 /// S3 allows 1024 bytes for the prefix and the name.
 const NAME_BYTES_MAX: usize = 900;
 
 /// The location of an object storage.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Address {
+pub enum StorageAddress {
     Folder(PathBuf),
     Bucket { bucket: String, prefix: String },
 }
 
-impl Address {
+impl StorageAddress {
     /// Parses an address. Errors do not repeat one that may contain a password.
-    pub fn parse(text: &str) -> Result<Address> {
+    pub fn parse(text: &str) -> Result<StorageAddress> {
         if let Some(rest) = text.strip_prefix("s3://") {
             let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
             let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
             if bucket.is_empty() || !bucket.chars().all(is_allowed) {
-                let how = "use s3://bucket/prefix, and set credentials in the environment";
-                return Err(Error::invalid(format!("invalid address of a bucket; {how}")));
+                let advice = "use s3://bucket/prefix, and set credentials in the environment";
+                return Err(Error::invalid(format!("invalid address of a bucket; {advice}")));
             }
             let prefix = prefix.trim_end_matches('/');
             if !prefix.is_empty() {
                 check_name(prefix)?;
             }
-            return Ok(Address::Bucket { bucket: bucket.to_owned(), prefix: prefix.to_owned() });
+            return Ok(StorageAddress::Bucket {
+                bucket: bucket.to_owned(),
+                prefix: prefix.to_owned(),
+            });
         }
         if text.starts_with("file:") {
             let path = Url::parse(text).ok().and_then(|url| url.to_file_path().ok());
             let wrong = || Error::invalid(format!("invalid address {text:?}; use file:///path"));
-            return path.map(Address::Folder).ok_or_else(wrong);
+            return path.map(StorageAddress::Folder).ok_or_else(wrong);
         }
         if let Some((scheme, _)) = text.split_once("://") {
-            let how = "use the path of a folder, file:///path or s3://bucket/prefix";
-            return Err(Error::invalid(format!("unknown kind of storage {scheme:?}; {how}")));
+            let advice = "use the path of a folder, file:///path or s3://bucket/prefix";
+            return Err(Error::invalid(format!("unknown kind of storage {scheme:?}; {advice}")));
         }
         match text.is_empty() {
             true => Err(Error::invalid("the address of a storage is empty")),
-            false => Ok(Address::Folder(PathBuf::from(text))),
+            false => Ok(StorageAddress::Folder(PathBuf::from(text))),
         }
     }
 }
@@ -61,24 +64,26 @@ pub fn folder_of(address: &str) -> Option<PathBuf> {
 /// Refuses names that a folder or a bucket cannot have, or that lead out of the storage.
 pub fn check_name(name: &str) -> Result<()> {
     let is_bad = |c: char| c.is_control() || c == '\\';
-    let is_part = |part: &str| !matches!(part, "" | "." | "..") && !part.starts_with(TEMPORARY);
+    let is_valid_part =
+        |part: &str| !matches!(part, "" | "." | "..") && !part.starts_with(TEMP_FILE_PREFIX);
     if cfg!(windows)
         && let Some(part) = name.split('/').find(|part| is_refused_by_windows(part))
     {
         let detail = format!("Windows cannot have a file or folder {part:?}; use another name");
         return Err(Error::invalid(detail));
     }
-    if name.len() <= NAME_BYTES_MAX && !name.contains(is_bad) && name.split('/').all(is_part) {
+    if name.len() <= NAME_BYTES_MAX && !name.contains(is_bad) && name.split('/').all(is_valid_part)
+    {
         return Ok(());
     }
-    let how = format!("use parts like a/b, without . and .., at most {NAME_BYTES_MAX} bytes");
-    Err(Error::invalid(format!("invalid name of an object {name:?}; {how}")))
+    let advice = format!("use parts like a/b, without . and .., at most {NAME_BYTES_MAX} bytes");
+    Err(Error::invalid(format!("invalid name of an object {name:?}; {advice}")))
 }
 
 /// Like [`check_name`], but also accepts the name of an unfinished file.
 pub fn check_stored_name(name: &str) -> Result<()> {
     let (folder, file) = name.split_at(name.rfind('/').map_or(0, |at| at + 1));
-    match file.strip_prefix(TEMPORARY) {
+    match file.strip_prefix(TEMP_FILE_PREFIX) {
         Some(rest) => check_name(&format!("{folder}_{rest}")),
         None => check_name(name),
     }
@@ -117,19 +122,22 @@ mod tests {
 
     #[test]
     fn an_address_is_a_folder_or_a_bucket() {
-        let bucket = |bucket: &str, prefix: &str| Address::Bucket {
+        let bucket = |bucket: &str, prefix: &str| StorageAddress::Bucket {
             bucket: bucket.to_owned(),
             prefix: prefix.to_owned(),
         };
-        assert_eq!(Address::parse("s3://audit").unwrap(), bucket("audit", ""));
-        assert_eq!(Address::parse("s3://audit/a/b/").unwrap(), bucket("audit", "a/b"));
-        assert_eq!(Address::parse("a/b").unwrap(), Address::Folder("a/b".into()));
+        assert_eq!(StorageAddress::parse("s3://audit").unwrap(), bucket("audit", ""));
+        assert_eq!(StorageAddress::parse("s3://audit/a/b/").unwrap(), bucket("audit", "a/b"));
+        assert_eq!(StorageAddress::parse("a/b").unwrap(), StorageAddress::Folder("a/b".into()));
         #[cfg(unix)]
-        assert_eq!(Address::parse("file:///a%20b/c").unwrap(), Address::Folder("/a b/c".into()));
+        assert_eq!(
+            StorageAddress::parse("file:///a%20b/c").unwrap(),
+            StorageAddress::Folder("/a b/c".into())
+        );
         for wrong in ["", "s3://", "s3:///a", "s3://a/../b", "ftp://a/b", "file://host/a"] {
-            assert!(Address::parse(wrong).is_err(), "{wrong}");
+            assert!(StorageAddress::parse(wrong).is_err(), "{wrong}");
         }
-        let error = Address::parse("s3://key:secret@bucket/a").unwrap_err();
+        let error = StorageAddress::parse("s3://key:secret@bucket/a").unwrap_err();
         assert!(!error.to_string().contains("secret"), "{error}");
     }
 

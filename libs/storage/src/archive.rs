@@ -4,13 +4,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::backups::{ObjectStore, Stores, test_store};
+use blockdb::hosting::backups::{ObjectStore, ObjectStoreFactory, check_capabilities};
 use blockdb::{ArchiveSettings, Options, Result};
 use bytes::Bytes;
 
 use crate::backup::random_id;
-use crate::runtime::OwnRuntime;
-use crate::{Kind, Place, PlaceOptions};
+use crate::runtime::BlockingRuntime;
+use crate::{ObjectStorage, PlaceOptions, StorageBackend};
 
 /// The timeout of a response. It is short, because a reader of the database waits too.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,7 +33,7 @@ pub fn options() -> Options {
 
 /// Lets `options` open archives. `defaults` apply where the settings of an archive say nothing.
 pub fn with_archives(options: Options, defaults: &PlaceOptions) -> Options {
-    options.archive_stores(Arc::new(Places(defaults.clone())))
+    options.archive_stores(Arc::new(ArchiveOpener(defaults.clone())))
 }
 
 /// Checks the settings of an archive, and that its storage can be opened. This sends no request.
@@ -46,102 +46,102 @@ pub fn check_archive_with(settings: &ArchiveSettings, defaults: &PlaceOptions) -
     settings.check()?;
     match settings.place.is_empty() {
         true => Ok(()),
-        false => Places(defaults.clone()).open(&settings.place, settings).map(drop),
+        false => ArchiveOpener(defaults.clone()).open(&settings.place, settings).map(drop),
     }
 }
 
 /// Like [`check_archive`]. Then creates the folder of the storage, and tests that it can do what an archive relies on.
-pub fn reach_archive(settings: &ArchiveSettings) -> Result<()> {
+pub fn probe_archive(settings: &ArchiveSettings) -> Result<()> {
     settings.check()?;
-    let store = Places(PlaceOptions::default()).open(&settings.place, settings)?;
+    let store = ArchiveOpener(PlaceOptions::default()).open(&settings.place, settings)?;
     store.prepare()?;
-    test_store(&*store, "blockdb-test", &random_id()?)
+    check_capabilities(&*store, "blockdb-test", &random_id()?)
 }
 
 #[derive(Debug)]
-struct Places(PlaceOptions);
+struct ArchiveOpener(PlaceOptions);
 
 #[derive(Debug)]
-struct ArchivePlace {
-    place: Place,
-    runtime: OwnRuntime,
+struct BlockingArchive {
+    storage: ObjectStorage,
+    runtime: BlockingRuntime,
 }
 
-impl Stores for Places {
+impl ObjectStoreFactory for ArchiveOpener {
     fn open(&self, address: &str, settings: &ArchiveSettings) -> Result<Arc<dyn ObjectStore>> {
-        let set = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+        let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let options = PlaceOptions {
-            endpoint: set(&settings.endpoint).or_else(|| self.0.endpoint.clone()),
-            region: set(&settings.region).or_else(|| self.0.region.clone()),
+            endpoint: non_empty(&settings.endpoint).or_else(|| self.0.endpoint.clone()),
+            region: non_empty(&settings.region).or_else(|| self.0.region.clone()),
             timeout: Some(TIMEOUT),
             ..self.0.clone()
         };
-        let place = Place::with_retries(address, &options, RETRIES)?;
-        Ok(Arc::new(ArchivePlace { place, runtime: OwnRuntime::new()? }))
+        let storage = ObjectStorage::with_retries(address, &options, RETRIES)?;
+        Ok(Arc::new(BlockingArchive { storage, runtime: BlockingRuntime::new()? }))
     }
 
-    fn service(&self, endpoint: &str) -> String {
-        let set = (!endpoint.is_empty()).then(|| endpoint.to_owned());
+    fn resolve_endpoint(&self, endpoint: &str) -> String {
+        let configured = (!endpoint.is_empty()).then(|| endpoint.to_owned());
         let options = PlaceOptions {
-            endpoint: set.or_else(|| self.0.endpoint.clone()),
+            endpoint: configured.or_else(|| self.0.endpoint.clone()),
             ..PlaceOptions::default()
         };
         options.endpoint().unwrap_or_else(|| crate::options::AMAZON.to_owned())
     }
 }
 
-impl ArchivePlace {
+impl BlockingArchive {
     /// Runs a request. If a folder is missing, its disk is probably not mounted, so its objects must not count as
     /// deleted.
-    fn wait<T: Send, F: Future<Output = Result<T>>>(
+    fn block_on<T: Send, F: Future<Output = Result<T>>>(
         &self,
-        begin: impl FnOnce() -> F + Send,
+        make_future: impl FnOnce() -> F + Send,
     ) -> Result<T> {
-        if let Kind::Folder(folder) = &self.place.0 {
+        if let StorageBackend::Folder(folder) = &self.storage.0 {
             folder.check_exists()?;
         }
-        self.runtime.wait(begin)
+        self.runtime.block_on(make_future)
     }
 }
 
-impl ObjectStore for ArchivePlace {
+impl ObjectStore for BlockingArchive {
     fn prepare(&self) -> Result<()> {
-        match &self.place.0 {
-            Kind::Folder(folder) => folder.create(),
-            Kind::Bucket(_) => Ok(()),
+        match &self.storage.0 {
+            StorageBackend::Folder(folder) => folder.create(),
+            StorageBackend::Bucket(_) => Ok(()),
         }
     }
 
     fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<(Bytes, u64)>> {
-        self.wait(|| async {
+        self.block_on(|| async {
             match range {
-                Some(range) => self.place.get_range(name, range).await,
-                None => Ok(self.place.get(name).await?.map(|it| (it.clone(), it.len() as u64))),
+                Some(range) => self.storage.get_range(name, range).await,
+                None => Ok(self.storage.get(name).await?.map(|it| (it.clone(), it.len() as u64))),
             }
         })
     }
 
     fn create(&self, name: &str, bytes: Bytes) -> Result<()> {
-        self.wait(|| self.place.put_new(name, bytes)).map(drop)
+        self.block_on(|| self.storage.put_new(name, bytes)).map(drop)
     }
 
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
         Ok(self
-            .wait(|| self.place.list(folder))?
+            .block_on(|| self.storage.list(folder))?
             .into_iter()
             .map(|it| (it.name, it.bytes))
             .collect())
     }
 
     fn folders(&self, folder: &str) -> Result<Vec<String>> {
-        self.wait(|| self.place.folders(folder))
+        self.block_on(|| self.storage.folders(folder))
     }
 
-    fn remains(&self, folder: &str) -> Result<Vec<String>> {
-        self.wait(|| self.place.remains(folder))
+    fn list_leftovers(&self, folder: &str) -> Result<Vec<String>> {
+        self.block_on(|| self.storage.list_leftovers(folder))
     }
 
     fn delete(&self, name: &str) -> Result<()> {
-        self.wait(|| self.place.delete_versions(name))
+        self.block_on(|| self.storage.delete_versions(name))
     }
 }

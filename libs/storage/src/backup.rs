@@ -19,16 +19,16 @@
 //! A backup without a local copy has other parts, and the same rules (`backup/direct.rs`).
 
 mod checksum;
+mod damage_marks;
 mod direct;
 mod fetch;
-mod marks;
+mod hashes;
 mod scrub;
-mod sums;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
-use blockdb::hosting::backups::Head;
+use blockdb::hosting::backups::BackupHead;
 use blockdb::hosting::text::hex;
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
@@ -37,21 +37,21 @@ use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Deserialize, Serialize};
 
-use crate::Place;
+use crate::ObjectStorage;
 use crate::runtime::blocking;
-use crate::versions::Stored;
+use crate::versions::ObjectVersions;
+pub use damage_marks::has_damage_marks;
 pub use direct::BlockingBucket;
-pub use fetch::{fetch, reset};
-pub use marks::has_marks;
+pub use fetch::{fetch, reset_local_copy};
+pub use hashes::FolderHashes;
 pub use scrub::verify_backup;
-pub use sums::Sums;
 
 /// Size of a part. A change near the end of a file sends at most one unchanged part again.
 const PART_BYTES: u64 = 8 << 20;
 /// Parts that are sent or received at the same time. Each is in memory.
 const PARTS_AT_ONCE: usize = 4;
 /// The attempts to read the newest manifest. New backups can delete it before it is read.
-const LOOKS_MAX: usize = 5;
+const READ_ATTEMPTS_MAX: usize = 5;
 /// The version of a manifest of files.
 const FORMAT: u32 = 1;
 /// The version of the manifest of a direct backup.
@@ -61,7 +61,7 @@ const FORMAT_COPIES: u32 = 3;
 
 /// The list of all files of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct List {
+pub struct BucketManifest {
     format: u32,
     /// The time of the newest state in the backup, in microseconds since 1970.
     pub time_us: i64,
@@ -79,27 +79,27 @@ pub struct List {
     files: Vec<StoredFile>,
     /// The head of a direct backup, which has no files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    direct: Option<Head>,
+    direct: Option<BackupHead>,
     /// Whether its object has changed since it was stored. A restore still tries to use it.
     #[serde(skip)]
     differs_from_checksum: bool,
 }
 
-impl List {
+impl BucketManifest {
     /// Whether the backup was sent without a local copy.
     pub fn is_direct(&self) -> bool {
         self.format >= FORMAT_DIRECT
     }
 
     /// Fails unless the backup in `storage` is of the kind that `is_direct` names. One kind cannot continue the other.
-    pub fn check_kind(&self, place: &Place, is_direct: bool) -> Result<()> {
+    pub fn check_kind(&self, storage: &ObjectStorage, is_direct: bool) -> Result<()> {
         let (found, advice) = match (self.is_direct(), is_direct) {
             (true, false) => ("without a local copy", "remove backup.copy"),
             (false, true) => ("from a local copy", "set backup.copy"),
             _ => return Ok(()),
         };
         let detail = format!(
-            "the backups in {place} were sent {found}; {advice} to continue them, or set backup.place to a new prefix"
+            "the backups in {storage} were sent {found}; {advice} to continue them, or set backup.place to a new prefix"
         );
         Err(Error::new(Code::PreconditionFailed, detail))
     }
@@ -109,11 +109,11 @@ impl List {
 struct StoredFile {
     /// The path in the backup folder, with `/`.
     path: String,
-    parts: Vec<Part>,
+    parts: Vec<FilePart>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Part {
+struct FilePart {
     /// The name of the object.
     object: String,
     bytes: u64,
@@ -122,67 +122,72 @@ struct Part {
 }
 
 /// Returns the newest manifest and its number; `None` if the storage has no backup.
-pub async fn newest(place: &Place) -> Result<Option<(u64, List)>> {
-    for _ in 0..LOOKS_MAX {
-        let numbers = lists(place).await?;
+pub async fn newest_manifest(storage: &ObjectStorage) -> Result<Option<(u64, BucketManifest)>> {
+    for _ in 0..READ_ATTEMPTS_MAX {
+        let numbers = manifest_numbers(storage).await?;
         let Some(number) = numbers.last() else { return Ok(None) };
-        let name = list_name(*number);
-        let Some(bytes) = place.get(&name).await? else { continue };
-        let mut list: List = serde_json::from_slice(&bytes)
-            .map_err(|error| damaged(place, &name, &format!("the list is malformed: {error}")))?;
-        list.differs_from_checksum = checksum::differs(&bytes);
-        return match list.format {
-            FORMAT..=FORMAT_COPIES if list.is_direct() != list.direct.is_some() => {
-                Err(damaged(place, &name, "the list does not fit its format"))
+        let name = manifest_name(*number);
+        let Some(bytes) = storage.get(&name).await? else { continue };
+        let mut manifest: BucketManifest = serde_json::from_slice(&bytes).map_err(|error| {
+            corrupt_error(storage, &name, &format!("the list is malformed: {error}"))
+        })?;
+        manifest.differs_from_checksum = checksum::has_wrong_checksum(&bytes);
+        return match manifest.format {
+            FORMAT..=FORMAT_COPIES if manifest.is_direct() != manifest.direct.is_some() => {
+                Err(corrupt_error(storage, &name, "the list does not fit its format"))
             }
-            FORMAT..=FORMAT_COPIES => Ok(Some((*number, list))),
-            _ if list.differs_from_checksum => {
-                Err(damaged(place, &name, "the list differs from its checksum"))
+            FORMAT..=FORMAT_COPIES => Ok(Some((*number, manifest))),
+            _ if manifest.differs_from_checksum => {
+                Err(corrupt_error(storage, &name, "the list differs from its checksum"))
             }
             found => {
-                let detail = format!("{place}: the backup has format {found}; use a newer BlockDB");
+                let detail =
+                    format!("{storage}: the backup has format {found}; use a newer BlockDB");
                 Err(Error::new(Code::Unsupported, detail))
             }
         };
     }
-    Err(changed(place))
+    Err(replaced_error(storage))
 }
 
 /// Whether the storage has a backup, which may be damaged.
-pub async fn exists(place: &Place) -> Result<bool> {
-    Ok(!lists(place).await?.is_empty())
+pub async fn exists(storage: &ObjectStorage) -> Result<bool> {
+    Ok(!manifest_numbers(storage).await?.is_empty())
 }
 
-/// Like [`newest`]. Fails if the storage has the backups of another database than the one with the id `database`.
-pub async fn newest_of(place: &Place, database: &str) -> Result<Option<(u64, List)>> {
-    let found = newest(place).await?;
-    let other = found.as_ref().map(|(_, list)| list.database.as_str());
+/// Like [`newest_manifest`]. Fails if the storage has the backups of another database than the one with the id `database`.
+pub async fn newest_manifest_for(
+    storage: &ObjectStorage,
+    database: &str,
+) -> Result<Option<(u64, BucketManifest)>> {
+    let found = newest_manifest(storage).await?;
+    let other = found.as_ref().map(|(_, manifest)| manifest.database.as_str());
     match other.filter(|other| !other.is_empty() && *other != database) {
         None => Ok(found),
         Some(other) => Err(Error::invalid(format!(
-            "{place} has the backups of another database, {other}; use another bucket or prefix"
+            "{storage} has the backups of another database, {other}; use another bucket or prefix"
         ))),
     }
 }
 
-fn list_name(number: u64) -> String {
+fn manifest_name(number: u64) -> String {
     format!("backups/{number:012}")
 }
 
 /// The numbers of all manifests.
-async fn lists(place: &Place) -> Result<BTreeSet<u64>> {
-    let items = place.list("backups").await?;
+async fn manifest_numbers(storage: &ObjectStorage) -> Result<BTreeSet<u64>> {
+    let items = storage.list("backups").await?;
     let number = |name: &str| name.strip_prefix("backups/")?.parse().ok();
     Ok(items.iter().filter_map(|item| number(&item.name)).collect())
 }
 
-fn changed(place: &Place) -> Error {
-    let detail = format!("{place}: a new backup has replaced this one meanwhile; try again");
+fn replaced_error(storage: &ObjectStorage) -> Error {
+    let detail = format!("{storage}: a new backup has replaced this one meanwhile; try again");
     Error::new(Code::Unavailable, detail)
 }
 
-fn damaged(place: &Place, name: &str, what: &str) -> Error {
-    Error::corrupt(Path::new(&format!("{place}/{name}")), 0, what)
+fn corrupt_error(storage: &ObjectStorage, name: &str, what: &str) -> Error {
+    Error::corrupt(Path::new(&format!("{storage}/{name}")), 0, what)
 }
 
 fn sha256(bytes: &[u8]) -> String {
@@ -191,98 +196,113 @@ fn sha256(bytes: &[u8]) -> String {
 
 /// A backup folder that is to be stored.
 #[derive(Clone, Copy, Debug)]
-pub struct Source<'a> {
+pub struct BackupUpload<'a> {
     /// The folder. It must not change during the upload.
     pub folder: &'a Path,
     /// The hashes of its files.
-    pub sums: &'a Sums,
+    pub hashes: &'a FolderHashes,
     /// The id of the folder.
-    pub copy: &'a str,
+    pub copy_id: &'a str,
     /// The id of the database.
-    pub database: &'a str,
+    pub database_id: &'a str,
     /// The log generation of the database.
-    pub incarnation: u64,
+    pub generation: u64,
     /// The time of the newest state in the folder, in microseconds since 1970.
     pub time_us: i64,
 }
 
 /// Uploads a backup folder as the next backup, and returns its number. Its newest state lacks `missing_groups`.
-pub async fn store(place: &Place, source: Source<'_>, lacks: &[u32]) -> Result<u64> {
-    let Source { folder, sums, copy, database, incarnation, time_us } = source;
+pub async fn store(
+    storage: &ObjectStorage,
+    source: BackupUpload<'_>,
+    missing_groups: &[u32],
+) -> Result<u64> {
+    let BackupUpload { folder, hashes, copy_id, database_id, generation, time_us } = source;
     // Find the parts that need no upload: those of the last backup, and those of interrupted runs.
-    let (last, files_before) = match newest_of(place, database).await? {
+    let (last, files_before) = match newest_manifest_for(storage, database_id).await? {
         None => (0, Vec::new()),
-        Some((number, list)) => list.check_kind(place, false).map(|()| (number, list.files))?,
+        Some((number, manifest)) => {
+            manifest.check_kind(storage, false).map(|()| (number, manifest.files))?
+        }
     };
-    let damaged = marks::confirmed(place).await?;
-    let mut held = held_parts(place).await?;
-    held.retain(|name, _| !damaged.contains(name));
+    let damaged = damage_marks::confirm_damage(storage).await?;
+    let mut stored_parts = list_parts(storage).await?;
+    stored_parts.retain(|name, _| !damaged.contains(name));
     // A rule of the bucket may have deleted old objects.
-    let is_held = |part: &Part| held.get(&part.object) == Some(&part.bytes);
-    let parts_before = files_before.into_iter().flat_map(|file| file.parts).filter(is_held);
-    let known: HashMap<String, Part> =
+    let is_stored = |part: &FilePart| stored_parts.get(&part.object) == Some(&part.bytes);
+    let parts_before = files_before.into_iter().flat_map(|file| file.parts).filter(is_stored);
+    let reusable_parts: HashMap<String, FilePart> =
         parts_before.map(|part| (part.sha256.clone(), part)).collect();
     let number = last + 1;
-    let own = format!("parts/{number:012}-");
-    let begun = held.keys().filter(|name| name.starts_with(&own)).filter_map(|name| {
-        let (_, sha256) = name.rsplit_once('/')?;
-        Some((sha256.to_owned(), name.clone()))
-    });
-    let begun: HashMap<String, String> = begun.collect();
-    let run = format!("{own}{}", random_id()?);
+    let number_prefix = format!("parts/{number:012}-");
+    let resumable =
+        stored_parts.keys().filter(|name| name.starts_with(&number_prefix)).filter_map(|name| {
+            let (_, sha256) = name.rsplit_once('/')?;
+            Some((sha256.to_owned(), name.clone()))
+        });
+    let resumable: HashMap<String, String> = resumable.collect();
+    let run_prefix = format!("{number_prefix}{}", random_id()?);
     // Upload the other parts, several at a time.
     let mut files = Vec::new();
-    let mut due = Vec::new();
-    for (file, (name, parts)) in sums.files().enumerate() {
+    let mut uploads = Vec::new();
+    for (file, (name, parts)) in hashes.files().enumerate() {
         files.push(StoredFile { path: name.clone(), parts: Vec::new() });
         let ranges = (0..).step_by(PART_BYTES as usize).zip(parts);
-        due.extend(ranges.map(|(offset, sum)| (file, folder.join(name), offset, sum.clone())));
+        uploads
+            .extend(ranges.map(|(offset, hash)| (file, folder.join(name), offset, hash.clone())));
     }
-    let known = &known;
-    let begun = &begun;
-    let run = &run;
-    let sending = due.into_iter().map(|(file, path, offset, sum)| async move {
-        if let Some(part) = known.get(&sum.sha256) {
+    let reusable_parts = &reusable_parts;
+    let resumable = &resumable;
+    let run_prefix = &run_prefix;
+    let sending = uploads.into_iter().map(|(file, path, offset, hash)| async move {
+        if let Some(part) = reusable_parts.get(&hash.sha256) {
             return Ok::<_, Error>((file, part.clone()));
         }
-        let length = sum.bytes;
-        let sha256 = sum.sha256.clone();
-        let bytes = blocking(move || sums::read_part(&path, offset, &sum)).await?;
-        let object = send(place, begun.get(&sha256), format!("{run}/{sha256}"), bytes).await?;
-        Ok((file, Part { object, bytes: length, sha256 }))
+        let length = hash.bytes;
+        let sha256 = hash.sha256.clone();
+        let bytes = blocking(move || hashes::read_part(&path, offset, &hash)).await?;
+        let object =
+            upload_part(storage, resumable.get(&sha256), format!("{run_prefix}/{sha256}"), bytes)
+                .await?;
+        Ok((file, FilePart { object, bytes: length, sha256 }))
     });
     let mut sending = stream::iter(sending).buffered(PARTS_AT_ONCE);
     while let Some((file, part)) = sending.try_next().await? {
         files[file].parts.push(part);
     }
     // Storing the manifest completes the backup.
-    let list = List {
+    let manifest = BucketManifest {
         format: FORMAT,
         time_us,
-        copy: copy.to_owned(),
-        database: database.to_owned(),
-        incarnation: Some(incarnation),
-        lacks: lacks.to_vec(),
+        copy: copy_id.to_owned(),
+        database: database_id.to_owned(),
+        incarnation: Some(generation),
+        lacks: missing_groups.to_vec(),
         files,
         direct: None,
         differs_from_checksum: false,
     };
-    let parts = list.files.iter().flat_map(|file| &file.parts);
-    let used: BTreeSet<&str> = parts.map(|part| part.object.as_str()).collect();
-    complete(place, number, &list, &used).await?;
-    marks::remove(place, &damaged, &used).await?;
+    let parts = manifest.files.iter().flat_map(|file| &file.parts);
+    let used_parts: BTreeSet<&str> = parts.map(|part| part.object.as_str()).collect();
+    commit_backup(storage, number, &manifest, &used_parts).await?;
+    damage_marks::remove(storage, &damaged, &used_parts).await?;
     Ok(number)
 }
 
 /// The names and lengths of all parts.
-async fn held_parts(place: &Place) -> Result<HashMap<String, u64>> {
-    Ok(place.list("parts").await?.into_iter().map(|it| (it.name, it.bytes)).collect())
+async fn list_parts(storage: &ObjectStorage) -> Result<HashMap<String, u64>> {
+    Ok(storage.list("parts").await?.into_iter().map(|it| (it.name, it.bytes)).collect())
 }
 
 /// Makes `manifest` the backup `number`. `used_parts` are its parts.
-async fn complete(place: &Place, number: u64, list: &List, used: &BTreeSet<&str>) -> Result<()> {
-    put_list(place, number, list).await?;
-    clean(place, number, used).await.map_err(|error| {
+async fn commit_backup(
+    storage: &ObjectStorage,
+    number: u64,
+    manifest: &BucketManifest,
+    used_parts: &BTreeSet<&str>,
+) -> Result<()> {
+    put_manifest(storage, number, manifest).await?;
+    delete_superseded(storage, number, used_parts).await.map_err(|error| {
         error.note("the new backup is stored, but parts of earlier ones could not be deleted")
     })
 }
@@ -301,20 +321,24 @@ pub fn random_id() -> Result<String> {
 }
 
 /// Stores the manifest that completes a backup. Fails if another run has stored this number or a later one.
-async fn put_list(place: &Place, number: u64, list: &List) -> Result<()> {
+async fn put_manifest(
+    storage: &ObjectStorage,
+    number: u64,
+    manifest: &BucketManifest,
+) -> Result<()> {
     let overtaken = || {
-        let detail = format!("{place}: another node has stored a backup at the same time");
+        let detail = format!("{storage}: another node has stored a backup at the same time");
         Error::new(Code::Unavailable, detail)
     };
-    let name = list_name(number);
-    let text = checksum::with_checksum(&to_json(list)?);
+    let name = manifest_name(number);
+    let text = checksum::with_checksum(&to_json(manifest)?);
     // A repeated request finds the object of the first one.
-    if !place.put_new(&name, text.clone()).await? && place.get(&name).await? != Some(text) {
+    if !storage.put_new(&name, text.clone()).await? && storage.get(&name).await? != Some(text) {
         return Err(overtaken());
     }
     // If other runs have stored this number and the next one, they have deleted this one, so that it was free again.
-    if lists(place).await?.last() != Some(&number) {
-        place.delete(&name).await?;
+    if manifest_numbers(storage).await?.last() != Some(&number) {
+        storage.delete(&name).await?;
         return Err(overtaken());
     }
     Ok(())
@@ -322,31 +346,31 @@ async fn put_list(place: &Place, number: u64, list: &List) -> Result<()> {
 
 /// Stores a part and reads it back, unless an interrupted run has stored it as `resumable`. Returns the name of the
 /// object.
-async fn send(
-    place: &Place,
-    begun: Option<&String>,
+async fn upload_part(
+    storage: &ObjectStorage,
+    resumable: Option<&String>,
     object: String,
     bytes: Bytes,
 ) -> Result<String> {
-    if let Some(begun) = begun
-        && place.get(begun).await?.is_some_and(|found| found == bytes)
+    if let Some(resumable) = resumable
+        && storage.get(resumable).await?.is_some_and(|found| found == bytes)
     {
-        return Ok(begun.clone());
+        return Ok(resumable.clone());
     }
-    place.put(&object, bytes.clone()).await?;
-    match place.get(&object).await? {
+    storage.put(&object, bytes.clone()).await?;
+    match storage.get(&object).await? {
         Some(found) if found == bytes => Ok(object),
-        Some(_) => Err(damaged(place, &object, "the part differs when it is read back")),
-        None => Err(changed(place)),
+        Some(_) => Err(corrupt_error(storage, &object, "the part differs when it is read back")),
+        None => Err(replaced_error(storage)),
     }
 }
 
 /// Whether the bucket may keep deleted parts. A run does not delete versions, because they are the user's protection
 /// against a server that deletes its backups.
-pub async fn may_keep_deleted(place: &Place) -> bool {
-    let Some(bucket) = place.bucket() else { return false };
+pub async fn may_keep_deleted(storage: &ObjectStorage) -> bool {
+    let Some(bucket) = storage.bucket() else { return false };
     // A marker without a version has no content.
-    let has_content = |stored: &Stored| stored.is_hidden && !stored.versions.is_empty();
+    let has_content = |stored: &ObjectVersions| stored.is_hidden && !stored.versions.is_empty();
     match bucket.versions("parts", "").await {
         Ok(all) => all.iter().flat_map(|all| all.values()).any(has_content),
         Err(_) => true,
@@ -354,19 +378,23 @@ pub async fn may_keep_deleted(place: &Place) -> bool {
 }
 
 /// Deletes everything that the backup `number` has replaced.
-async fn clean(place: &Place, number: u64, used: &BTreeSet<&str>) -> Result<()> {
-    for older in lists(place).await?.range(..number) {
-        place.delete(&list_name(*older)).await?;
+async fn delete_superseded(
+    storage: &ObjectStorage,
+    number: u64,
+    used_parts: &BTreeSet<&str>,
+) -> Result<()> {
+    for older in manifest_numbers(storage).await?.range(..number) {
+        storage.delete(&manifest_name(*older)).await?;
     }
     let is_old = |name: &str| {
         let run = name.strip_prefix("parts/").and_then(|rest| rest.split_once('-'));
         run.and_then(|(run, _)| run.parse::<u64>().ok()).is_some_and(|run| run <= number)
     };
-    let items = place.list("parts").await?;
+    let items = storage.list("parts").await?;
     let names = items.into_iter().map(|item| item.name);
     let unused: Vec<String> =
-        names.filter(|name| is_old(name) && !used.contains(name.as_str())).collect();
-    stream::iter(unused.into_iter().map(|name| async move { place.delete(&name).await }))
+        names.filter(|name| is_old(name) && !used_parts.contains(name.as_str())).collect();
+    stream::iter(unused.into_iter().map(|name| async move { storage.delete(&name).await }))
         .buffer_unordered(PARTS_AT_ONCE)
         .try_collect()
         .await

@@ -16,8 +16,8 @@ use object_store::aws::{
 use object_store::{CredentialProvider, RetryConfig, StaticCredentialProvider};
 
 use crate::PlaceOptions;
-use crate::options::variable;
-use crate::service::{Connector, role_failure};
+use crate::options::first_env_var;
+use crate::s3_transport::{S3Connector, role_failure};
 
 const WEB_TOKEN: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 const TASK_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
@@ -34,42 +34,47 @@ pub fn provider(
     if let Some(key) = options.access_key()? {
         return Ok(Arc::new(StaticCredentialProvider::new(key)));
     }
-    let (name, builder) = choose_role(&|name| variable(&[name]))?;
+    let (name, builder) = choose_role(&|name| first_env_var(&[name]))?;
     // object_store creates its providers only as a part of a store.
     let store = builder
         .with_bucket_name("unused")
         .with_region(options.region())
         .with_retry(retry.clone())
-        .with_http_connector(Connector::new(timeout, options.authority_file().as_deref(), None)?)
+        .with_http_connector(S3Connector::new(timeout, options.authority_file().as_deref(), None)?)
         .build();
     let provider = store.map_err(|error| Error::invalid(error.to_string()))?.credentials().clone();
     Ok(Arc::new(AwsRole { name, provider }))
 }
 
 /// The role that the variables ask for: its name in errors, and its settings.
-fn choose_role(get: &dyn Fn(&str) -> Option<String>) -> Result<(&'static str, AmazonS3Builder)> {
-    let companion = |set: &str, name: &str| {
-        get(name).ok_or_else(|| Error::invalid(format!("{set} is set, but {name} is missing")))
+fn choose_role(
+    get_variable: &dyn Fn(&str) -> Option<String>,
+) -> Result<(&'static str, AmazonS3Builder)> {
+    let required_variable = |set: &str, name: &str| {
+        get_variable(name)
+            .ok_or_else(|| Error::invalid(format!("{set} is set, but {name} is missing")))
     };
     // object_store asks the metadata service whenever it lacks a setting. An empty address excludes this.
     let builder = AmazonS3Builder::new().with_metadata_endpoint("");
-    if let Some(file) = get(WEB_TOKEN) {
-        let session = get("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "blockdb".to_owned());
+    if let Some(file) = get_variable(WEB_TOKEN) {
+        let session = get_variable("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "blockdb".to_owned());
         let mut builder = builder
             .with_config(Setting::WebIdentityTokenFile, file)
-            .with_config(Setting::RoleArn, companion(WEB_TOKEN, "AWS_ROLE_ARN")?)
+            .with_config(Setting::RoleArn, required_variable(WEB_TOKEN, "AWS_ROLE_ARN")?)
             .with_config(Setting::RoleSessionName, session);
-        if let Some(url) = get("AWS_ENDPOINT_URL_STS").or_else(|| get("AWS_ENDPOINT_URL")) {
+        if let Some(url) =
+            get_variable("AWS_ENDPOINT_URL_STS").or_else(|| get_variable("AWS_ENDPOINT_URL"))
+        {
             builder = builder.with_config(Setting::StsEndpoint, url);
         }
         return Ok(("the role in AWS_ROLE_ARN", builder));
     }
-    if let Some(path) = get(TASK_URI) {
+    if let Some(path) = get_variable(TASK_URI) {
         let builder = builder.with_config(Setting::ContainerCredentialsRelativeUri, path);
         return Ok(("the role of the task", builder));
     }
-    if let Some(url) = get(POD_URI) {
-        let file = companion(POD_URI, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?;
+    if let Some(url) = get_variable(POD_URI) {
+        let file = required_variable(POD_URI, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?;
         // The SDKs refuse such a token too. object_store would panic. It reports itself if the file cannot be read.
         #[allow(clippy::disallowed_methods, reason = "object_store reads the real file")]
         let token = std::fs::read(&file);
@@ -82,8 +87,9 @@ fn choose_role(get: &dyn Fn(&str) -> Option<String>) -> Result<(&'static str, Am
             .with_config(Setting::ContainerAuthorizationTokenFile, file);
         return Ok(("the role of the pod", builder));
     }
-    let is_enabled = get(METADATA_DISABLED).map(|value| value.eq_ignore_ascii_case("false"));
-    let builder = match (is_enabled, get(METADATA_URL)) {
+    let is_enabled =
+        get_variable(METADATA_DISABLED).map(|value| value.eq_ignore_ascii_case("false"));
+    let builder = match (is_enabled, get_variable(METADATA_URL)) {
         (Some(true) | None, Some(url)) => builder.with_metadata_endpoint(url.trim_end_matches('/')),
         (Some(true), None) => AmazonS3Builder::new(),
         (Some(false), _) | (None, None) => {
@@ -117,20 +123,22 @@ mod tests {
     use super::*;
 
     /// The name of the role, or the error. Choosing sends no request.
-    fn chosen(variables: &[(&str, &str)]) -> String {
-        let get = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
-        choose_role(&get).map_or_else(|error| error.to_string(), |(name, _)| name.to_owned())
+    fn chosen_role(variables: &[(&str, &str)]) -> String {
+        let get_variable =
+            |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
+        choose_role(&get_variable)
+            .map_or_else(|error| error.to_string(), |(name, _)| name.to_owned())
     }
 
     #[test]
     fn the_role_of_the_machine_is_used_only_if_a_variable_asks_for_it() {
         let url = (METADATA_URL, "http://127.0.0.1:1");
         for asking in [url, (METADATA_DISABLED, "false")] {
-            assert_eq!(chosen(&[asking]), "the role of the machine");
-            assert_eq!(chosen(&[asking, (TASK_URI, "/v2/id")]), "the role of the task");
+            assert_eq!(chosen_role(&[asking]), "the role of the machine");
+            assert_eq!(chosen_role(&[asking, (TASK_URI, "/v2/id")]), "the role of the task");
         }
         for variables in [&[][..], &[url, (METADATA_DISABLED, "true")], &[("AWS_ROLE_ARN", "a")]] {
-            let error = chosen(variables);
+            let error = chosen_role(variables);
             assert!(error.contains("AWS_ACCESS_KEY_ID") && error.contains(METADATA_DISABLED));
         }
     }
@@ -138,8 +146,10 @@ mod tests {
     #[test]
     fn a_role_that_lacks_a_variable_is_not_replaced_by_that_of_the_machine() {
         let machine = (METADATA_DISABLED, "false");
-        assert!(chosen(&[machine, (WEB_TOKEN, "/token")]).contains("AWS_ROLE_ARN is missing"));
-        assert!(chosen(&[machine, (POD_URI, "http://127.0.0.1:1")]).contains("FILE is missing"));
+        assert!(chosen_role(&[machine, (WEB_TOKEN, "/token")]).contains("AWS_ROLE_ARN is missing"));
+        assert!(
+            chosen_role(&[machine, (POD_URI, "http://127.0.0.1:1")]).contains("FILE is missing")
+        );
     }
 
     #[test]
@@ -148,7 +158,7 @@ mod tests {
         let token = ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", file.path().to_str().unwrap());
         for (text, expected) in [("a.b", "the role of the pod"), ("\n", "has a line end")] {
             std::io::Write::write_all(&mut file.as_file(), text.as_bytes()).unwrap();
-            assert!(chosen(&[token, (POD_URI, "http://127.0.0.1:1")]).contains(expected));
+            assert!(chosen_role(&[token, (POD_URI, "http://127.0.0.1:1")]).contains(expected));
         }
     }
 }

@@ -16,33 +16,33 @@ use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use tempfile::NamedTempFile;
 
-use crate::Item;
-use crate::address::TEMPORARY;
+use crate::ObjectInfo;
+use crate::address::TEMP_FILE_PREFIX;
 use crate::runtime::blocking;
 
 #[derive(Clone, Debug)]
-pub struct Folder {
+pub struct FolderStorage {
     root: PathBuf,
 }
 
 /// The content of folders, with names within the storage.
 #[derive(Debug, Default)]
 pub struct FolderEntries {
-    pub objects: Vec<Item>,
+    pub objects: Vec<ObjectInfo>,
     pub folders: Vec<String>,
     /// Files that are being written, or whose writer was interrupted.
     pub unfinished: Vec<String>,
 }
 
-impl fmt::Display for Folder {
+impl fmt::Display for FolderStorage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.root.display().fmt(f)
     }
 }
 
-impl Folder {
+impl FolderStorage {
     pub fn new(root: PathBuf) -> Self {
-        Folder { root }
+        FolderStorage { root }
     }
 
     /// Creates the folder of the storage.
@@ -59,7 +59,7 @@ impl Folder {
 
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
         let path = self.root.join(name);
-        blocking(move || finish(write(&path, &mut &bytes[..])?, &path)).await
+        blocking(move || persist_temp_file(write_temp_file(&path, &mut &bytes[..])?, &path)).await
     }
 
     pub async fn put_new(&self, name: &str, bytes: Bytes) -> Result<bool> {
@@ -68,7 +68,7 @@ impl Folder {
             if path.try_exists().map_err(|error| Error::storage("reading", &path, error))? {
                 return Ok(false);
             }
-            match write(&path, &mut &bytes[..])?.persist_noclobber(&path) {
+            match write_temp_file(&path, &mut &bytes[..])?.persist_noclobber(&path) {
                 Ok(_) => sync_folder(parent(&path)).map(|()| true),
                 Err(error) if error.error.kind() == ErrorKind::AlreadyExists => Ok(false),
                 Err(error) => Err(Error::storage("renaming", &path, error.error)),
@@ -83,7 +83,7 @@ impl Folder {
         blocking(move || {
             let mut file =
                 File::open(&from).map_err(|error| Error::storage("opening", &from, error))?;
-            finish(write(&path, &mut file)?, &path)
+            persist_temp_file(write_temp_file(&path, &mut file)?, &path)
         })
         .await
     }
@@ -124,14 +124,14 @@ impl Folder {
                 Err(error) if is_absent(&error) => return Ok(false),
                 Err(error) => return Err(Error::storage("opening", &path, error)),
             };
-            finish(write(&to, &mut file)?, &to).map(|()| true)
+            persist_temp_file(write_temp_file(&to, &mut file)?, &to).map(|()| true)
         })
         .await
     }
 
     /// The entries of the folder `prefix`. With `is_recursive`, they have the files of all folders below it, and no
     /// folders.
-    pub async fn entries(&self, prefix: &str, is_deep: bool) -> Result<FolderEntries> {
+    pub async fn entries(&self, prefix: &str, is_recursive: bool) -> Result<FolderEntries> {
         let root = self.root.clone();
         let prefix = prefix.to_owned();
         blocking(move || {
@@ -141,7 +141,7 @@ impl Folder {
                 let path = root.join(&folder);
                 list_folder(&path, &folder, &mut entries)
                     .map_err(|error| Error::storage("listing", &path, error))?;
-                next = entries.folders.pop_if(|_| is_deep);
+                next = entries.folders.pop_if(|_| is_recursive);
             }
             Ok(entries)
         })
@@ -183,10 +183,10 @@ fn list_folder(path: &Path, name: &str, found: &mut FolderEntries) -> io::Result
         };
         if metadata.is_dir() {
             found.folders.push(name);
-        } else if part.starts_with(TEMPORARY) {
+        } else if part.starts_with(TEMP_FILE_PREFIX) {
             found.unfinished.push(name);
         } else {
-            found.objects.push(Item {
+            found.objects.push(ObjectInfo {
                 name,
                 bytes: metadata.len(),
                 modified: metadata.modified()?,
@@ -201,28 +201,28 @@ pub fn parent(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Creates an empty file with another name in the folder of `path`. It is deleted unless it is passed to [`finish`].
-pub fn begin(path: &Path) -> Result<NamedTempFile> {
+/// Creates an empty file with another name in the folder of `path`. It is deleted unless it is passed to [`persist_temp_file`].
+pub fn create_temp_file(path: &Path) -> Result<NamedTempFile> {
     let folder = parent(path);
     create_folder(folder)?;
     let mut builder = tempfile::Builder::new();
     // The umask decides who can read the file, as for other files.
     #[cfg(unix)]
     builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o666));
-    let file = builder.prefix(TEMPORARY).tempfile_in(folder);
+    let file = builder.prefix(TEMP_FILE_PREFIX).tempfile_in(folder);
     file.map_err(|error| Error::storage("creating a file", folder, error))
 }
 
 /// Writes and syncs the content of a file for `path`, without its final name.
-fn write(path: &Path, content: &mut impl Read) -> Result<NamedTempFile> {
-    let mut file = begin(path)?;
+fn write_temp_file(path: &Path, content: &mut impl Read) -> Result<NamedTempFile> {
+    let mut file = create_temp_file(path)?;
     let written = io::copy(content, file.as_file_mut()).and_then(|_| file.as_file().sync_all());
     written.map_err(|error| Error::storage("writing", path, error))?;
     Ok(file)
 }
 
 /// Gives a synced file its final name.
-pub fn finish(file: NamedTempFile, path: &Path) -> Result<()> {
+pub fn persist_temp_file(file: NamedTempFile, path: &Path) -> Result<()> {
     file.persist(path).map_err(|error| Error::storage("renaming", path, error.error))?;
     sync_folder(parent(path))
 }
@@ -232,17 +232,17 @@ pub fn create_folder(folder: &Path) -> Result<()> {
     if folder.is_dir() {
         return Ok(());
     }
-    let above = parent(folder);
+    let parent_folder = parent(folder);
     // `.` is its own parent, and `is_dir` fails for it if this user may not enter it.
-    if above != folder {
-        create_folder(above)?;
+    if parent_folder != folder {
+        create_folder(parent_folder)?;
     }
     match fs::create_dir(folder) {
         // Another call has created it.
         Err(error) if error.kind() == ErrorKind::AlreadyExists && folder.is_dir() => {}
         created => created.map_err(|error| Error::storage("creating a folder", folder, error))?,
     }
-    sync_folder(above)
+    sync_folder(parent_folder)
 }
 
 /// Makes new names in a folder durable, as for a database. Some file systems cannot sync folders, such as network

@@ -24,28 +24,28 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::time::timeout;
 
 /// An unused connection is closed after this time.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A pool of connections.
 #[derive(Clone, Debug)]
-pub(crate) struct Client {
+pub(crate) struct HttpsPool {
     pub pool: legacy::Client<HttpsConnector<HttpConnector>, HttpRequestBody>,
     /// The problem with the certificate authorities, if there is one. It is not an error yet, because `http://` needs
     /// no authority, and those that were read may be enough.
     roots_problem: Option<Arc<str>>,
 }
 
-impl Client {
+impl HttpsPool {
     /// The end of a message about a connection to `url` that has failed. It is empty if the authorities cannot be the
     /// cause.
-    pub fn roots_remark(&self, url: &Uri) -> String {
+    pub fn roots_hint(&self, url: &Uri) -> String {
         let problem = self.roots_problem.as_ref().filter(|_| url.scheme_str() == Some("https"));
         problem.map(|problem| format!("; {problem}")).unwrap_or_default()
     }
 }
 
 /// Reads the trusted certificate authorities. Also returns a sentence if some cannot be read, or if there are none.
-fn roots() -> (RootCertStore, Option<String>) {
+fn load_roots() -> (RootCertStore, Option<String>) {
     let mut roots = RootCertStore::empty();
     let found = rustls_native_certs::load_native_certs();
     roots.add_parsable_certificates(found.certs);
@@ -78,11 +78,11 @@ fn add_authorities(roots: &mut RootCertStore, path: &Path) -> Result<()> {
 }
 
 /// Creates a pool that waits `timeout` for a new connection. It also trusts the authorities in the file `ca_file`.
-pub(crate) fn client(timeout: Duration, authority: Option<&Path>) -> Result<Client> {
-    let (mut roots, roots_problem) = roots();
-    authority.iter().try_for_each(|path| add_authorities(&mut roots, path))?;
-    let roots_problem = roots_problem.filter(|_| authority.is_none());
-    let tls = ClientConfig::builder_with_provider(provider())
+pub(crate) fn client(timeout: Duration, ca_file: Option<&Path>) -> Result<HttpsPool> {
+    let (mut roots, roots_problem) = load_roots();
+    ca_file.iter().try_for_each(|path| add_authorities(&mut roots, path))?;
+    let roots_problem = roots_problem.filter(|_| ca_file.is_none());
+    let tls = ClientConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::invalid(format!("TLS is not usable: {error}")))?
         .with_root_certificates(roots)
@@ -97,8 +97,8 @@ pub(crate) fn client(timeout: Duration, authority: Option<&Path>) -> Result<Clie
         .enable_http1()
         .wrap_connector(tcp);
     let mut builder = legacy::Client::builder(TokioExecutor::new());
-    builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE);
-    Ok(Client { pool: builder.build(https), roots_problem: roots_problem.map(Arc::from) })
+    builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
+    Ok(HttpsPool { pool: builder.build(https), roots_problem: roots_problem.map(Arc::from) })
 }
 
 /// The cryptography of TLS, for this client and for the server.
@@ -106,7 +106,7 @@ pub(crate) fn client(timeout: Duration, authority: Option<&Path>) -> Result<Clie
     deprecated,
     reason = "the other provider has post-quantum key exchange, but it needs CMake and minutes to build"
 )]
-pub fn provider() -> Arc<CryptoProvider> {
+pub fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
@@ -119,7 +119,7 @@ pub fn parse_url(text: &str) -> Option<Uri> {
 }
 
 /// The end of a message about a connection that has failed. It is empty unless the environment names a proxy.
-pub(crate) fn proxy_remark() -> String {
+pub(crate) fn proxy_hint() -> String {
     let mut names = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"].into_iter();
     let set = names.find(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
     set.map(|name| {
@@ -130,32 +130,32 @@ pub(crate) fn proxy_remark() -> String {
 
 /// Sends short messages with the method POST. Clones share their connections.
 #[derive(Clone, Debug)]
-pub struct Sender {
-    client: Client,
+pub struct PostClient {
+    client: HttpsPool,
     timeout: Duration,
     authorization: Option<HeaderValue>,
 }
 
-impl Sender {
+impl PostClient {
     /// A client that waits `timeout` for each response.
     pub fn new(timeout: Duration) -> Result<Self> {
-        Ok(Sender { client: client(timeout, None)?, timeout, authorization: None })
+        Ok(PostClient { client: client(timeout, None)?, timeout, authorization: None })
     }
 
     /// A client that sends this header `Authorization` with each request.
     pub fn with_authorization(self, authorization: Option<HeaderValue>) -> Self {
-        Sender { authorization, ..self }
+        PostClient { authorization, ..self }
     }
 
     /// Sends a body of the given type. Returns the status and the body of the response, or why there is none. The
     /// reason does not contain the URL, which can be secret. If `response_bytes_max` is 0, the body of the response is
     /// not read.
-    pub async fn exchange(
+    pub async fn post(
         &self,
         url: &Uri,
         content_type: &'static str,
         body: Bytes,
-        answer_bytes_max: usize,
+        response_bytes_max: usize,
     ) -> Result<(u16, Bytes), String> {
         let mut request = Request::post(url.clone())
             .header(CONTENT_TYPE, content_type)
@@ -167,21 +167,21 @@ impl Sender {
         let exchange = async {
             let response = self.client.pool.request(request).await.map_err(|error| {
                 let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-                format!("{error}{cause}{}{}", self.client.roots_remark(url), proxy_remark())
+                format!("{error}{cause}{}{}", self.client.roots_hint(url), proxy_hint())
             })?;
             let status = response.status().as_u16();
             let body = response.into_body();
-            if answer_bytes_max == 0 {
+            if response_bytes_max == 0 {
                 return Ok((status, Bytes::new()));
             }
-            let body = Limited::new(body, answer_bytes_max).collect().await;
+            let body = Limited::new(body, response_bytes_max).collect().await;
             let body = body.map_err(|error| format!("the response is incomplete: {error}"))?;
             Ok((status, body.to_bytes()))
         };
         match timeout(self.timeout, exchange).await {
-            Ok(answered) => answered,
+            Ok(result) => result,
             Err(_) => {
-                Err(format!("no response within {} ms{}", self.timeout.as_millis(), proxy_remark()))
+                Err(format!("no response within {} ms{}", self.timeout.as_millis(), proxy_hint()))
             }
         }
     }

@@ -23,7 +23,6 @@
 
 mod address;
 mod archive;
-mod audit;
 pub mod backup;
 mod credentials;
 mod folder;
@@ -35,12 +34,13 @@ mod region;
 mod restore;
 pub mod runtime;
 mod s3;
-mod service;
-mod signed;
+mod s3_transport;
+mod signed_client;
 pub mod successor;
 #[cfg(test)]
 mod tests;
 mod unrecovered;
+mod verify_published;
 mod versions;
 mod web;
 
@@ -53,30 +53,30 @@ use blockdb::{Error, Result};
 use bytes::Bytes;
 
 pub use address::folder_of;
-use address::{Address, check_name, check_stored_name, folder_name};
-pub use archive::{check_archive, check_archive_with, options, reach_archive, with_archives};
-pub use audit::{PublishedOptions, verify_published};
+use address::{StorageAddress, check_name, check_stored_name, folder_name};
+pub use archive::{check_archive, check_archive_with, options, probe_archive, with_archives};
 pub use backup::verify_backup;
-use folder::Folder;
+use folder::FolderStorage;
 pub use options::PlaceOptions;
 pub use published::{Published, PublishedReport, name_of};
 pub use publishing::{latest, publish, publish_copy};
 pub use restore::{RestoreOptions, restore};
-use s3::Bucket;
+use s3::S3Storage;
+pub use verify_published::{PublishedOptions, verify_published};
 
 /// A folder or a part of a bucket. Clones share their connections.
 #[derive(Clone, Debug)]
-pub struct Place(Kind);
+pub struct ObjectStorage(StorageBackend);
 
 #[derive(Clone, Debug)]
-enum Kind {
-    Folder(Folder),
-    Bucket(Bucket),
+enum StorageBackend {
+    Folder(FolderStorage),
+    Bucket(S3Storage),
 }
 
-/// An object of a storage, as [`Place::list`] returns it.
+/// An object of a storage, as [`ObjectStorage::list`] returns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Item {
+pub struct ObjectInfo {
     /// Its name within the storage.
     pub name: String,
     /// Its length.
@@ -85,34 +85,38 @@ pub struct Item {
     pub modified: SystemTime,
 }
 
-impl Place {
+impl ObjectStorage {
     /// Opens the storage at `address`: the path of a folder, `file:///path` or `s3://bucket/prefix`. This only checks
     /// the address and the options. The first call of another method connects to the storage, or creates the folder.
-    pub fn open(address: &str, options: &PlaceOptions) -> Result<Place> {
-        Place::with_retries(address, options, s3::RETRIES)
+    pub fn open(address: &str, options: &PlaceOptions) -> Result<ObjectStorage> {
+        ObjectStorage::with_retries(address, options, s3::RETRIES)
     }
 
-    /// [`Place::open`] with this limit for the retries of a request.
-    fn with_retries(address: &str, options: &PlaceOptions, retries: usize) -> Result<Place> {
-        let kind = match Address::parse(address)? {
-            Address::Folder(_) if options.retain_days.is_some() => {
+    /// [`ObjectStorage::open`] with this limit for the retries of a request.
+    fn with_retries(
+        address: &str,
+        options: &PlaceOptions,
+        retries: usize,
+    ) -> Result<ObjectStorage> {
+        let kind = match StorageAddress::parse(address)? {
+            StorageAddress::Folder(_) if options.retain_days.is_some() => {
                 let why = "a folder cannot retain objects; use an S3 bucket with object lock, or omit the retention";
                 return Err(Error::invalid(format!("{address}: {why}")));
             }
-            Address::Folder(root) => Kind::Folder(Folder::new(root)),
-            Address::Bucket { bucket, prefix } => {
-                Kind::Bucket(Bucket::open(&bucket, &prefix, options, retries)?)
+            StorageAddress::Folder(root) => StorageBackend::Folder(FolderStorage::new(root)),
+            StorageAddress::Bucket { bucket, prefix } => {
+                StorageBackend::Bucket(S3Storage::open(&bucket, &prefix, options, retries)?)
             }
         };
-        Ok(Place(kind))
+        Ok(ObjectStorage(kind))
     }
 
     /// Stores an object, and replaces one of this name.
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
         check_name(name)?;
         match &self.0 {
-            Kind::Folder(folder) => folder.put(name, bytes).await,
-            Kind::Bucket(bucket) => bucket.put(name, bytes).await,
+            StorageBackend::Folder(folder) => folder.put(name, bytes).await,
+            StorageBackend::Bucket(bucket) => bucket.put(name, bytes).await,
         }
     }
 
@@ -120,8 +124,8 @@ impl Place {
     pub async fn put_new(&self, name: &str, bytes: Bytes) -> Result<bool> {
         check_name(name)?;
         match &self.0 {
-            Kind::Folder(folder) => folder.put_new(name, bytes).await,
-            Kind::Bucket(bucket) => bucket.put_new(name, bytes).await,
+            StorageBackend::Folder(folder) => folder.put_new(name, bytes).await,
+            StorageBackend::Bucket(bucket) => bucket.put_new(name, bytes).await,
         }
     }
 
@@ -130,8 +134,8 @@ impl Place {
     pub async fn put_file(&self, name: &str, path: &Path) -> Result<()> {
         check_name(name)?;
         match &self.0 {
-            Kind::Folder(folder) => folder.put_file(name, path).await,
-            Kind::Bucket(bucket) => bucket.put_file(name, path).await,
+            StorageBackend::Folder(folder) => folder.put_file(name, path).await,
+            StorageBackend::Bucket(bucket) => bucket.put_file(name, path).await,
         }
     }
 
@@ -139,8 +143,8 @@ impl Place {
     pub async fn get(&self, name: &str) -> Result<Option<Bytes>> {
         check_name(name)?;
         match &self.0 {
-            Kind::Folder(folder) => folder.get(name).await,
-            Kind::Bucket(bucket) => bucket.get(name).await,
+            StorageBackend::Folder(folder) => folder.get(name).await,
+            StorageBackend::Bucket(bucket) => bucket.get(name).await,
         }
     }
 
@@ -149,8 +153,8 @@ impl Place {
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<(Bytes, u64)>> {
         check_name(name)?;
         match &self.0 {
-            Kind::Folder(folder) => folder.get_range(name, range).await,
-            Kind::Bucket(bucket) => bucket.get_range(name, range).await,
+            StorageBackend::Folder(folder) => folder.get_range(name, range).await,
+            StorageBackend::Bucket(bucket) => bucket.get_range(name, range).await,
         }
     }
 
@@ -159,17 +163,17 @@ impl Place {
     pub async fn get_file(&self, name: &str, to: &Path) -> Result<bool> {
         check_name(name)?;
         match &self.0 {
-            Kind::Folder(folder) => folder.get_file(name, to).await,
-            Kind::Bucket(bucket) => bucket.get_file(name, to).await,
+            StorageBackend::Folder(folder) => folder.get_file(name, to).await,
+            StorageBackend::Bucket(bucket) => bucket.get_file(name, to).await,
         }
     }
 
     /// All objects whose names begin with `prefix/`, sorted by name. An empty `prefix` lists the whole storage.
-    pub async fn list(&self, prefix: &str) -> Result<Vec<Item>> {
+    pub async fn list(&self, prefix: &str) -> Result<Vec<ObjectInfo>> {
         let prefix = folder_name(prefix)?;
         let mut items = match &self.0 {
-            Kind::Folder(folder) => folder.entries(prefix, true).await?.objects,
-            Kind::Bucket(bucket) => bucket.list(prefix).await?,
+            StorageBackend::Folder(folder) => folder.entries(prefix, true).await?.objects,
+            StorageBackend::Bucket(bucket) => bucket.list(prefix).await?,
         };
         items.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         Ok(items)
@@ -181,24 +185,24 @@ impl Place {
     pub async fn folders(&self, prefix: &str) -> Result<Vec<String>> {
         let prefix = folder_name(prefix)?;
         let mut names = match &self.0 {
-            Kind::Folder(folder) => folder.entries(prefix, false).await?.folders,
-            Kind::Bucket(bucket) => bucket.folders(prefix).await?,
+            StorageBackend::Folder(folder) => folder.entries(prefix, false).await?.folders,
+            StorageBackend::Bucket(bucket) => bucket.folders(prefix).await?,
         };
         names.sort_unstable();
         names.dedup();
         Ok(names)
     }
 
-    /// The names below `prefix/` that [`Place::list`] omits although the storage stores something under them, sorted.
-    /// [`Place::delete_versions`] removes them.
+    /// The names below `prefix/` that [`ObjectStorage::list`] omits although the storage stores something under them, sorted.
+    /// [`ObjectStorage::delete_versions`] removes them.
     ///
     /// In a bucket, these are deleted objects that have left versions or a delete marker. In a folder, they are the
     /// temporary files of writes. A write that is still running fails if its file is deleted.
-    pub async fn remains(&self, prefix: &str) -> Result<Vec<String>> {
+    pub async fn list_leftovers(&self, prefix: &str) -> Result<Vec<String>> {
         let prefix = folder_name(prefix)?;
         let mut names = match &self.0 {
-            Kind::Folder(folder) => folder.entries(prefix, true).await?.unfinished,
-            Kind::Bucket(bucket) => bucket.remains(prefix).await?,
+            StorageBackend::Folder(folder) => folder.entries(prefix, true).await?.unfinished,
+            StorageBackend::Bucket(bucket) => bucket.list_leftovers(prefix).await?,
         };
         names.sort_unstable();
         Ok(names)
@@ -210,7 +214,7 @@ impl Place {
     /// Returns false if the storages are not buckets of one service, or if the service refuses the copy or does not
     /// implement it. The caller then has to send the content. The error is `not_found` if the service reports that
     /// `from` does not exist.
-    pub async fn copy_from(&self, source: &Place, from: &str, to: &str) -> Result<bool> {
+    pub async fn copy_from(&self, source: &ObjectStorage, from: &str, to: &str) -> Result<bool> {
         check_name(from)?;
         check_name(to)?;
         match (self.bucket(), source.bucket()) {
@@ -220,10 +224,10 @@ impl Place {
     }
 
     /// The bucket, unless this is a folder.
-    fn bucket(&self) -> Option<&Bucket> {
+    fn bucket(&self) -> Option<&S3Storage> {
         match &self.0 {
-            Kind::Folder(_) => None,
-            Kind::Bucket(bucket) => Some(bucket),
+            StorageBackend::Folder(_) => None,
+            StorageBackend::Bucket(bucket) => Some(bucket),
         }
     }
 
@@ -231,28 +235,28 @@ impl Place {
     pub async fn delete(&self, name: &str) -> Result<()> {
         check_name(name)?;
         match &self.0 {
-            Kind::Folder(folder) => folder.delete(name).await,
-            Kind::Bucket(bucket) => bucket.delete(name).await,
+            StorageBackend::Folder(folder) => folder.delete(name).await,
+            StorageBackend::Bucket(bucket) => bucket.delete(name).await,
         }
     }
 
-    /// Like [`Place::delete`], but a bucket with versions does not keep the content either. This fails if a version is
-    /// left, for example because of object lock. It also accepts the names that [`Place::remains`] returns.
+    /// Like [`ObjectStorage::delete`], but a bucket with versions does not keep the content either. This fails if a version is
+    /// left, for example because of object lock. It also accepts the names that [`ObjectStorage::list_leftovers`] returns.
     pub async fn delete_versions(&self, name: &str) -> Result<()> {
         check_stored_name(name)?;
         match &self.0 {
-            Kind::Folder(folder) => folder.delete(name).await,
-            Kind::Bucket(bucket) => bucket.delete_versions(name).await,
+            StorageBackend::Folder(folder) => folder.delete(name).await,
+            StorageBackend::Bucket(bucket) => bucket.delete_versions(name).await,
         }
     }
 }
 
 /// The address, without credentials.
-impl fmt::Display for Place {
+impl fmt::Display for ObjectStorage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Kind::Folder(folder) => folder.fmt(f),
-            Kind::Bucket(bucket) => bucket.fmt(f),
+            StorageBackend::Folder(folder) => folder.fmt(f),
+            StorageBackend::Bucket(bucket) => bucket.fmt(f),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fmt};
 
-use blockdb::hosting::system::{RealVfs, read_found};
+use blockdb::hosting::system::{RealVfs, read_if_exists};
 use blockdb::hosting::text::decode;
 use blockdb::{Error, Result};
 use object_store::aws::AwsCredential;
@@ -55,34 +55,34 @@ impl fmt::Debug for PlaceOptions {
 }
 
 /// The first of these variables that is set.
-pub(crate) fn variable(names: &[&str]) -> Option<String> {
+pub(crate) fn first_env_var(names: &[&str]) -> Option<String> {
     names.iter().find_map(|name| env::var(name).ok().filter(|value| !value.is_empty()))
 }
 
 impl PlaceOptions {
     /// The endpoint, the region and the certificate authorities that the variables of AWS name. It has no credentials.
-    pub fn of_environment() -> PlaceOptions {
+    pub fn from_environment() -> PlaceOptions {
         PlaceOptions {
-            endpoint: variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]),
-            region: variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]),
-            authority_file: variable(&["AWS_CA_BUNDLE"]).map(PathBuf::from),
+            endpoint: first_env_var(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]),
+            region: first_env_var(&["AWS_REGION", "AWS_DEFAULT_REGION"]),
+            authority_file: first_env_var(&["AWS_CA_BUNDLE"]).map(PathBuf::from),
             ..PlaceOptions::default()
         }
     }
 
     pub(crate) fn authority_file(&self) -> Option<PathBuf> {
-        self.authority_file.clone().or_else(|| PlaceOptions::of_environment().authority_file)
+        self.authority_file.clone().or_else(|| PlaceOptions::from_environment().authority_file)
     }
 
     /// The URL of the service, if it is not Amazon's.
     pub(crate) fn endpoint(&self) -> Option<String> {
-        let set = self.endpoint.clone();
-        set.or_else(|| PlaceOptions::of_environment().endpoint).filter(|it| it != AMAZON)
+        let configured = self.endpoint.clone();
+        configured.or_else(|| PlaceOptions::from_environment().endpoint).filter(|it| it != AMAZON)
     }
 
     pub(crate) fn region(&self) -> String {
-        let set = self.region.clone().or_else(|| PlaceOptions::of_environment().region);
-        set.unwrap_or_else(|| "us-east-1".to_owned())
+        let configured = self.region.clone().or_else(|| PlaceOptions::from_environment().region);
+        configured.unwrap_or_else(|| "us-east-1".to_owned())
     }
 
     /// The access key, if there is one. A key is never combined with the secret of another source.
@@ -95,9 +95,9 @@ impl PlaceOptions {
                 (Some(key.clone()), self.secret_access_key.clone(), self.session_token.clone())
             }
             None => (
-                variable(&["AWS_ACCESS_KEY_ID"]),
-                variable(&["AWS_SECRET_ACCESS_KEY"]),
-                variable(&["AWS_SESSION_TOKEN"]),
+                first_env_var(&["AWS_ACCESS_KEY_ID"]),
+                first_env_var(&["AWS_SECRET_ACCESS_KEY"]),
+                first_env_var(&["AWS_SESSION_TOKEN"]),
             ),
         };
         match (key_id, secret_key) {
@@ -114,14 +114,14 @@ impl PlaceOptions {
 
 /// Reads a file of credentials. Errors repeat neither its content nor a missing path, which can be a misplaced secret.
 fn read_access_key(path: &Path) -> Result<AwsCredential> {
-    let bytes = read_found(&RealVfs, path, CREDENTIALS_BYTES_MAX).map_err(|error| {
+    let bytes = read_if_exists(&RealVfs, path, CREDENTIALS_BYTES_MAX).map_err(|error| {
         Error::invalid(format!("the file of credentials cannot be read: {}", error.detail()))
     })?;
     let bytes = bytes.ok_or_else(|| Error::invalid("the file of credentials does not exist"))?;
     let text = decode(&bytes)?;
-    let values = |wanted: &str| -> Vec<String> {
+    let values = |variable_name: &str| -> Vec<String> {
         let lines = text.lines().filter_map(|line| line.split_once('='));
-        let lines = lines.filter(|(name, _)| name.trim().eq_ignore_ascii_case(wanted));
+        let lines = lines.filter(|(name, _)| name.trim().eq_ignore_ascii_case(variable_name));
         let values = lines.map(|(_, value)| value.trim().trim_matches(['"', '\'']).to_owned());
         values.filter(|value| !value.is_empty()).collect()
     };

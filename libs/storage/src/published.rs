@@ -26,27 +26,27 @@ use serde::Serialize;
 use tokio::runtime::Runtime;
 
 use crate::runtime::new_runtime;
-use crate::versions::Stored;
-use crate::web::Web;
-use crate::{Place, PlaceOptions, unrecovered};
+use crate::versions::ObjectVersions;
+use crate::web::WebSource;
+use crate::{ObjectStorage, PlaceOptions, unrecovered};
 
 /// The collection with settings, schemas and keys.
 const SYSTEM: &str = "_system";
-const ENDING: &str = ".checkpoint";
+const CHECKPOINT_SUFFIX: &str = ".checkpoint";
 /// The name of the copy of the newest checkpoint of a log.
 pub const LATEST: &str = "latest";
 /// Checkpoints that are read at the same time.
-const READS: usize = 16;
+const READS_AT_ONCE: usize = 16;
 /// Checkpoints that are in memory at the same time.
-const BATCH: usize = 1024;
+const BATCH_CHECKPOINTS: usize = 1024;
 
 /// The name of the object with a checkpoint.
 pub fn name_of(checkpoint: &Checkpoint) -> String {
-    format!("{}/{:020}{ENDING}", escape(&checkpoint.origin), checkpoint.size)
+    format!("{}/{:020}{CHECKPOINT_SUFFIX}", escape_origin(&checkpoint.origin), checkpoint.size)
 }
 
 /// Replaces characters of an origin that file systems or buckets may not allow.
-pub fn escape(origin: &str) -> String {
+pub fn escape_origin(origin: &str) -> String {
     let mut name = String::with_capacity(origin.len());
     for byte in origin.bytes() {
         match byte {
@@ -58,14 +58,14 @@ pub fn escape(origin: &str) -> String {
     name
 }
 
-/// Reverses [`escape`].
+/// Reverses [`escape_origin`].
 fn unescape(name: &str) -> Cow<'_, str> {
     percent_decode_str(name).decode_utf8_lossy()
 }
 
 /// The published logs with the name of `origin`.
 fn logs_of_name<'a>(
-    logs: &'a Logs,
+    logs: &'a ObjectsByOrigin,
     origin: &'a str,
 ) -> impl Iterator<Item = (&'a String, &'a Vec<String>)> {
     let name = LogName::of(origin).name;
@@ -75,7 +75,7 @@ fn logs_of_name<'a>(
 }
 
 /// The reserved collections that the caller may see, such as the audit log.
-fn reserved(db: &Db) -> Result<Vec<blockdb::CollectionInfo>> {
+fn reserved_collections(db: &Db) -> Result<Vec<blockdb::CollectionInfo>> {
     match db.collections("_") {
         // The report names the published logs that were not compared.
         Err(error) if error.code() == Code::PermissionDenied => Ok(Vec::new()),
@@ -92,7 +92,7 @@ fn guessed_logs(origin: &str) -> BTreeSet<String> {
 }
 
 /// Reads a checkpoint. The signatures are not verified.
-pub fn read(bytes: &[u8]) -> Result<(Note, Checkpoint)> {
+pub fn parse_checkpoint(bytes: &[u8]) -> Result<(Note, Checkpoint)> {
     let text = std::str::from_utf8(bytes);
     let note = Note::parse(text.map_err(|_| Error::invalid("a checkpoint must be UTF-8"))?)?;
     let checkpoint = Checkpoint::parse_text(note.text())?;
@@ -101,34 +101,34 @@ pub fn read(bytes: &[u8]) -> Result<(Note, Checkpoint)> {
 
 /// Where published checkpoints are read.
 #[derive(Debug)]
-enum Source {
-    Place(Place),
-    Web(Web),
+enum CheckpointSource {
+    Storage(ObjectStorage),
+    Web(WebSource),
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for CheckpointSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Source::Place(place) => place.fmt(f),
-            Source::Web(web) => web.fmt(f),
+            CheckpointSource::Storage(storage) => storage.fmt(f),
+            CheckpointSource::Web(web) => web.fmt(f),
         }
     }
 }
 
-impl Source {
+impl CheckpointSource {
     async fn get(&self, name: &str, version: Option<&str>) -> Result<Option<Bytes>> {
         match self {
-            Source::Place(place) => match place.bucket() {
+            CheckpointSource::Storage(storage) => match storage.bucket() {
                 Some(bucket) => bucket.get_version(name, version).await,
-                None => place.get(name).await,
+                None => storage.get(name).await,
             },
-            Source::Web(web) => web.get(name).await,
+            CheckpointSource::Web(web) => web.get(name).await,
         }
     }
 }
 
 /// Names of objects by the escaped origin, each sorted by size.
-type Logs = BTreeMap<String, Vec<String>>;
+type ObjectsByOrigin = BTreeMap<String, Vec<String>>;
 
 /// The published checkpoints of a storage, to be compared with a database. The methods wait for the storage, so async
 /// code must call them on a thread of its own.
@@ -146,12 +146,12 @@ type Logs = BTreeMap<String, Vec<String>>;
 /// ```
 #[derive(Debug)]
 pub struct Published {
-    source: Source,
+    source: CheckpointSource,
     runtime: Runtime,
     /// Empty if the source cannot be listed.
-    logs: Logs,
+    logs: ObjectsByOrigin,
     /// The versions of each object. `None` unless the source is a bucket that lists them.
-    versions: Option<BTreeMap<String, Stored>>,
+    versions: Option<BTreeMap<String, ObjectVersions>>,
 }
 
 /// The result of a comparison without contradictions.
@@ -171,32 +171,37 @@ impl Published {
     /// [`Published::check`] reads the newest checkpoint of each log there.
     pub fn list(address: &str, options: &PlaceOptions) -> Result<Published> {
         let runtime = new_runtime()?;
-        if let Some(web) = Web::open(address)? {
+        if let Some(web) = WebSource::open(address)? {
             return Ok(Published {
-                source: Source::Web(web),
+                source: CheckpointSource::Web(web),
                 runtime,
-                logs: Logs::new(),
+                logs: ObjectsByOrigin::new(),
                 versions: None,
             });
         }
-        let place = Place::open(address, options)?;
-        let versions = match place.bucket() {
-            Some(bucket) => runtime.block_on(bucket.versions("", ENDING))?,
+        let storage = ObjectStorage::open(address, options)?;
+        let versions = match storage.bucket() {
+            Some(bucket) => runtime.block_on(bucket.versions("", CHECKPOINT_SUFFIX))?,
             None => None,
         };
         let names: Vec<String> = match &versions {
             Some(versions) => versions.keys().cloned().collect(),
-            None => runtime.block_on(place.list(""))?.into_iter().map(|item| item.name).collect(),
+            None => runtime.block_on(storage.list(""))?.into_iter().map(|item| item.name).collect(),
         };
-        let mut logs = Logs::new();
-        for name in names.into_iter().filter(|name| name.ends_with(ENDING)) {
+        let mut logs = ObjectsByOrigin::new();
+        for name in names.into_iter().filter(|name| name.ends_with(CHECKPOINT_SUFFIX)) {
             if let Some((origin, _)) = name.rsplit_once('/') {
                 logs.entry(origin.to_owned()).or_default().push(name);
             }
         }
         match logs.is_empty() {
-            true => Err(Error::new(Code::NotFound, format!("{place} has no checkpoints"))),
-            false => Ok(Published { source: Source::Place(place), runtime, logs, versions }),
+            true => Err(Error::new(Code::NotFound, format!("{storage} has no checkpoints"))),
+            false => Ok(Published {
+                source: CheckpointSource::Storage(storage),
+                runtime,
+                logs,
+                versions,
+            }),
         }
     }
 
@@ -215,7 +220,7 @@ impl Published {
     ) -> Result<PublishedReport> {
         // Choose the keys and the collections, and note what this check cannot cover.
         let evidence = evidence.into();
-        let own_keys = keys.is_none();
+        let uses_database_keys = keys.is_none();
         let keys = match keys {
             Some(keys) => keys.clone(),
             None => VerifierKeys::parse(&db.verifier_key()?)?,
@@ -223,16 +228,16 @@ impl Published {
         let names = match name {
             Some(name) => BTreeSet::from([name.to_owned()]),
             None => {
-                let all = db.collections("")?.into_iter().chain(reserved(db)?);
+                let all = db.collections("")?.into_iter().chain(reserved_collections(db)?);
                 all.map(|info| info.name).chain([SYSTEM.to_owned()]).collect()
             }
         };
         let mut report = PublishedReport::default();
-        if own_keys {
+        if uses_database_keys {
             let what = "the verifier keys: those of the database were used";
             report.not_checked.push(what.to_owned());
         }
-        let is_bucket = matches!(&self.source, Source::Place(place) if place.bucket().is_some());
+        let is_bucket = matches!(&self.source, CheckpointSource::Storage(storage) if storage.bucket().is_some());
         if is_bucket && self.versions.is_none() {
             let what = "replaced or deleted checkpoints: this service does not list versions";
             report.not_checked.push(what.to_owned());
@@ -244,17 +249,19 @@ impl Published {
                 Err(error) if error.code() == Code::PermissionDenied => {
                     report.not_checked.push(format!("{name}: {}", error.detail()));
                 }
-                origin => drop(live.insert(escape(&origin?), name)),
+                origin => drop(live.insert(escape_origin(&origin?), name)),
             }
         }
         let newest;
         let (logs, db) = match &self.source {
-            Source::Place(_) => (&self.logs, db.clone()),
-            Source::Web(web) => {
+            CheckpointSource::Storage(_) => (&self.logs, db.clone()),
+            CheckpointSource::Web(web) => {
                 let what = "earlier checkpoints and logs: this address has no list, and only shows the newest checkpoint of each log";
                 report.not_checked.push(what.to_owned());
-                newest = self
-                    .newest(web, live.keys().flat_map(|origin| guessed_logs(origin)).collect())?;
+                newest = self.fetch_newest(
+                    web,
+                    live.keys().flat_map(|origin| guessed_logs(origin)).collect(),
+                )?;
                 // They can be newer than the state that `db` shows.
                 (&newest, db.refreshed()?)
             }
@@ -263,7 +270,7 @@ impl Published {
         for (origin, name) in &live {
             let before = report.checkpoints;
             for (published, objects) in logs_of_name(logs, origin) {
-                if let Some(why) = self.left_out(published, origin, &keys)? {
+                if let Some(why) = self.skip_reason(published, origin, &keys)? {
                     report.not_checked.push(why);
                     continue;
                 }
@@ -280,8 +287,9 @@ impl Published {
         let database = database.map(|(database, _)| format!("{database}/"));
         let names: BTreeSet<&str> = live.keys().map(|origin| LogName::of(origin).name).collect();
         let is_gone = |origin: &&String| {
-            let is_own = database.as_ref().is_some_and(|database| origin.starts_with(database));
-            is_own && !names.contains(LogName::of(origin).name)
+            let is_same_database =
+                database.as_ref().is_some_and(|database| origin.starts_with(database));
+            is_same_database && !names.contains(LogName::of(origin).name)
         };
         if report.logs == 0 {
             let detail = format!("{} has no checkpoint of the logs of this database", self.source);
@@ -302,8 +310,9 @@ impl Published {
         let mut objects = origins
             .flat_map(|origin| logs_of_name(&self.logs, origin))
             .flat_map(|(_, objects)| objects);
-        let is_deleted =
-            |object: &&String| versions.get(*object).is_some_and(|it| !it.markers.is_empty());
+        let is_deleted = |object: &&String| {
+            versions.get(*object).is_some_and(|it| !it.delete_markers.is_empty())
+        };
         let Some(object) = objects.find(is_deleted) else { return Ok(()) };
         let detail = format!(
             "{}: {object} has a delete marker, so a user or a rule of the bucket has tried to delete it; the logs \
@@ -315,29 +324,36 @@ impl Published {
 
     /// Why the log `published` is not compared with the log `live_origin` of the same name. Both origins are escaped.
     /// Fails if it has replaced the live log.
-    fn left_out(&self, published: &str, own: &str, keys: &VerifierKeys) -> Result<Option<String>> {
+    fn skip_reason(
+        &self,
+        published: &str,
+        live_origin: &str,
+        keys: &VerifierKeys,
+    ) -> Result<Option<String>> {
         let published = unescape(published);
-        let own = unescape(own);
+        let live_origin = unescape(live_origin);
         let other = LogName::of(&published);
-        let log = LogName::of(&own);
+        let log = LogName::of(&live_origin);
         if keys.has_given_up(log) {
-            return Err(given_up_log(&own));
+            return Err(given_up_log(&live_origin));
         }
         if other.number > log.number && !keys.has_given_up(other) {
-            return Err(replaced_log(&own, &published).note(format!("it is in {}", self.source)));
+            return Err(
+                replaced_log(&live_origin, &published).note(format!("it is in {}", self.source))
+            );
         }
         let is_accepted = other != log && keys.separates(other, log);
         Ok(is_accepted.then(|| format!("{published}: you have accepted a later log instead")))
     }
 
     /// Finds the newest checkpoint of each of these logs.
-    fn newest(&self, web: &Web, origins: Vec<String>) -> Result<Logs> {
+    fn fetch_newest(&self, web: &WebSource, origins: Vec<String>) -> Result<ObjectsByOrigin> {
         let find = |origin: String| async move {
             let latest = format!("{origin}/{LATEST}");
             let Some(bytes) = web.get(&latest).await? else { return Ok(None) };
-            let (_, checkpoint) = read(&bytes)
+            let (_, checkpoint) = parse_checkpoint(&bytes)
                 .map_err(|error| error.note(format!("while reading {web}/{latest}")))?;
-            match escape(&checkpoint.origin) == origin {
+            match escape_origin(&checkpoint.origin) == origin {
                 true => Ok(Some((origin, vec![name_of(&checkpoint)]))),
                 false => {
                     let found = format!("{web}: {latest} is a checkpoint of {}", checkpoint.origin);
@@ -345,7 +361,7 @@ impl Published {
                 }
             }
         };
-        let found = stream::iter(origins).map(find).buffered(READS);
+        let found = stream::iter(origins).map(find).buffered(READS_AT_ONCE);
         let found: Vec<Option<_>> = self.runtime.block_on(found.try_collect())?;
         Ok(found.into_iter().flatten().collect())
     }
@@ -356,20 +372,20 @@ impl Published {
         &self,
         db: &Db,
         name: &str,
-        is_own: bool,
+        is_live_log: bool,
         objects: &[String],
         keys: &VerifierKeys,
         evidence: &Path,
     ) -> Result<()> {
         let collection = &db.collection(name);
-        let is_contained = |note: &str| unrecovered::contains(db, name, note, keys);
+        let is_contained = |note: &str| unrecovered::contains_checkpoint(db, name, note, keys);
         let signed = collection.last_checkpoint()?;
-        let own = match &signed {
-            Some(note) => verified(note, keys)?.checkpoint().clone(),
-            None if !is_own => unsigned_state(collection)?,
+        let current = match &signed {
+            Some(note) => verify_note(note, keys)?.checkpoint().clone(),
+            None if !is_live_log => unsigned_state(collection)?,
             None => {
-                for batch in objects.chunks(BATCH) {
-                    for (_, note) in self.read(batch)? {
+                for batch in objects.chunks(BATCH_CHECKPOINTS) {
+                    for (_, note) in self.read_versions(batch)? {
                         if !is_contained(&note)? {
                             let source = &self.source;
                             let detail = format!(
@@ -382,22 +398,24 @@ impl Published {
                 return Ok(());
             }
         };
-        for batch in objects.chunks(BATCH) {
-            for (object, note) in self.read(batch)? {
-                let found = contradiction(collection, &own, &note, keys, &object, is_contained);
+        for batch in objects.chunks(BATCH_CHECKPOINTS) {
+            for (object, note) in self.read_versions(batch)? {
+                let found =
+                    find_contradiction(collection, &current, &note, keys, &object, is_contained);
                 let contradiction = match found {
                     Ok(None) => continue,
                     Ok(Some(why)) => why,
                     Err(error) => return Err(error.note(format!("while checking {object}"))),
                 };
-                let keep = |own: &str| keep_evidence(Host::real().vfs, evidence, &note, own);
-                let kept = match signed.as_deref().map(keep) {
+                let save_evidence =
+                    |current: &str| keep_evidence(Host::real().vfs, evidence, &note, current);
+                let evidence_text = match signed.as_deref().map(save_evidence) {
                     Some(Ok(path)) => format!("both checkpoints are kept in {}", path.display()),
                     Some(Err(error)) => format!("the evidence could not be kept: {error}"),
                     None => "the log is not signed, so no evidence is kept".to_owned(),
                 };
                 let detail = format!(
-                    "the log of {:?} contradicts {object} in {}: {}; {kept}",
+                    "the log of {:?} contradicts {object} in {}: {}; {evidence_text}",
                     collection.name(),
                     self.source,
                     contradiction.detail()
@@ -409,12 +427,12 @@ impl Published {
     }
 
     /// Reads all versions of objects, several at a time. Returns them in their order, the oldest version first.
-    fn read(&self, objects: &[String]) -> Result<Vec<(String, String)>> {
+    fn read_versions(&self, objects: &[String]) -> Result<Vec<(String, String)>> {
         let versions_of = |object: &String| -> Vec<(String, Option<String>)> {
             match self.versions.as_ref().and_then(|all| all.get(object)) {
                 // A bucket without versioning has one version, with the id `null` or without an id.
-                Some(Stored { versions, markers, .. })
-                    if !markers.is_empty()
+                Some(ObjectVersions { versions, delete_markers, .. })
+                    if !delete_markers.is_empty()
                         || !matches!(&versions[..], [id] if id.is_empty() || id == "null") =>
                 {
                     versions.iter().map(|id| (object.clone(), Some(id.clone()))).collect()
@@ -430,41 +448,49 @@ impl Published {
             let note = String::from_utf8_lossy(&bytes).into_owned();
             Ok::<_, Error>((object, note))
         };
-        let reads = stream::iter(objects.iter().flat_map(versions_of)).map(read).buffered(READS);
+        let reads =
+            stream::iter(objects.iter().flat_map(versions_of)).map(read).buffered(READS_AT_ONCE);
         self.runtime.block_on(reads.try_collect())
     }
 }
 
 /// Why a published checkpoint and the log contradict each other; `None` if the log contains it. An error means that
 /// they cannot be compared. `is_contained` decides if the log has no proof.
-fn contradiction(
+fn find_contradiction(
     collection: &Collection,
-    shown: &Checkpoint,
+    current: &Checkpoint,
     note: &str,
     keys: &VerifierKeys,
     object: &str,
     is_contained: impl Fn(&str) -> Result<bool>,
 ) -> Result<Option<Error>> {
     let violation = |detail: String| Error::new(Code::IntegrityViolation, detail);
-    let published = verified(note, keys)?;
-    let held = published.checkpoint();
-    if name_of(held) != object {
-        return Ok(Some(violation(format!("it is the checkpoint {}", name_of(held)))));
+    let published = verify_note(note, keys)?;
+    let published_checkpoint = published.checkpoint();
+    if name_of(published_checkpoint) != object {
+        return Ok(Some(violation(format!(
+            "it is the checkpoint {}",
+            name_of(published_checkpoint)
+        ))));
     }
-    let (from, to) = (held.size.min(shown.size), held.size.max(shown.size));
-    let proof = match needs_proof(held, shown) {
+    let (from, to) =
+        (published_checkpoint.size.min(current.size), published_checkpoint.size.max(current.size));
+    let proof = match needs_proof(published_checkpoint, current) {
         false => None,
         true => match collection.consistency(from, to) {
-            Ok(proof) => Some(ConsistencyProof { held_size: held.size, ..proof }),
-            Err(error) if denies(error.code()) && is_contained(note)? => return Ok(None),
-            Err(error) if denies(error.code()) && held.origin != shown.origin => {
-                return Ok(Some(second_history(held, &shown.origin)));
+            Ok(proof) => Some(ConsistencyProof { held_size: published_checkpoint.size, ..proof }),
+            Err(error) if means_no_proof(error.code()) && is_contained(note)? => return Ok(None),
+            Err(error)
+                if means_no_proof(error.code())
+                    && published_checkpoint.origin != current.origin =>
+            {
+                return Ok(Some(second_history(published_checkpoint, &current.origin)));
             }
-            Err(error) if denies(error.code()) => {
-                let size = held.size;
-                let known = shown.size;
+            Err(error) if means_no_proof(error.code()) => {
+                let size = published_checkpoint.size;
+                let signed_size = current.size;
                 return Ok(Some(violation(format!(
-                    "no proof connects its {size} leaves with the {known} signed leaves of the log, so the \
+                    "no proof connects its {size} leaves with the {signed_size} signed leaves of the log, so the \
                      log was rolled back or rewritten: {}",
                     error.detail()
                 ))));
@@ -472,7 +498,7 @@ fn contradiction(
             Err(error) => return Err(error),
         },
     };
-    Ok(compare_in_history(held, shown, proof.as_ref()).err())
+    Ok(compare_in_history(published_checkpoint, current, proof.as_ref()).err())
 }
 
 /// The state of a restored log before its signing keys are back: the root in the header of its last block. That block
@@ -485,12 +511,12 @@ fn unsigned_state(collection: &Collection) -> Result<Checkpoint> {
     Checkpoint::new(&collection.origin()?, block.first_seq + block.count, root)
 }
 
-fn verified(note: &str, keys: &VerifierKeys) -> Result<VerifiedCheckpoint> {
+fn verify_note(note: &str, keys: &VerifierKeys) -> Result<VerifiedCheckpoint> {
     let verified = VerifiedCheckpoint::verify(note, keys);
     verified.map_err(|error| error.note("after a key rotation, the new verifier key is needed too"))
 }
 
 /// Whether the error means that the log has no such proof.
-fn denies(code: Code) -> bool {
+fn means_no_proof(code: Code) -> bool {
     matches!(code, Code::NotFound | Code::InvalidArgument | Code::IntegrityViolation)
 }

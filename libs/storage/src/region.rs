@@ -10,7 +10,7 @@ const HEADER: &str = "x-amz-bucket-region";
 
 /// The region in the options, and the one that the service has named.
 #[derive(Debug)]
-pub struct Region {
+pub struct BucketRegion {
     /// The region in the options. It stays in the host name of each request until `address_in`
     /// replaces it.
     pub configured: String,
@@ -19,9 +19,12 @@ pub struct Region {
     current: Mutex<String>,
 }
 
-impl Region {
-    pub fn new(configured: &str) -> Region {
-        Region { configured: configured.to_owned(), current: Mutex::new(configured.to_owned()) }
+impl BucketRegion {
+    pub fn new(configured: &str) -> BucketRegion {
+        BucketRegion {
+            configured: configured.to_owned(),
+            current: Mutex::new(configured.to_owned()),
+        }
     }
 
     /// The region of the next request.
@@ -30,16 +33,26 @@ impl Region {
     }
 
     /// Adopts and returns the region that `response` names, if it refuses a request for the region `request_region`.
-    pub fn follow<B>(&self, used: &str, response: &Response<B>) -> Option<String> {
-        let named = response.headers().get(HEADER)?.to_str().ok()?;
+    pub fn follow_redirect<B>(
+        &self,
+        request_region: &str,
+        response: &Response<B>,
+    ) -> Option<String> {
+        let response_region = response.headers().get(HEADER)?.to_str().ok()?;
         // It can become a part of a host name.
-        let is_name = named.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
+        let is_name =
+            response_region.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
         let is_refused = matches!(response.status().as_u16(), 301 | 307 | 400);
-        if !is_refused || !is_name || named.is_empty() || named == used {
+        if !is_refused
+            || !is_name
+            || response_region.is_empty()
+            || response_region == request_region
+        {
             return None;
         }
-        named.clone_into(&mut self.current.lock().unwrap_or_else(PoisonError::into_inner));
-        Some(named.to_owned())
+        response_region
+            .clone_into(&mut self.current.lock().unwrap_or_else(PoisonError::into_inner));
+        Some(response_region.to_owned())
     }
 
     /// The address of a request in `region`. `None` if it stays the same, because only Amazon's hosts are known.
@@ -57,10 +70,10 @@ mod tests {
 
     #[test]
     fn only_a_refusal_with_the_name_of_another_region_is_followed() {
-        let region = Region::new("us-east-1");
-        let follow = |status: u16, named: &str| {
-            let response = Response::builder().status(status).header(HEADER, named);
-            region.follow("us-east-1", &response.body(()).unwrap())
+        let region = BucketRegion::new("us-east-1");
+        let follow = |status: u16, response_region: &str| {
+            let response = Response::builder().status(status).header(HEADER, response_region);
+            region.follow_redirect("us-east-1", &response.body(()).unwrap())
         };
         assert_eq!(follow(200, "eu-west-1"), None);
         assert_eq!(follow(400, "us-east-1"), None);
@@ -70,7 +83,8 @@ mod tests {
 
     #[test]
     fn only_the_host_of_amazon_changes_with_the_region() {
-        let moved = |uri| Region::new("us-east-1").address_in("eu-west-1", &Uri::from_static(uri));
+        let moved =
+            |uri| BucketRegion::new("us-east-1").address_in("eu-west-1", &Uri::from_static(uri));
         let expected = "https://s3.eu-west-1.amazonaws.com/b/k?versions=";
         assert_eq!(moved("https://s3.us-east-1.amazonaws.com/b/k?versions=").unwrap(), expected);
         assert_eq!(moved("https://s3.example.com/b/k"), None);

@@ -11,11 +11,11 @@ use std::path::Path;
 use blockdb::{Code, Error, Options, RestoreReport, Result, Timestamp};
 
 use crate::archive::with_archives;
-use crate::backup::{BlockingBucket, fetch, newest};
+use crate::backup::{BlockingBucket, fetch, newest_manifest};
 use crate::runtime::block_on;
-use crate::successor::{Located, locate};
-use crate::{Place, PlaceOptions, folder_of};
-use download::{Download, missing_folders, remove_empty};
+use crate::successor::{LocatedBackup, locate};
+use crate::{ObjectStorage, PlaceOptions, folder_of};
+use download::{DownloadFolder, missing_folders, remove_empty};
 
 /// Options of [`restore`]. By default, the newest state is restored completely.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub fn restore(
         // A wrong folder is refused before the first request.
         database.check_restore(dir.as_ref(), options.blocks, options.at)?;
     }
-    let Located { address, note } = locate(backup, options.at, &options.place)?;
+    let LocatedBackup { address, note } = locate(backup, options.at, &options.place)?;
     let mut report = restore_from(database, &address, dir.as_ref(), options)?;
     report.since.splice(..0, note);
     report.source = Some(address);
@@ -83,18 +83,18 @@ fn restore_from(
     if let Some(folder) = folder_of(address) {
         return restore(&folder);
     }
-    let place = Place::open(address, &options.place)?;
+    let storage = ObjectStorage::open(address, &options.place)?;
     database.check_restore(dir, options.blocks, options.at)?;
-    let missing = missing_folders(dir);
-    let restored = Download::begin(dir).and_then(|download| {
-        let from = download.backup();
+    let new_folders = missing_folders(dir);
+    let restored = DownloadFolder::create(dir).and_then(|download| {
+        let from = download.backup_path();
         let is_direct = block_on(|| async {
-            match newest(&place).await? {
+            match newest_manifest(&storage).await? {
                 Some((_, list)) if list.is_direct() => return Ok(true),
                 Some(_) => database.check_one_group(backup)?,
                 None => {}
             }
-            fetch(&place, &from).await.map(|()| false)
+            fetch(&storage, &from).await.map(|()| false)
         });
         let restored = is_direct.and_then(|is_direct| match is_direct {
             true => {
@@ -103,24 +103,24 @@ fn restore_from(
             }
             false => restore(&from),
         });
-        let restored = restored.map_err(|error| naming(address, &from, error));
+        let restored = restored.map_err(|error| replace_temp_path(address, &from, error));
         match (restored, download.remove()) {
-            (Err(error), Err(left)) => Err(error.note(left.detail())),
+            (Err(error), Err(cleanup_error)) => Err(error.note(cleanup_error.detail())),
             (restored, removed) => removed.and(restored),
         }
     });
-    restored.map_err(|error| match remove_empty(&missing) {
+    restored.map_err(|error| match remove_empty(&new_folders) {
         Ok(()) => error,
-        Err(left) => error.note(left.detail()),
+        Err(cleanup_error) => error.note(cleanup_error.detail()),
     })
 }
 
 /// Replaces the temporary folder `from` in an error by the address from which it was fetched.
-pub(crate) fn naming(address: &str, from: &Path, error: Error) -> Error {
+pub(crate) fn replace_temp_path(address: &str, from: &Path, error: Error) -> Error {
     let folder = from.display().to_string();
     let address = address.trim_end_matches('/');
-    let place = error.place().filter(|(path, _)| path.starts_with(from));
-    match (error.code(), place) {
+    let location = error.place().filter(|(path, _)| path.starts_with(from));
+    match (error.code(), location) {
         (Code::Corrupt, Some((path, offset))) => {
             let path = path.display().to_string().replace(&folder, address);
             let detail = error.detail().replace(&folder, address);

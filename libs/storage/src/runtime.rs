@@ -19,11 +19,11 @@ pub async fn blocking<T: Send + 'static>(
 /// Runs the future that `make_future` returns, and waits for its result. It gets a runtime and a thread of its own, so
 /// the caller may belong to another runtime.
 pub fn block_on<T: Send, F: Future<Output = Result<T>>>(
-    begin: impl FnOnce() -> F + Send,
+    make_future: impl FnOnce() -> F + Send,
 ) -> Result<T> {
     on_own_thread(|| {
         let runtime = new_runtime()?;
-        let result = runtime.block_on(begin());
+        let result = runtime.block_on(make_future());
         // The lookup of a name can continue long after the time limit of its request.
         runtime.shutdown_background();
         result
@@ -32,24 +32,24 @@ pub fn block_on<T: Send, F: Future<Output = Result<T>>>(
 
 /// A runtime for a value whose callers block. It keeps connections between their calls.
 #[derive(Debug)]
-pub(crate) struct OwnRuntime(Option<Runtime>);
+pub(crate) struct BlockingRuntime(Option<Runtime>);
 
-impl OwnRuntime {
-    pub fn new() -> Result<OwnRuntime> {
-        new_runtime().map(|runtime| OwnRuntime(Some(runtime)))
+impl BlockingRuntime {
+    pub fn new() -> Result<BlockingRuntime> {
+        new_runtime().map(|runtime| BlockingRuntime(Some(runtime)))
     }
 
     /// Runs the future that `make_future` returns, and waits for its result.
-    pub fn wait<T: Send, F: Future<Output = Result<T>>>(
+    pub fn block_on<T: Send, F: Future<Output = Result<T>>>(
         &self,
-        begin: impl FnOnce() -> F + Send,
+        make_future: impl FnOnce() -> F + Send,
     ) -> Result<T> {
         let runtime = self.0.as_ref().expect("only `drop` takes the runtime");
-        on_own_thread(|| runtime.block_on(begin()))
+        on_own_thread(|| runtime.block_on(make_future()))
     }
 }
 
-impl Drop for OwnRuntime {
+impl Drop for BlockingRuntime {
     fn drop(&mut self) {
         // The caller's thread may belong to another runtime, and must not wait for this one.
         if let Some(runtime) = self.0.take() {
@@ -61,7 +61,7 @@ impl Drop for OwnRuntime {
 /// A runtime without threads of its own.
 pub(crate) fn new_runtime() -> Result<Runtime> {
     let runtime = check_intact().and_then(|()| Builder::new_current_thread().enable_all().build());
-    runtime.map_err(|error| not_started("runtime", &error))
+    runtime.map_err(|error| start_error("runtime", &error))
 }
 
 /// Runs `work` on a new thread, and waits for its result.
@@ -71,11 +71,11 @@ pub(crate) fn new_runtime() -> Result<Runtime> {
 pub(crate) fn on_own_thread<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     thread::scope(|scope| {
         let started = thread::Builder::new().spawn_scoped(scope, work);
-        let started = started.map_err(|error| not_started("thread", &error))?;
+        let started = started.map_err(|error| start_error("thread", &error))?;
         started.join().unwrap_or_else(|panic| resume_unwind(panic))
     })
 }
 
-fn not_started(what: &str, error: &std::io::Error) -> Error {
+fn start_error(what: &str, error: &std::io::Error) -> Error {
     Error::new(Code::Unavailable, format!("cannot start a {what}: {error}"))
 }

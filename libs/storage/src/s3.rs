@@ -22,13 +22,13 @@ use url::Url;
 use uuid::Uuid;
 
 use crate::address::{as_prefix, check_stored_name};
-use crate::folder::{begin, finish};
-use crate::region::Region;
+use crate::folder::{create_temp_file, persist_temp_file};
+use crate::region::BucketRegion;
 use crate::runtime::blocking;
-use crate::service::{Connector, Signer, cause, code_of};
-use crate::signed::{Copied, SignedClient};
-use crate::versions::Stored;
-use crate::{Item, PlaceOptions, credentials};
+use crate::s3_transport::{RequestSigner, S3Connector, code_of, root_cause_text};
+use crate::signed_client::{CopyOutcome, SignedClient};
+use crate::versions::ObjectVersions;
+use crate::{ObjectInfo, PlaceOptions, credentials};
 
 /// Files above this size are sent in parts of at least this size.
 const PART_BYTES: u64 = 8 << 20;
@@ -46,23 +46,23 @@ pub const RETRIES: usize = 4;
 /// The pause after two requests for a new object have collided.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(200);
 /// No retry begins after this time.
-const RETRY_TIME: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
-pub struct Bucket {
+pub struct S3Storage {
     store: AmazonS3,
-    signed: Arc<SignedClient>,
+    signed_client: Arc<SignedClient>,
     prefix: Key,
     address: String,
 }
 
-impl fmt::Display for Bucket {
+impl fmt::Display for S3Storage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.address)
     }
 }
 
-impl Bucket {
+impl S3Storage {
     pub fn open(
         bucket: &str,
         prefix: &str,
@@ -83,7 +83,7 @@ impl Bucket {
                 base: 2.0,
             },
             max_retries: retries,
-            retry_timeout: RETRY_TIME,
+            retry_timeout: RETRY_TIMEOUT,
         };
         let credentials = credentials::provider(options, timeout, &retry);
         let credentials = credentials.map_err(|error| refuse(&error.detail()))?;
@@ -91,12 +91,13 @@ impl Bucket {
         if options.retain_days == Some(0) {
             return Err(refuse(&"objects must be retained for at least one day"));
         }
-        let signer = Signer {
+        let signer = RequestSigner {
             retain_days: options.retain_days,
             credentials: credentials.clone(),
-            region: Region::new(&region),
+            region: BucketRegion::new(&region),
         };
-        let connector = Connector::new(timeout, options.authority_file().as_deref(), Some(signer))?;
+        let connector =
+            S3Connector::new(timeout, options.authority_file().as_deref(), Some(signer))?;
         let client = connector.client();
         // Configure the object store for Amazon, or for the service at the given endpoint.
         let mut builder = AmazonS3Builder::new()
@@ -111,13 +112,13 @@ impl Bucket {
             .with_disable_bulk_delete(true)
             .with_retry(retry);
         if let Some(endpoint) = options.endpoint() {
-            let is_good = Url::parse(&endpoint).is_ok_and(|url| {
+            let is_valid = Url::parse(&endpoint).is_ok_and(|url| {
                 matches!(url.scheme(), "http" | "https")
                     && url.has_host()
                     && url.username().is_empty()
                     && url.password().is_none()
             });
-            if !is_good {
+            if !is_valid {
                 return Err(refuse(&"invalid endpoint; use a URL like https://s3.example.com"));
             }
             builder = builder.with_endpoint(endpoint);
@@ -131,7 +132,7 @@ impl Bucket {
             Url::parse(endpoint.trim_end_matches('/')).map_err(|error| refuse(&error))?;
         let bucket = bucket.to_owned();
         let signed = SignedClient { client, endpoint, bucket, credentials, region, retries };
-        Ok(Bucket { store, signed: Arc::new(signed), prefix, address })
+        Ok(S3Storage { store, signed_client: Arc::new(signed), prefix, address })
     }
 
     fn key(&self, name: &str) -> Result<Key> {
@@ -156,31 +157,31 @@ impl Bucket {
         }
     }
 
-    /// The error of a request. Its text contains no credentials: [`crate::service`] shortens the responses of the
+    /// The error of a request. Its text contains no credentials: [`crate::s3_transport`] shortens the responses of the
     /// service.
-    fn failure(&self, action: &str, error: &object_store::Error) -> Error {
+    fn request_error(&self, action: &str, error: &object_store::Error) -> Error {
         let code = match error {
             object_store::Error::NotFound { .. } => Code::NotFound,
             _ => code_of(error),
         };
-        Error::new(code, format!("{self}: {action} failed: {}", cause(error)))
+        Error::new(code, format!("{self}: {action} failed: {}", root_cause_text(error)))
     }
 
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
         let key = self.key(name)?;
         let options = PutOptions::default();
         let put = self.store.put_opts(&key, bytes.into(), options).await;
-        put.map(drop).map_err(|error| self.failure("storing an object", &error))
+        put.map(drop).map_err(|error| self.request_error("storing an object", &error))
     }
 
     pub async fn put_new(&self, name: &str, bytes: Bytes) -> Result<bool> {
         let key = self.key(name)?;
         // If a response is lost, the repeated request finds the object of the first one. The id shows which call
         // created it.
-        let mark = Uuid::new_v4().to_string();
+        let request_id = Uuid::new_v4().to_string();
         for _ in 0..=RETRIES {
-            match self.try_put_new(&key, bytes.clone(), &mark).await? {
-                Some(is_own) => return Ok(is_own),
+            match self.try_put_new(&key, bytes.clone(), &request_id).await? {
+                Some(was_created) => return Ok(was_created),
                 None => tokio::time::sleep(CONFLICT_PAUSE).await,
             }
         }
@@ -190,10 +191,10 @@ impl Bucket {
 
     /// `None` if the upload must be repeated. S3 responds with 409 while another request creates the object, and that
     /// one can still fail (<https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObject.html>).
-    async fn try_put_new(&self, key: &Key, bytes: Bytes, mark: &str) -> Result<Option<bool>> {
+    async fn try_put_new(&self, key: &Key, bytes: Bytes, request_id: &str) -> Result<Option<bool>> {
         let label = Attribute::Metadata("blockdb-put".into());
         let mut attributes = Attributes::new();
-        attributes.insert(label.clone(), mark.to_owned().into());
+        attributes.insert(label.clone(), request_id.to_owned().into());
         let options = PutOptions { mode: PutMode::Create, attributes, ..PutOptions::default() };
         match self.store.put_opts(key, bytes.into(), options).await {
             Ok(_) => return Ok(Some(true)),
@@ -202,18 +203,18 @@ impl Bucket {
                 let detail = format!(
                     "{self}: the service does not support conditional writes (PUT with If-None-Match): {}; BlockDB \
                      needs them to never replace a stored object, so use another service or a folder",
-                    cause(&error)
+                    root_cause_text(&error)
                 );
                 return Err(Error::new(Code::Unsupported, detail));
             }
-            Err(error) => return Err(self.failure("storing an object", &error)),
+            Err(error) => return Err(self.request_error("storing an object", &error)),
         }
         match self.store.get_opts(key, GetOptions::new().with_head(true)).await {
             Ok(found) => {
-                Ok(Some(found.attributes.get(&label).is_some_and(|it| it.as_ref() == mark)))
+                Ok(Some(found.attributes.get(&label).is_some_and(|it| it.as_ref() == request_id)))
             }
             Err(error) if is_absent(&error) => Ok(None),
-            Err(error) => Err(self.failure("looking for an object", &error)),
+            Err(error) => Err(self.request_error("looking for an object", &error)),
         }
     }
 
@@ -227,19 +228,19 @@ impl Bucket {
         }
         let part_bytes = PART_BYTES.max(length.div_ceil(PARTS_MAX));
         let upload = self.store.put_multipart(&key).await;
-        let upload = upload.map_err(|error| self.failure("storing a file", &error))?;
+        let upload = upload.map_err(|error| self.request_error("storing a file", &error))?;
         let mut upload = WriteMultipart::new_with_chunk_size(upload, to_usize(part_bytes)?);
-        let mut left = length;
+        let mut remaining = length;
         let sent = loop {
-            if left == 0 {
+            if remaining == 0 {
                 break Ok(());
             }
             if let Err(error) = upload.wait_for_capacity(PARTS_AT_ONCE).await {
-                break Err(self.failure("storing a file", &error));
+                break Err(self.request_error("storing a file", &error));
             }
-            match read(file, left.min(part_bytes), path).await {
+            match read(file, remaining.min(part_bytes), path).await {
                 Ok((bytes, rest)) => {
-                    left -= bytes.len() as u64;
+                    remaining -= bytes.len() as u64;
                     upload.put(bytes);
                     file = rest;
                 }
@@ -249,11 +250,13 @@ impl Bucket {
         match sent {
             Ok(()) => {
                 let finished = upload.finish().await;
-                finished.map(drop).map_err(|error| self.failure("storing a file", &error))
+                finished.map(drop).map_err(|error| self.request_error("storing a file", &error))
             }
             Err(error) => Err(match upload.abort().await {
                 Ok(()) => error,
-                Err(left) => error.note(format!("its parts remain stored: {}", cause(&left))),
+                Err(remaining) => {
+                    error.note(format!("its parts remain stored: {}", root_cause_text(&remaining)))
+                }
             }),
         }
     }
@@ -270,7 +273,7 @@ impl Bucket {
             Err(error) if is_absent(&error) => return Ok(None),
             Err(error) => Err(error),
         };
-        found.map(Some).map_err(|error| self.failure("reading an object", &error))
+        found.map(Some).map_err(|error| self.request_error("reading an object", &error))
     }
 
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<(Bytes, u64)>> {
@@ -282,23 +285,23 @@ impl Bucket {
             }
             Err(error) if is_absent(&error) => return Ok(None),
             // The object ends before the range begins.
-            Err(error) if cause(&error).contains("416 Range Not Satisfiable") => {
+            Err(error) if root_cause_text(&error).contains("416 Range Not Satisfiable") => {
                 Ok((Bytes::new(), 0))
             }
             Err(error) => Err(error),
         };
-        found.map(Some).map_err(|error| self.failure("reading an object", &error))
+        found.map(Some).map_err(|error| self.request_error("reading an object", &error))
     }
 
     pub async fn get_file(&self, name: &str, to: &Path) -> Result<bool> {
-        let failed = |error| self.failure("reading an object", &error);
+        let failed = |error| self.request_error("reading an object", &error);
         let found = match self.store.get(&self.key(name)?).await {
             Err(error) if is_absent(&error) => return Ok(false),
             found => found.map_err(failed)?,
         };
         let length = found.meta.size;
         let path = to.to_owned();
-        let mut file = blocking(move || begin(&path)).await?;
+        let mut file = blocking(move || create_temp_file(&path)).await?;
         let mut stream = found.into_stream();
         let mut received = 0;
         loop {
@@ -330,24 +333,24 @@ impl Bucket {
         blocking(move || {
             let synced = file.as_file().sync_all();
             synced.map_err(|error| Error::storage("syncing", &path, error))?;
-            finish(file, &path)
+            persist_temp_file(file, &path)
         })
         .await?;
         Ok(true)
     }
 
-    pub async fn list(&self, prefix: &str) -> Result<Vec<Item>> {
+    pub async fn list(&self, prefix: &str) -> Result<Vec<ObjectInfo>> {
         let prefix = self.folder_key(prefix)?;
         let objects: Vec<_> = self
             .store
             .list(Some(&prefix).filter(|prefix| !prefix.is_root()))
             .try_collect()
             .await
-            .map_err(|error| self.failure("listing objects", &error))?;
+            .map_err(|error| self.request_error("listing objects", &error))?;
         let item = |object: object_store::ObjectMeta| {
             let name = self.name_of(object.location.as_ref())?;
             let modified = object.last_modified.into();
-            Some(Item { name: name.to_owned(), bytes: object.size, modified })
+            Some(ObjectInfo { name: name.to_owned(), bytes: object.size, modified })
         };
         Ok(objects.into_iter().filter_map(item).collect())
     }
@@ -355,19 +358,19 @@ impl Bucket {
     pub async fn folders(&self, prefix: &str) -> Result<Vec<String>> {
         let key = self.folder_key(prefix)?;
         let listed = self.store.list_with_delimiter(Some(&key)).await;
-        let listed = listed.map_err(|error| self.failure("listing folders", &error))?;
+        let listed = listed.map_err(|error| self.request_error("listing folders", &error))?;
         // A service that ignores the delimiter lists all objects below the folders.
         let parents = listed.objects.iter().filter_map(|it| it.location.as_ref().rsplit_once('/'));
         let folders = listed.common_prefixes.iter().map(Key::as_ref).chain(parents.map(|it| it.0));
         let start = as_prefix(prefix);
-        let direct = |key| {
+        let child_folder = |key| {
             let part = self.name_of(key)?.strip_prefix(&start)?.split('/').next()?;
             Some(format!("{start}{part}"))
         };
-        Ok(folders.filter_map(direct).collect())
+        Ok(folders.filter_map(child_folder).collect())
     }
 
-    pub async fn remains(&self, prefix: &str) -> Result<Vec<String>> {
+    pub async fn list_leftovers(&self, prefix: &str) -> Result<Vec<String>> {
         let start = as_prefix(prefix);
         let all = self.versions(prefix, "").await?;
         let hidden = all.into_iter().flatten().filter(|(_, stored)| stored.is_hidden);
@@ -381,21 +384,24 @@ impl Bucket {
     pub async fn versions(
         &self,
         folder: &str,
-        ending: &str,
-    ) -> Result<Option<BTreeMap<String, Stored>>> {
+        suffix: &str,
+    ) -> Result<Option<BTreeMap<String, ObjectVersions>>> {
         let prefix = as_prefix(self.folder_key(folder)?.as_ref());
-        let listed = self.signed.versions(&prefix, ending).await;
+        let listed = self.signed_client.versions(&prefix, suffix).await;
         listed.map_err(|error| error.within(format!("{self}: listing versions failed")))
     }
 
-    pub async fn copy_from(&self, source: &Bucket, from: &str, to: &str) -> Result<bool> {
+    pub async fn copy_from(&self, source: &S3Storage, from: &str, to: &str) -> Result<bool> {
         let from_key = source.key(from)?;
         let to_key = self.key(to)?;
-        let copied = self.signed.copy(&source.signed, from_key.as_ref(), to_key.as_ref()).await;
+        let copied = self
+            .signed_client
+            .copy(&source.signed_client, from_key.as_ref(), to_key.as_ref())
+            .await;
         match copied.map_err(|it| it.within(format!("{self}: copying {source}/{from} failed")))? {
-            Copied::Done => Ok(true),
-            Copied::Refused => Ok(false),
-            Copied::Empty => self.delete(to).await.map(|()| false),
+            CopyOutcome::Done => Ok(true),
+            CopyOutcome::Refused => Ok(false),
+            CopyOutcome::Empty => self.delete(to).await.map(|()| false),
         }
     }
 
@@ -406,7 +412,7 @@ impl Bucket {
         let ids = self.version_ids(&key).await.map_err(failed)?;
         let by_id = async {
             for id in ids.iter().filter(|id| !id.is_empty()) {
-                self.signed.delete_version(key.as_ref(), id).await?;
+                self.signed_client.delete_version(key.as_ref(), id).await?;
             }
             Ok::<_, Error>(())
         };
@@ -426,8 +432,10 @@ impl Bucket {
         }
         match self.version_ids(&key).await.map_err(failed)?.len() {
             0 => Ok(()),
-            left => Err(failed(refusal.unwrap_or_else(|| {
-                let why = format!("the service has accepted the deletion, but still lists {left}");
+            versions_left => Err(failed(refusal.unwrap_or_else(|| {
+                let why = format!(
+                    "the service has accepted the deletion, but still lists {versions_left}"
+                );
                 Error::new(Code::PreconditionFailed, why)
             }))),
         }
@@ -436,36 +444,37 @@ impl Bucket {
     /// The ids of all versions of a key, the oldest first, and then those of its delete markers. If a deletion in this
     /// order is interrupted, no older content becomes visible.
     async fn version_ids(&self, key: &Key) -> Result<Vec<String>> {
-        let listed = self.signed.versions(key.as_ref(), "").await?;
+        let listed = self.signed_client.versions(key.as_ref(), "").await?;
         // Longer names begin with this one too.
         let stored = listed.and_then(|mut all| all.remove("")).unwrap_or_default();
-        Ok([stored.versions, stored.markers].concat())
+        Ok([stored.versions, stored.delete_markers].concat())
     }
 
     async fn exists(&self, key: &Key) -> Result<bool> {
         match self.store.head(key).await {
             Ok(_) => Ok(true),
             Err(error) if is_absent(&error) => Ok(false),
-            Err(error) => Err(self.failure("looking for an object", &error)),
+            Err(error) => Err(self.request_error("looking for an object", &error)),
         }
     }
 
     pub async fn delete(&self, name: &str) -> Result<()> {
         match self.store.delete(&self.key(name)?).await {
             Err(error) if is_absent(&error) => Ok(()),
-            deleted => deleted.map_err(|error| self.failure("deleting an object", &error)),
+            deleted => deleted.map_err(|error| self.request_error("deleting an object", &error)),
         }
     }
 }
 
 /// Whether the object does not exist. The bucket does.
 fn is_absent(error: &object_store::Error) -> bool {
-    matches!(error, object_store::Error::NotFound { .. }) && !cause(error).contains("NoSuchBucket")
+    matches!(error, object_store::Error::NotFound { .. })
+        && !root_cause_text(error).contains("NoSuchBucket")
 }
 
 /// Whether the service lacks a feature that the request uses. Some respond with another status than 501.
 fn is_not_implemented(error: &object_store::Error) -> bool {
-    let cause = cause(error);
+    let cause = root_cause_text(error);
     cause.contains("NotImplemented") || cause.contains("501 Not Implemented")
 }
 

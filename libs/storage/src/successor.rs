@@ -8,7 +8,7 @@ use blockdb::{Code, Error, Result, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::runtime::block_on;
-use crate::{Place, PlaceOptions, backup, folder_of};
+use crate::{ObjectStorage, PlaceOptions, backup, folder_of};
 
 /// The name of the link in the earlier destination.
 const LINK: &str = "continued";
@@ -31,7 +31,7 @@ impl Link {
     }
 
     /// The error for a link that leads to no backup. One that was deleted looks like one that was never made.
-    fn without_backup(&self) -> Error {
+    fn missing_backup_error(&self) -> Error {
         let earlier = match &self.restored {
             Some(time) => format!("`restore --at {time}` gives the state with which it began"),
             None => "use `restore --at` with a time before the replacement".to_owned(),
@@ -47,7 +47,7 @@ impl Link {
 
 /// The result of [`locate`].
 #[derive(Debug)]
-pub struct Located {
+pub struct LocatedBackup {
     /// The backup to read.
     pub address: PathBuf,
     /// A sentence for the operator, if the database was replaced.
@@ -56,15 +56,19 @@ pub struct Located {
 
 /// Finds the backup of the history that was in use `at` a time, or is in use now. `first` is the address of an earlier
 /// one, or its own. Returns `not_found` if a link leads to this history, but its backup is missing.
-pub fn locate(first: &Path, at: Option<Timestamp>, options: &PlaceOptions) -> Result<Located> {
-    let mut located = Located { address: first.to_owned(), note: None };
+pub fn locate(
+    first: &Path,
+    at: Option<Timestamp>,
+    options: &PlaceOptions,
+) -> Result<LocatedBackup> {
+    let mut located = LocatedBackup { address: first.to_owned(), note: None };
     let Some(first) = first.to_str() else { return Ok(located) };
-    let links = links(first, options)?;
+    let links = read_links(first, options)?;
     let has_begun = |link: &&Link| at.is_none_or(|at| link.time_us <= at.micros());
-    let (passed, later) = links.split_at(links.iter().take_while(has_begun).count());
-    if let Some(link @ Link { place, .. }) = passed.last() {
+    let (followed, later) = links.split_at(links.iter().take_while(has_begun).count());
+    if let Some(link @ Link { place, .. }) = followed.last() {
         if !has_backup(place, options)? {
-            return Err(link.without_backup());
+            return Err(link.missing_backup_error());
         }
         located.address = place.into();
         located.note =
@@ -80,22 +84,22 @@ pub fn locate(first: &Path, at: Option<Timestamp>, options: &PlaceOptions) -> Re
 }
 
 /// The last destination that follows `first`, or else `first`. It may have no backup yet.
-pub fn last(first: &str, options: &PlaceOptions) -> Result<String> {
-    Ok(links(first, options)?.pop().map_or_else(|| first.to_owned(), |link| link.place))
+pub fn last_destination(first: &str, options: &PlaceOptions) -> Result<String> {
+    Ok(read_links(first, options)?.pop().map_or_else(|| first.to_owned(), |link| link.place))
 }
 
 /// Records in the backup `earlier` that it continues in `next_address` from `time` on. `restored` is the time of the
 /// restored state.
 pub fn link(
     earlier: &str,
-    place: &str,
+    next_address: &str,
     time: Timestamp,
     restored: Option<String>,
     options: &PlaceOptions,
 ) -> Result<()> {
-    let link = Link { place: place.to_owned(), time_us: time.micros(), restored };
+    let link = Link { place: next_address.to_owned(), time_us: time.micros(), restored };
     let text = serde_json::to_vec(&link).expect("a text and a number have a form in JSON");
-    let earlier = Place::open(earlier, options)?;
+    let earlier = ObjectStorage::open(earlier, options)?;
     block_on(|| earlier.put(LINK, text.into()))
 }
 
@@ -104,8 +108,8 @@ pub fn has_backup(address: &str, options: &PlaceOptions) -> Result<bool> {
     if let Some(folder) = as_folder(address) {
         return Ok(folder.join("collections").is_dir());
     }
-    let place = Place::open(address, options)?;
-    block_on(|| backup::exists(&place))
+    let storage = ObjectStorage::open(address, options)?;
+    block_on(|| backup::exists(&storage))
 }
 
 fn as_folder(address: &str) -> Option<PathBuf> {
@@ -113,15 +117,15 @@ fn as_folder(address: &str) -> Option<PathBuf> {
 }
 
 /// The links that begin in `first`, in their order.
-fn links(first: &str, options: &PlaceOptions) -> Result<Vec<Link>> {
+fn read_links(first: &str, options: &PlaceOptions) -> Result<Vec<Link>> {
     let mut links: Vec<Link> = Vec::new();
     while links.len() < LINKS_MAX {
         let address = links.last().map_or(first, |link| &link.place);
         if as_folder(address).is_some_and(|folder| !folder.join(LINK).exists()) {
             return Ok(links);
         }
-        let place = Place::open(address, options)?;
-        let Some(bytes) = block_on(|| place.get(LINK))? else { return Ok(links) };
+        let storage = ObjectStorage::open(address, options)?;
+        let Some(bytes) = block_on(|| storage.get(LINK))? else { return Ok(links) };
         let link = serde_json::from_slice(&bytes).map_err(|error| {
             let what = format!("the address of the next backup is damaged: {error}; name that backup, or delete this file");
             Error::corrupt(&Path::new(address).join(LINK), 0, what)

@@ -6,92 +6,92 @@ use std::fs;
 
 use super::*;
 
-fn place(folder: &Path) -> Place {
+fn open_storage(folder: &Path) -> ObjectStorage {
     let address = folder.join("checkpoints");
-    Place::open(address.to_str().unwrap(), &PlaceOptions::default()).unwrap()
+    ObjectStorage::open(address.to_str().unwrap(), &PlaceOptions::default()).unwrap()
 }
 
 #[tokio::test]
 async fn objects_are_stored_replaced_listed_and_deleted() {
     let folder = tempfile::tempdir().unwrap();
-    let place = place(folder.path());
-    assert_eq!(place.list("").await.unwrap(), []);
-    assert_eq!(place.get("a/1").await.unwrap(), None);
-    assert!(place.put_new("a/1", "one".into()).await.unwrap());
-    assert!(!place.put_new("a/1", "two".into()).await.unwrap());
-    assert_eq!(place.get("a/1").await.unwrap(), Some("one".into()));
-    place.put("a/1", "three".into()).await.unwrap();
-    place.put("ab", "".into()).await.unwrap();
+    let storage = open_storage(folder.path());
+    assert_eq!(storage.list("").await.unwrap(), []);
+    assert_eq!(storage.get("a/1").await.unwrap(), None);
+    assert!(storage.put_new("a/1", "one".into()).await.unwrap());
+    assert!(!storage.put_new("a/1", "two".into()).await.unwrap());
+    assert_eq!(storage.get("a/1").await.unwrap(), Some("one".into()));
+    storage.put("a/1", "three".into()).await.unwrap();
+    storage.put("ab", "".into()).await.unwrap();
     let list = async |prefix: &str| {
-        let items = place.list(prefix).await.unwrap();
+        let items = storage.list(prefix).await.unwrap();
         items.into_iter().map(|item| (item.name, item.bytes)).collect::<Vec<_>>()
     };
     assert_eq!(list("").await, [("a/1".to_owned(), 5), ("ab".to_owned(), 0)]);
     assert_eq!(list("a").await, [("a/1".to_owned(), 5)]);
-    place.delete("a/1").await.unwrap();
-    place.delete("a/1").await.unwrap();
+    storage.delete("a/1").await.unwrap();
+    storage.delete("a/1").await.unwrap();
     assert_eq!(list("a").await, []);
 }
 
 #[tokio::test]
 async fn files_are_copied_in_both_directions() {
     let folder = tempfile::tempdir().unwrap();
-    let place = place(folder.path());
+    let storage = open_storage(folder.path());
     let from = folder.path().join("from");
     let to = folder.path().join("new/to");
-    assert!(!place.get_file("backup", &to).await.unwrap() && !to.exists());
+    assert!(!storage.get_file("backup", &to).await.unwrap() && !to.exists());
     fs::write(&from, vec![7; 100_000]).unwrap();
-    place.put_file("backup", &from).await.unwrap();
-    assert!(place.get_file("backup", &to).await.unwrap());
+    storage.put_file("backup", &from).await.unwrap();
+    assert!(storage.get_file("backup", &to).await.unwrap());
     assert_eq!(fs::read(&to).unwrap(), vec![7; 100_000]);
-    let missing = place.put_file("other", &folder.path().join("missing")).await.unwrap_err();
+    let missing = storage.put_file("other", &folder.path().join("missing")).await.unwrap_err();
     assert!(missing.to_string().contains("missing"), "{missing}");
-    assert_eq!(place.get("other").await.unwrap(), None);
+    assert_eq!(storage.get("other").await.unwrap(), None);
 }
 
 #[tokio::test]
 async fn an_unfinished_file_is_not_listed_as_an_object() {
     let folder = tempfile::tempdir().unwrap();
-    let place = place(folder.path());
-    place.put("a", "one".into()).await.unwrap();
+    let storage = open_storage(folder.path());
+    storage.put("a", "one".into()).await.unwrap();
     fs::write(folder.path().join("checkpoints/.blockdb-put-x"), "half").unwrap();
-    assert_eq!(place.list("").await.unwrap().len(), 1);
-    assert!(place.get(".blockdb-put-x").await.is_err());
+    assert_eq!(storage.list("").await.unwrap().len(), 1);
+    assert!(storage.get(".blockdb-put-x").await.is_err());
 }
 
 #[tokio::test]
 async fn the_files_of_interrupted_writes_are_found_and_deleted() {
     let folder = tempfile::tempdir().unwrap();
-    let place = place(folder.path());
-    place.put("a/b/1", "one".into()).await.unwrap();
+    let storage = open_storage(folder.path());
+    storage.put("a/b/1", "one".into()).await.unwrap();
     let unfinished = [".blockdb-put-x", "a/b/.blockdb-put-y"];
     for name in unfinished {
         fs::write(folder.path().join("checkpoints").join(name), "half").unwrap();
     }
-    assert_eq!(place.remains("a").await.unwrap(), unfinished[1..]);
-    assert_eq!(place.remains("").await.unwrap(), unfinished);
+    assert_eq!(storage.list_leftovers("a").await.unwrap(), unfinished[1..]);
+    assert_eq!(storage.list_leftovers("").await.unwrap(), unfinished);
     for name in unfinished {
-        place.delete_versions(name).await.unwrap();
+        storage.delete_versions(name).await.unwrap();
     }
-    assert!(place.remains("").await.unwrap().is_empty());
-    assert_eq!(place.list("").await.unwrap().len(), 1);
+    assert!(storage.list_leftovers("").await.unwrap().is_empty());
+    assert_eq!(storage.list("").await.unwrap().len(), 1);
     for outside in ["../.blockdb-put-x", "/.blockdb-put-x", ".blockdb-put-x/../../a"] {
-        assert!(place.delete_versions(outside).await.is_err(), "{outside}");
+        assert!(storage.delete_versions(outside).await.is_err(), "{outside}");
     }
 }
 
 #[tokio::test]
 async fn only_direct_subfolders_are_listed_and_a_folder_makes_no_copies() {
     let folder = tempfile::tempdir().unwrap();
-    let place = place(folder.path());
-    assert!(place.folders("").await.unwrap().is_empty());
+    let storage = open_storage(folder.path());
+    assert!(storage.folders("").await.unwrap().is_empty());
     for name in ["top", "b/1", "a/y/z/1", "a/x/1", "a/1"] {
-        place.put(name, "one".into()).await.unwrap();
+        storage.put(name, "one".into()).await.unwrap();
     }
-    assert_eq!(place.folders("").await.unwrap(), ["a", "b"]);
-    assert_eq!(place.folders("a/").await.unwrap(), ["a/x", "a/y"]);
-    assert!(!place.copy_from(&place, "top", "copy").await.unwrap());
-    assert_eq!(place.get("copy").await.unwrap(), None);
+    assert_eq!(storage.folders("").await.unwrap(), ["a", "b"]);
+    assert_eq!(storage.folders("a/").await.unwrap(), ["a/x", "a/y"]);
+    assert!(!storage.copy_from(&storage, "top", "copy").await.unwrap());
+    assert_eq!(storage.get("copy").await.unwrap(), None);
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn options_that_cannot_work_are_refused_without_credentials_in_the_message() {
         ..PlaceOptions::default()
     };
     let refused = |address: &str, options: &PlaceOptions| {
-        let error = Place::open(address, options).unwrap_err().to_string();
+        let error = ObjectStorage::open(address, options).unwrap_err().to_string();
         assert!(!error.contains("hidden") && error.contains(address), "{error}");
         error
     };

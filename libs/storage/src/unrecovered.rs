@@ -8,7 +8,7 @@ use blockdb::{Code, Db, Error, NotCompared, Reason, Result, VerifyOptions};
 /// Whether `db` is a folder without a writer whose collection `name` contains the checkpoint `note`.
 ///
 /// Errors: `unverified` if the folder is that of a node, which must run to know all its records.
-pub fn contains(db: &Db, name: &str, note: &str, keys: &VerifierKeys) -> Result<bool> {
+pub fn contains_checkpoint(db: &Db, name: &str, note: &str, keys: &VerifierKeys) -> Result<bool> {
     if db.recovery().is_none() || db.is_beside_writer() {
         return Ok(false);
     }

@@ -10,15 +10,15 @@ use blockdb::{Code, Result};
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
 
-use crate::signed::{SignedClient, failed, refusal};
+use crate::signed_client::{SignedClient, status_error, unavailable_error};
 
 /// Everything that a bucket stores under one name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stored {
+pub struct ObjectVersions {
     /// The ids of the versions, the oldest first.
     pub versions: Vec<String>,
     /// The ids of the delete markers.
-    pub markers: Vec<String>,
+    pub delete_markers: Vec<String>,
     /// Whether a delete marker is newer than all versions, so that ordinary requests find no object.
     pub is_hidden: bool,
 }
@@ -51,35 +51,35 @@ impl SignedClient {
     pub async fn versions(
         &self,
         prefix: &str,
-        ending: &str,
-    ) -> Result<Option<BTreeMap<String, Stored>>> {
-        let mut all = BTreeMap::<String, Stored>::new();
+        suffix: &str,
+    ) -> Result<Option<BTreeMap<String, ObjectVersions>>> {
+        let mut by_name = BTreeMap::<String, ObjectVersions>::new();
         let mut after = None;
         let name_of = |entry: &Entry| {
-            entry.key.strip_prefix(prefix).filter(|name| name.ends_with(ending)).map(str::to_owned)
+            entry.key.strip_prefix(prefix).filter(|name| name.ends_with(suffix)).map(str::to_owned)
         };
         loop {
             let Some(page) = self.page(prefix, after.as_ref()).await? else { return Ok(None) };
             for entry in page.version {
                 if let Some(name) = name_of(&entry) {
                     // The service lists the newest version first.
-                    all.entry(name).or_default().versions.insert(0, entry.version_id);
+                    by_name.entry(name).or_default().versions.insert(0, entry.version_id);
                 }
             }
             for entry in page.delete_marker {
                 if let Some(name) = name_of(&entry) {
-                    let stored = all.entry(name).or_default();
-                    stored.markers.push(entry.version_id);
+                    let stored = by_name.entry(name).or_default();
+                    stored.delete_markers.push(entry.version_id);
                     stored.is_hidden |= entry.is_latest;
                 }
             }
             if !page.is_truncated {
-                return Ok(Some(all));
+                return Ok(Some(by_name));
             }
             let version = page.next_version_id_marker.unwrap_or_default();
             let next = page.next_key_marker.map(|key| (key, version));
             if next.is_none() || next == after {
-                return Err(failed(&"the list is incomplete, and names no next page"));
+                return Err(unavailable_error(&"the list is incomplete, and names no next page"));
             }
             after = next;
         }
@@ -98,12 +98,12 @@ impl SignedClient {
         let advice = "allow s3:ListBucketVersions and s3:GetObjectVersion";
         let (status, body) = self.send(Method::GET, &url, &[], advice).await?;
         match status {
-            StatusCode::OK => {
-                quick_xml::de::from_reader(&body[..]).map(Some).map_err(|error| failed(&error))
-            }
+            StatusCode::OK => quick_xml::de::from_reader(&body[..])
+                .map(Some)
+                .map_err(|error| unavailable_error(&error)),
             StatusCode::NOT_IMPLEMENTED => Ok(None),
-            StatusCode::NOT_FOUND => Err(refusal(Code::NotFound, status, &body)),
-            _ => Err(refusal(Code::Unavailable, status, &body)),
+            StatusCode::NOT_FOUND => Err(status_error(Code::NotFound, status, &body)),
+            _ => Err(status_error(Code::Unavailable, status, &body)),
         }
     }
 
@@ -117,7 +117,7 @@ impl SignedClient {
         match status.is_success() || status == StatusCode::NOT_FOUND {
             true => Ok(()),
             // MinIO refuses a locked version with the status 400.
-            false => Err(refusal(Code::PermissionDenied, status, &body).note(advice)),
+            false => Err(status_error(Code::PermissionDenied, status, &body).note(advice)),
         }
     }
 }

@@ -11,7 +11,7 @@ use hyper::{Request, StatusCode};
 use object_store::client::{HttpClient, HttpRequestBody};
 use url::Url;
 
-use crate::service::{self, Connector};
+use crate::s3_transport::{self, S3Connector};
 
 /// Maximum length of an object. Checkpoints are shorter.
 const BYTES_MAX: usize = 1 << 20;
@@ -19,38 +19,38 @@ const BYTES_MAX: usize = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug)]
-pub struct Web {
+pub struct WebSource {
     client: HttpClient,
     /// Without a slash at the end.
     address: String,
 }
 
-impl fmt::Display for Web {
+impl fmt::Display for WebSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.address)
     }
 }
 
-impl Web {
+impl WebSource {
     /// Parses an address. Returns `None` for one that is not HTTP. Errors do not repeat an address that may contain a
     /// password.
-    pub fn open(address: &str) -> Result<Option<Web>> {
+    pub fn open(address: &str) -> Result<Option<WebSource>> {
         if !address.starts_with("http://") && !address.starts_with("https://") {
             return Ok(None);
         }
-        let is_good = |url: &Url| {
+        let is_valid = |url: &Url| {
             url.username().is_empty()
                 && url.password().is_none()
                 && url.query().is_none()
                 && url.fragment().is_none()
         };
-        let url = Url::parse(address).ok().filter(is_good).ok_or_else(|| {
-            let how =
+        let url = Url::parse(address).ok().filter(is_valid).ok_or_else(|| {
+            let advice =
                 "use one like https://audit.example.com/checkpoints, without a password or a query";
-            Error::invalid(format!("invalid address of published checkpoints; {how}"))
+            Error::invalid(format!("invalid address of published checkpoints; {advice}"))
         })?;
-        let client = Connector::new(TIMEOUT, None, None)?.client();
-        Ok(Some(Web { client, address: url.as_str().trim_end_matches('/').to_owned() }))
+        let client = S3Connector::new(TIMEOUT, None, None)?.client();
+        Ok(Some(WebSource { client, address: url.as_str().trim_end_matches('/').to_owned() }))
     }
 
     /// The content of an object; `None` if it does not exist or is not public.
@@ -63,7 +63,7 @@ impl Web {
         let request = Request::get(url).body(HttpRequestBody::empty());
         let request = request.map_err(|error| failed(&error))?;
         let response = self.client.execute(request).await;
-        let response = response.map_err(|error| failed(&service::cause(&error)))?;
+        let response = response.map_err(|error| failed(&s3_transport::root_cause_text(&error)))?;
         match response.status() {
             StatusCode::OK => {}
             // S3 responds with 403 for a missing object if the public may not list the bucket.
@@ -76,7 +76,7 @@ impl Web {
         }
         match Limited::new(response.into_body(), BYTES_MAX).collect().await {
             Ok(content) => Ok(Some(content.to_bytes())),
-            Err(error) => Err(failed(&service::cause(&*error))),
+            Err(error) => Err(failed(&s3_transport::root_cause_text(&*error))),
         }
     }
 }
@@ -88,12 +88,12 @@ mod tests {
     #[test]
     fn only_http_addresses_without_a_password_or_a_query_are_accepted() {
         for other in ["s3://audit", "/mnt/audit", "httpd"] {
-            assert!(Web::open(other).unwrap().is_none(), "{other}");
+            assert!(WebSource::open(other).unwrap().is_none(), "{other}");
         }
-        let web = Web::open("http://127.0.0.1:1/a/").unwrap().unwrap();
+        let web = WebSource::open("http://127.0.0.1:1/a/").unwrap().unwrap();
         assert_eq!(web.to_string(), "http://127.0.0.1:1/a");
         for wrong in ["https://", "http://user:secret@host/a", "https://host/a?token=secret"] {
-            let error = Web::open(wrong).unwrap_err();
+            let error = WebSource::open(wrong).unwrap_err();
             assert!(!error.to_string().contains("secret"), "{error}");
         }
     }

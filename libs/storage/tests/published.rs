@@ -8,7 +8,9 @@ use std::thread;
 
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, Options, Timestamp, doc};
-use blockdb_storage::{Place, PlaceOptions, Published, RestoreOptions, name_of, publish, restore};
+use blockdb_storage::{
+    ObjectStorage, PlaceOptions, Published, RestoreOptions, name_of, publish, restore,
+};
 use tokio::runtime::Runtime;
 
 fn copy(from: &Path, to: &Path) {
@@ -24,7 +26,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Inserts a record and signs the log.
-fn sign(db: &Db, key: &str, number: i64) -> String {
+fn insert_and_sign(db: &Db, key: &str, number: i64) -> String {
     let events = db.collection("events");
     events.insert((key, doc! { "n": number })).unwrap();
     events.checkpoint().unwrap()
@@ -37,14 +39,14 @@ fn serve(folder: PathBuf) -> String {
     thread::spawn(move || {
         for stream in listener.incoming() {
             let folder = folder.clone();
-            thread::spawn(move || answer(&folder, stream.unwrap()));
+            thread::spawn(move || serve_file(&folder, stream.unwrap()));
         }
     });
     address
 }
 
 /// Responds to one request.
-fn answer(folder: &Path, mut stream: TcpStream) {
+fn serve_file(folder: &Path, mut stream: TcpStream) {
     let lines = BufReader::new(stream.try_clone().unwrap()).lines().map(Result::unwrap);
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
     // The client can close a connection without a request.
@@ -66,7 +68,7 @@ fn a_web_server_shows_the_newest_checkpoint_and_a_rolled_back_copy_lacks_it() {
     let [path, older, audit] = ["data", "older", "audit"].map(|name| dir.path().join(name));
     let address = serve(audit.clone());
     let runtime = Runtime::new().unwrap();
-    let place = Place::open(audit.to_str().unwrap(), &PlaceOptions::default()).unwrap();
+    let place = ObjectStorage::open(audit.to_str().unwrap(), &PlaceOptions::default()).unwrap();
     let publish = |note: &str| runtime.block_on(publish(&place, note)).unwrap();
     let check = |db: &Db| {
         let published = Published::list(&address, &PlaceOptions::default()).unwrap();
@@ -74,7 +76,7 @@ fn a_web_server_shows_the_newest_checkpoint_and_a_rolled_back_copy_lacks_it() {
     };
     let db = Db::open(&path).unwrap();
     db.create_collection("events", Default::default()).unwrap();
-    let first = sign(&db, "e-1", 1);
+    let first = insert_and_sign(&db, "e-1", 1);
     assert_eq!(check(&db).unwrap_err().code(), Code::NotFound);
     publish(&first);
     let verifier_key = db.verifier_key().unwrap();
@@ -83,7 +85,7 @@ fn a_web_server_shows_the_newest_checkpoint_and_a_rolled_back_copy_lacks_it() {
 
     let db = Db::open(&path).unwrap();
     let reader = Options::new().read_only(true).open(&path).unwrap();
-    let second = sign(&db, "e-2", 2);
+    let second = insert_and_sign(&db, "e-2", 2);
     publish(&second);
     // An earlier checkpoint does not replace the newest one.
     publish(&first);
@@ -106,22 +108,22 @@ fn a_log_must_contain_all_published_checkpoints_and_a_forged_one_is_named_with_b
     let [path, forged, audit] = ["data", "forged", "audit"].map(|name| dir.path().join(name));
     let address = audit.to_str().unwrap();
     let runtime = Runtime::new().unwrap();
-    let place = Place::open(address, &PlaceOptions::default()).unwrap();
+    let place = ObjectStorage::open(address, &PlaceOptions::default()).unwrap();
     let publish = |note: &str| runtime.block_on(publish(&place, note));
     let list = || Published::list(address, &PlaceOptions::default());
     assert_eq!(list().unwrap_err().code(), Code::NotFound);
 
     let db = Db::open(&path).unwrap();
     db.create_collection("events", Default::default()).unwrap();
-    let first = sign(&db, "e-1", 1);
+    let first = insert_and_sign(&db, "e-1", 1);
     assert!(publish(&first).unwrap());
     assert!(!publish(&first).unwrap());
     db.close().unwrap();
     // The forger has the files and the signing key.
     copy(&path, &forged);
     let db = Db::open(&path).unwrap();
-    let second = sign(&db, "e-2", 2);
-    for note in [&second, &sign(&db, "e-3", 3)] {
+    let second = insert_and_sign(&db, "e-2", 2);
+    for note in [&second, &insert_and_sign(&db, "e-3", 3)] {
         assert!(publish(note).unwrap());
     }
     let evidence = dir.path().join("found");
@@ -133,10 +135,10 @@ fn a_log_must_contain_all_published_checkpoints_and_a_forged_one_is_named_with_b
     let forged = Db::open(&forged).unwrap();
     let check = || list().unwrap().check(&forged, None, None, &evidence).unwrap_err();
     assert_eq!(check().code(), Code::IntegrityViolation, "it was rolled back");
-    let other = sign(&forged, "e-2", -2);
+    let other = insert_and_sign(&forged, "e-2", -2);
     assert_eq!(publish(&other).unwrap_err().code(), Code::IntegrityViolation);
-    sign(&forged, "e-3", -3);
-    let newest = sign(&forged, "e-4", -4);
+    insert_and_sign(&forged, "e-3", -3);
+    let newest = insert_and_sign(&forged, "e-4", -4);
     let error = check();
     let size: u64 = second.lines().nth(1).unwrap().parse().unwrap();
     assert_eq!(error.code(), Code::IntegrityViolation);
@@ -151,7 +153,7 @@ fn a_log_must_contain_all_published_checkpoints_and_a_forged_one_is_named_with_b
 
 /// Responds to requests for a bucket with `respond`, which gets the path with the query. Returns the options for this
 /// service.
-fn service(answer: impl Fn(&str) -> (u16, String) + Send + 'static) -> PlaceOptions {
+fn mock_s3(respond: impl Fn(&str) -> (u16, String) + Send + 'static) -> PlaceOptions {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = Some(format!("http://{}", listener.local_addr().unwrap()));
     thread::spawn(move || {
@@ -159,7 +161,7 @@ fn service(answer: impl Fn(&str) -> (u16, String) + Send + 'static) -> PlaceOpti
             let lines = BufReader::new(stream.try_clone().unwrap()).lines().map(Result::unwrap);
             let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
             let Some(first) = head.first() else { continue };
-            let (status, content) = answer(first.split(' ').nth(1).unwrap());
+            let (status, content) = respond(first.split(' ').nth(1).unwrap());
             let fields =
                 "etag: \"1\"\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT\r\nconnection: close";
             let length = content.len();
@@ -180,8 +182,8 @@ fn a_bucket_that_refuses_the_credentials_or_a_request_gives_an_error_that_is_not
     let dir = tempfile::tempdir().unwrap();
     let runtime = Runtime::new().unwrap();
     for (status, code) in [(403, "AccessDenied"), (401, "Unauthorized"), (400, "ExpiredToken")] {
-        let place = service(move |_| (status, format!("<Error><Code>{code}</Code></Error>")));
-        let bucket = Place::open("s3://backups/shop", &place).unwrap();
+        let place = mock_s3(move |_| (status, format!("<Error><Code>{code}</Code></Error>")));
+        let bucket = ObjectStorage::open("s3://backups/shop", &place).unwrap();
         let options = RestoreOptions { place: place.clone(), ..RestoreOptions::default() };
         for result in [
             restore(&Options::new(), "s3://backups/shop", dir.path().join("new"), &options)
@@ -206,7 +208,7 @@ fn a_restore_refuses_its_arguments_before_it_asks_the_bucket() {
     let new = dir.path().join("new");
     Db::open(&data).unwrap().close().unwrap();
     // A request would end the restore with `permission_denied`.
-    let place = service(|_| (403, String::new()));
+    let place = mock_s3(|_| (403, String::new()));
     for (target, at, fault) in [
         (data.as_path(), None, "there is a database"),
         (dir.path(), None, "is not empty"),
@@ -224,8 +226,8 @@ fn versions_on_later_pages_are_compared_and_a_list_that_is_refused_or_missing_is
     let dir = tempfile::tempdir().unwrap();
     let db = Db::open(dir.path().join("data")).unwrap();
     db.create_collection("events", Default::default()).unwrap();
-    let first = sign(&db, "e-1", 1);
-    let second = sign(&db, "e-2", 2);
+    let first = insert_and_sign(&db, "e-1", 1);
+    let second = insert_and_sign(&db, "e-2", 2);
     let name = name_of(&Checkpoint::parse_text(Note::parse(&second).unwrap().text()).unwrap());
     let check = |options: PlaceOptions| {
         Published::list("s3://audit", &options)?.check(&db, None, None, dir.path().join("found"))
@@ -233,7 +235,7 @@ fn versions_on_later_pages_are_compared_and_a_list_that_is_refused_or_missing_is
 
     let key = name.clone();
     let note = second.clone();
-    let paged = service(move |path| {
+    let paged = mock_s3(move |path| {
         let page = |id: &str, end: &str| {
             let version = format!("<Version><Key>{key}</Key><VersionId>{id}</VersionId></Version>");
             (200, format!("<ListVersionsResult>{version}{end}</ListVersionsResult>"))
@@ -251,21 +253,21 @@ fn versions_on_later_pages_are_compared_and_a_list_that_is_refused_or_missing_is
     });
     assert_eq!(check(paged).unwrap_err().code(), Code::IntegrityViolation);
 
-    let error = check(service(|_| (403, "<Error><Code>AccessDenied</Code></Error>".to_owned())));
+    let error = check(mock_s3(|_| (403, "<Error><Code>AccessDenied</Code></Error>".to_owned())));
     let error = error.unwrap_err();
     assert!(
         error.code() == Code::PermissionDenied && error.detail().contains("s3:ListBucketVersions"),
         "{error}"
     );
 
-    let without_versions = service(move |path| match path.split_once('?') {
+    let without_versions = mock_s3(move |path| match path.split_once('?') {
         Some((_, query)) if query.starts_with("versions") => (501, String::new()),
         Some(_) => {
-            let facts = "<LastModified>2026-01-01T00:00:00Z</LastModified><Size>1</Size>";
+            let metadata = "<LastModified>2026-01-01T00:00:00Z</LastModified><Size>1</Size>";
             (
                 200,
                 format!(
-                    "<ListBucketResult><Contents><Key>{name}</Key>{facts}</Contents></ListBucketResult>"
+                    "<ListBucketResult><Contents><Key>{name}</Key>{metadata}</Contents></ListBucketResult>"
                 ),
             )
         }

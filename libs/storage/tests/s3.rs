@@ -21,45 +21,47 @@ use std::time::Duration;
 
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, Options, Timestamp, doc};
-use blockdb_storage::backup::{self, Source, Sums};
-use blockdb_storage::{Place, PlaceOptions, Published, RestoreOptions, name_of, publish, restore};
-use moto::{Fault, Moto, proxy};
+use blockdb_storage::backup::{self, BackupUpload, FolderHashes};
+use blockdb_storage::{
+    ObjectStorage, PlaceOptions, Published, RestoreOptions, name_of, publish, restore,
+};
+use moto::{Moto, ProxyFault, proxy};
 use tokio::runtime::Runtime;
 
 /// Larger than one part of an upload.
-const LARGE: usize = 20 << 20;
+const LARGE_BYTES: usize = 20 << 20;
 
 #[tokio::test]
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
 async fn objects_and_files_are_stored_listed_and_deleted() {
     let moto = Moto::start();
-    let place = Place::open("s3://plain/a/b", &moto.options).unwrap();
-    assert_eq!(place.list("").await.unwrap(), []);
-    assert_eq!(place.get("log/1").await.unwrap(), None);
-    assert!(place.put_new("log/1", "one".into()).await.unwrap());
-    assert!(!place.put_new("log/1", "two".into()).await.unwrap());
-    assert_eq!(place.get("log/1").await.unwrap(), Some("one".into()));
-    place.put("log/1", "three".into()).await.unwrap();
-    place.put("log~2/a%20b ü", "".into()).await.unwrap();
+    let storage = ObjectStorage::open("s3://plain/a/b", &moto.options).unwrap();
+    assert_eq!(storage.list("").await.unwrap(), []);
+    assert_eq!(storage.get("log/1").await.unwrap(), None);
+    assert!(storage.put_new("log/1", "one".into()).await.unwrap());
+    assert!(!storage.put_new("log/1", "two".into()).await.unwrap());
+    assert_eq!(storage.get("log/1").await.unwrap(), Some("one".into()));
+    storage.put("log/1", "three".into()).await.unwrap();
+    storage.put("log~2/a%20b ü", "".into()).await.unwrap();
 
     let folder = tempfile::tempdir().unwrap();
     let (from, to) = (folder.path().join("from"), folder.path().join("to"));
-    let content: Vec<u8> = (0..LARGE).map(|at| (at / 1000) as u8).collect();
+    let content: Vec<u8> = (0..LARGE_BYTES).map(|at| (at / 1000) as u8).collect();
     std::fs::write(&from, &content).unwrap();
-    place.put_file("file", &from).await.unwrap();
-    assert!(place.get_file("file", &to).await.unwrap());
+    storage.put_file("file", &from).await.unwrap();
+    assert!(storage.get_file("file", &to).await.unwrap());
     assert!(std::fs::read(&to).unwrap() == content);
-    assert!(!place.get_file("missing", &to).await.unwrap());
+    assert!(!storage.get_file("missing", &to).await.unwrap());
 
     let names = async |prefix: &str| {
-        let items = place.list(prefix).await.unwrap().into_iter();
+        let items = storage.list(prefix).await.unwrap().into_iter();
         items.map(|item| (item.name, item.bytes)).collect::<Vec<_>>()
     };
-    let all = [("file", LARGE as u64), ("log/1", 5), ("log~2/a%20b ü", 0)];
+    let all = [("file", LARGE_BYTES as u64), ("log/1", 5), ("log~2/a%20b ü", 0)];
     assert_eq!(names("").await, all.map(|(name, bytes)| (name.to_owned(), bytes)));
     assert_eq!(names("log").await, [("log/1".to_owned(), 5)]);
-    place.delete("log/1").await.unwrap();
-    place.delete("log/1").await.unwrap();
+    storage.delete("log/1").await.unwrap();
+    storage.delete("log/1").await.unwrap();
     assert_eq!(names("log").await, []);
 }
 
@@ -68,34 +70,34 @@ async fn objects_and_files_are_stored_listed_and_deleted() {
 async fn new_objects_are_retained_and_wrong_credentials_are_not_repeated_in_errors() {
     let mut moto = Moto::start();
     let options = PlaceOptions { retain_days: Some(3), ..moto.options.clone() };
-    let place = Place::open("s3://locked", &options).unwrap();
-    assert!(place.put_new("small", "one".into()).await.unwrap());
+    let storage = ObjectStorage::open("s3://locked", &options).unwrap();
+    assert!(storage.put_new("small", "one".into()).await.unwrap());
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), vec![1; LARGE]).unwrap();
-    place.put_file("large", file.path()).await.unwrap();
+    std::fs::write(file.path(), vec![1; LARGE_BYTES]).unwrap();
+    storage.put_file("large", file.path()).await.unwrap();
     // moto accepts the headers for a file that is sent in parts, but it does not keep them.
     let retention = moto.retention("locked", "small");
     assert!(retention.starts_with("COMPLIANCE 20"), "{retention}");
 
     let wrong = Some("not-the-secret".to_owned());
     let options = PlaceOptions { secret_access_key: wrong, ..moto.options.clone() };
-    let place = Place::open("s3://plain", &options).unwrap();
-    let error = place.put("a", "one".into()).await.unwrap_err();
+    let storage = ObjectStorage::open("s3://plain", &options).unwrap();
+    let error = storage.put("a", "one".into()).await.unwrap_err();
     assert_eq!(error.code(), Code::PermissionDenied);
     let text = error.to_string();
     let key = options.access_key_id.unwrap();
     assert!(text.contains("s3://plain") && text.contains("SignatureDoesNotMatch"), "{text}");
     assert!(!text.contains("not-the-secret") && !text.contains(&key), "{text}");
-    let place = Place::open("s3://no-such-bucket", &moto.options).unwrap();
-    assert!(place.get("a").await.unwrap_err().to_string().contains("NoSuchBucket"));
+    let storage = ObjectStorage::open("s3://no-such-bucket", &moto.options).unwrap();
+    assert!(storage.get("a").await.unwrap_err().to_string().contains("NoSuchBucket"));
 }
 
 #[tokio::test]
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
 async fn requests_are_repeated_after_faults_for_a_limited_time() {
     let moto = Moto::start();
-    let due = Arc::<Mutex<VecDeque<Fault>>>::default();
-    let next = due.clone();
+    let pending_faults = Arc::<Mutex<VecDeque<ProxyFault>>>::default();
+    let next = pending_faults.clone();
     let endpoint = moto.options.endpoint.as_ref().unwrap();
     let address = proxy(endpoint, move |_| next.lock().unwrap().pop_front()).await;
     let options = PlaceOptions {
@@ -103,38 +105,38 @@ async fn requests_are_repeated_after_faults_for_a_limited_time() {
         timeout: Some(Duration::from_secs(2)),
         ..moto.options.clone()
     };
-    let place = Place::open("s3://plain", &options).unwrap();
+    let storage = ObjectStorage::open("s3://plain", &options).unwrap();
     let faults = [
-        Fault::Lost,
-        Fault::Unanswered,
-        Fault::Partial,
-        Fault::Status(500),
-        Fault::Status(503),
-        Fault::Late(Duration::from_secs(3)),
+        ProxyFault::RequestLost,
+        ProxyFault::ResponseLost,
+        ProxyFault::Partial,
+        ProxyFault::Status(500),
+        ProxyFault::Status(503),
+        ProxyFault::Late(Duration::from_secs(3)),
     ];
     for (number, fault) in faults.iter().enumerate() {
         let name = format!("object-{number}");
-        due.lock().unwrap().push_back(fault.clone());
+        pending_faults.lock().unwrap().push_back(fault.clone());
         // It created the object itself, also if the first response was lost.
-        assert!(place.put_new(&name, "one".into()).await.unwrap(), "{fault:?}");
-        assert!(!place.put_new(&name, "two".into()).await.unwrap(), "{fault:?}");
-        due.lock().unwrap().push_back(fault.clone());
-        assert_eq!(place.get(&name).await.unwrap(), Some("one".into()), "{fault:?}");
-        due.lock().unwrap().push_back(fault.clone());
-        assert_eq!(place.list("").await.unwrap().len(), number + 1, "{fault:?}");
+        assert!(storage.put_new(&name, "one".into()).await.unwrap(), "{fault:?}");
+        assert!(!storage.put_new(&name, "two".into()).await.unwrap(), "{fault:?}");
+        pending_faults.lock().unwrap().push_back(fault.clone());
+        assert_eq!(storage.get(&name).await.unwrap(), Some("one".into()), "{fault:?}");
+        pending_faults.lock().unwrap().push_back(fault.clone());
+        assert_eq!(storage.list("").await.unwrap().len(), number + 1, "{fault:?}");
     }
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), vec![1; LARGE]).unwrap();
+    std::fs::write(file.path(), vec![1; LARGE_BYTES]).unwrap();
     // A late response to a large request would take minutes.
-    due.lock().unwrap().extend(faults[..4].iter().cloned());
-    place.put_file("file", file.path()).await.unwrap();
-    assert_eq!(place.get("file").await.unwrap().unwrap().len(), LARGE);
+    pending_faults.lock().unwrap().extend(faults[..4].iter().cloned());
+    storage.put_file("file", file.path()).await.unwrap();
+    assert_eq!(storage.get("file").await.unwrap().unwrap().len(), LARGE_BYTES);
 
-    due.lock().unwrap().extend(repeat_n(Fault::Status(503), 20));
-    let error = place.put("never", "one".into()).await.unwrap_err();
+    pending_faults.lock().unwrap().extend(repeat_n(ProxyFault::Status(503), 20));
+    let error = storage.put("never", "one".into()).await.unwrap_err();
     assert!(error.code() == Code::Unavailable && error.to_string().contains("503"), "{error}");
-    due.lock().unwrap().clear();
-    assert_eq!(place.get("never").await.unwrap(), None);
+    pending_faults.lock().unwrap().clear();
+    assert_eq!(storage.get("never").await.unwrap(), None);
 }
 
 /// Creates a database with one record, and a copy of it from before this record. Returns both, and the checkpoint of
@@ -164,10 +166,10 @@ fn neither_a_newer_version_nor_a_delete_marker_hides_a_locked_checkpoint() {
     };
     let options = PlaceOptions { retain_days: Some(3), ..moto.options.clone() };
     let open = |address: &str, options: &PlaceOptions| {
-        let place = Place::open(address, options).unwrap();
-        assert!(runtime.block_on(publish(&place, &note)).unwrap());
+        let storage = ObjectStorage::open(address, options).unwrap();
+        assert!(runtime.block_on(publish(&storage, &note)).unwrap());
         assert_eq!(check(address, &honest).unwrap().checkpoints, 1);
-        place
+        storage
     };
     open("s3://plain", &moto.options);
 
@@ -185,10 +187,10 @@ fn neither_a_newer_version_nor_a_delete_marker_hides_a_locked_checkpoint() {
         "{error}"
     );
 
-    let covered = open("s3://locked/covered", &options);
+    let overwritten = open("s3://locked/covered", &options);
     forged.collection("events").insert(("e-1", doc! { "cents": 999 })).unwrap();
     let second = forged.collection("events").checkpoint().unwrap();
-    runtime.block_on(covered.put(&name, second.into())).unwrap();
+    runtime.block_on(overwritten.put(&name, second.into())).unwrap();
     for db in [&forged, &honest] {
         let error = check("s3://locked/covered", db).unwrap_err();
         assert!(
@@ -203,11 +205,12 @@ fn neither_a_newer_version_nor_a_delete_marker_hides_a_locked_checkpoint() {
 async fn a_service_without_conditional_writes_is_refused_by_this_name() {
     let moto = Moto::start();
     let address = proxy(moto.options.endpoint.as_ref().unwrap(), |request| {
-        request.headers().contains_key("if-none-match").then_some(Fault::Status(501))
+        request.headers().contains_key("if-none-match").then_some(ProxyFault::Status(501))
     });
     let endpoint = Some(format!("http://{}", address.await));
-    let place = Place::open("s3://plain", &PlaceOptions { endpoint, ..moto.options.clone() });
-    let error = place.unwrap().put_new("a", "one".into()).await.unwrap_err();
+    let storage =
+        ObjectStorage::open("s3://plain", &PlaceOptions { endpoint, ..moto.options.clone() });
+    let error = storage.unwrap().put_new("a", "one".into()).await.unwrap_err();
     assert!(
         error.code() == Code::Unsupported && error.detail().contains("If-None-Match"),
         "{error}"
@@ -227,11 +230,17 @@ async fn each_state_of_a_backup_in_a_bucket_is_restored_and_no_download_remains(
         db.backup(&folder).unwrap();
     }
     let times = Options::new().backup_times(&folder).unwrap();
-    let sums = &Sums::default().update(&folder).unwrap().unwrap();
+    let hashes = &FolderHashes::default().update(&folder).unwrap().unwrap();
     let time_us = times[1].micros();
-    let source =
-        Source { folder: &folder, sums, copy: "c", database: "d", incarnation: 1, time_us };
-    backup::store(&Place::open("s3://plain/shop", &moto.options).unwrap(), source, &[])
+    let source = BackupUpload {
+        folder: &folder,
+        hashes,
+        copy_id: "c",
+        database_id: "d",
+        generation: 1,
+        time_us,
+    };
+    backup::store(&ObjectStorage::open("s3://plain/shop", &moto.options).unwrap(), source, &[])
         .await
         .unwrap();
 
@@ -271,19 +280,19 @@ fn a_range_is_read_and_no_version_of_an_archived_object_stays() {
     let runtime = Runtime::new().unwrap();
     // A bucket with object lock has versions.
     for address in ["s3://plain/old", "s3://locked/old"] {
-        let place = Place::open(address, &moto.options).unwrap();
+        let storage = ObjectStorage::open(address, &moto.options).unwrap();
         runtime.block_on(async {
-            place.put("a/1.1", "an earlier version".into()).await.unwrap();
-            place.put("a/1.1", "0123456789".into()).await.unwrap();
-            place.put("a/1.10", "another object".into()).await.unwrap();
-            assert_eq!(place.get_range("a/1.1", 2..5).await.unwrap(), Some(("234".into(), 10)));
-            assert_eq!(place.get_range("a/1.1", 8..20).await.unwrap(), Some(("89".into(), 10)));
-            assert_eq!(place.get_range("a/1.1", 12..20).await.unwrap().unwrap().0, "");
-            assert_eq!(place.get_range("a/2.1", 0..1).await.unwrap(), None);
-            place.delete_versions("a/1.1").await.unwrap();
-            place.delete_versions("a/1.1").await.unwrap();
-            let left = place.list("a").await.unwrap();
-            assert_eq!(left.iter().map(|it| &it.name).collect::<Vec<_>>(), ["a/1.10"]);
+            storage.put("a/1.1", "an earlier version".into()).await.unwrap();
+            storage.put("a/1.1", "0123456789".into()).await.unwrap();
+            storage.put("a/1.10", "another object".into()).await.unwrap();
+            assert_eq!(storage.get_range("a/1.1", 2..5).await.unwrap(), Some(("234".into(), 10)));
+            assert_eq!(storage.get_range("a/1.1", 8..20).await.unwrap(), Some(("89".into(), 10)));
+            assert_eq!(storage.get_range("a/1.1", 12..20).await.unwrap().unwrap().0, "");
+            assert_eq!(storage.get_range("a/2.1", 0..1).await.unwrap(), None);
+            storage.delete_versions("a/1.1").await.unwrap();
+            storage.delete_versions("a/1.1").await.unwrap();
+            let remaining = storage.list("a").await.unwrap();
+            assert_eq!(remaining.iter().map(|it| &it.name).collect::<Vec<_>>(), ["a/1.10"]);
         });
     }
     assert_eq!(moto.versions("locked", "old/a/"), ["old/a/1.10"]);

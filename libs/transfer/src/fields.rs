@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::hosting::collections::{FieldPath, Phrase, Reading, WORDS};
+use blockdb::hosting::collections::{FieldPath, Phrase, Reading, WORDS_OPERATOR};
 use blockdb::{Collection, Object, Result, Value};
 use serde::Serialize;
 
@@ -114,8 +114,8 @@ impl Hits {
     fn add(&mut self, filter: &Object, field: Option<&str>) {
         for (name, value) in filter.iter() {
             match (name, value) {
-                (WORDS, Value::String(search)) => {
-                    let phrases = Phrase::all_in(search).into_iter();
+                (WORDS_OPERATOR, Value::String(search)) => {
+                    let phrases = Phrase::parse_all(search).into_iter();
                     self.0.extend(phrases.map(|phrase| (field.map(str::to_owned), phrase)));
                 }
                 ("$and" | "$or", Value::Array(filters)) => {

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use blockdb::hosting::collections::{EventTime, Filter};
 use blockdb::hosting::system::Host;
 use blockdb::hosting::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS, WEEKS};
-use blockdb::{Code, Collection, Error, LogBound, Object, Place, Result, Timestamp, Value};
+use blockdb::{Code, Collection, Error, LogBound, LogPosition, Object, Result, Timestamp, Value};
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
@@ -62,7 +62,7 @@ impl When {
             "today" => Some(Form::DaysAgo(0)),
             "yesterday" => Some(Form::DaysAgo(1)),
             _ => match LogBound::parse(text) {
-                Ok(LogBound::Place(Place::Time(time))) => Some(Form::Time(time)),
+                Ok(LogBound::Place(LogPosition::Time(time))) => Some(Form::Time(time)),
                 Ok(record) => Some(Form::Record(record)),
                 Err(_) => duration_us(text).map(Form::Ago).or_else(|| Form::of_calendar(text)),
             },

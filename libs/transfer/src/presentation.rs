@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use blockdb::hosting::collections::{EventTime, FieldPath, Reached, Reading};
+use blockdb::hosting::collections::{EventTime, FieldPath, PathValues, Reading};
 use blockdb::{Code, Collection, Object, Record, Result, Value};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use serde::Serialize;
@@ -83,7 +83,7 @@ impl Presentation {
         let own = self.time.clone().filter(|time| time.field().as_str() == field);
         let time = own.or_else(|| EventTime::new(field, None, None).ok().map(Arc::new))?;
         let moment = jiff::Timestamp::from_microsecond(time.read(value)?.micros()).ok()?;
-        let is_day = time.is_day(value);
+        let is_day = time.is_date_only(value);
         let zone =
             self.zone.clone().filter(|_| !is_day || time.zone().is_some()).unwrap_or(TimeZone::UTC);
         let local = zone.to_datetime(moment);
@@ -98,7 +98,7 @@ impl Presentation {
     /// The event time of a document, see [`Presentation::time`].
     pub fn event_time(&self, document: &Object) -> Option<String> {
         let field = self.time_field()?;
-        self.time(field.as_str(), &Reached::in_object(document, field).into_value())
+        self.time(field.as_str(), &PathValues::in_object(document, field).into_value())
     }
 
     /// The place of a top-level field in its files. Other fields come last.

@@ -1,7 +1,7 @@
 //! The setup of a collection in an export: settings, schema and indexes. The first record of an export contains it in a
 //! field that earlier programs ignore. `import` applies it to the collection that it creates.
 
-use blockdb::hosting::collections::Settings;
+use blockdb::hosting::collections::CollectionSettings;
 use blockdb::{Collection, CollectionInfo, Document, IndexOptions, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -36,7 +36,7 @@ struct Index {
 impl Setup {
     /// The setup of a collection. Returns `None` if the collection only has defaults.
     pub fn of(info: &CollectionInfo) -> Option<Setup> {
-        let defaults = json!(Settings::default().to_object());
+        let defaults = json!(CollectionSettings::default().to_object());
         // The object of the defaults leaves out some settings that are off.
         let off = [Value::Null, json!(false), json!(0)];
         let is_default = |name: &str, value: &Value| match defaults.get(name) {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::hosting::collections::{FieldPath, is_near};
+use blockdb::hosting::collections::{FieldPath, is_similar_name};
 use blockdb::{Collection, Db, Find, Object, Result, Value};
 
 /// Maximum number of names in a message.
@@ -71,14 +71,14 @@ fn collect(
 /// Returns a collection whose name differs from `name` by a typing error or its notation.
 pub fn collection(db: &Db, name: &str) -> Result<Option<String>> {
     let names = db.collections("")?.into_iter().map(|info| info.name);
-    Ok(names.into_iter().find(|other| is_near(name, other)))
+    Ok(names.into_iter().find(|other| is_similar_name(name, other)))
 }
 
 /// Names the other collections for a message about the new collection `name`: the one whose name differs by a typing error
 /// or its notation, or else the first ones. Returns `None` if there are none.
 pub fn other_collections(db: &Db, name: &str) -> Result<Option<String>> {
     let names: Vec<String> = db.collections("")?.into_iter().map(|info| info.name).collect();
-    if let Some(other) = names.iter().find(|other| is_near(name, other)) {
+    if let Some(other) = names.iter().find(|other| is_similar_name(name, other)) {
         return Ok(Some(format!("{other:?}")));
     }
     let shown = listed(names.iter().map(String::as_str));
@@ -171,12 +171,12 @@ mod tests {
     fn a_typing_error_in_the_name_of_a_collection_is_found() {
         for (name, other) in [("evnets", "events"), ("event", "events"), ("My-Events", "my_events")]
         {
-            assert!(is_near(name, other), "{name}");
+            assert!(is_similar_name(name, other), "{name}");
         }
         for (name, other) in
             [("a", "b"), ("logs2025", "logs2026"), ("events_de", "events_fr"), ("users", "events")]
         {
-            assert!(!is_near(name, other), "{name}");
+            assert!(!is_similar_name(name, other), "{name}");
         }
     }
 

@@ -11,7 +11,7 @@ mod stored;
 mod tests;
 mod value;
 
-use blockdb::hosting::collections::{Filter, Phrase, QUOTES, Target, WORDS};
+use blockdb::hosting::collections::{Filter, Phrase, QUOTES, Target, WORDS_OPERATOR};
 use blockdb::{Error, Object, Result, Value};
 
 pub use self::value::word_hint;
@@ -35,7 +35,7 @@ const OPERATORS: [(&str, &str); 11] = [
     (">", "$gt"),
     ("<", "$lt"),
     ("=", "$in"),
-    (":", WORDS),
+    (":", WORDS_OPERATOR),
 ];
 
 /// What the meaning of a query depends on.
@@ -96,7 +96,7 @@ pub fn parse(text: &str, names: &dyn Names) -> Result<Typed> {
 /// The filter for a word or a phrase in all texts. It also finds the record with this key, and the number that an
 /// import makes of such an amount.
 pub fn anywhere(operand: &str, names: &dyn Names) -> Result<Object> {
-    let words = value::spellings(operand, |it| one(WORDS, it));
+    let words = value::spellings(operand, |it| one(WORDS_OPERATOR, it));
     let key = operand.trim_matches(QUOTES);
     let mut meanings = vec![words];
     let mut numbers = value::amounts(key);
@@ -108,7 +108,7 @@ pub fn anywhere(operand: &str, names: &dyn Names) -> Result<Object> {
     for number in numbers.iter().filter_map(Value::as_f64) {
         let digits = number.to_string();
         if number.fract() != 0.0 {
-            meanings.extend((digits != key).then(|| one(WORDS, digits)));
+            meanings.extend((digits != key).then(|| one(WORDS_OPERATOR, digits)));
             continue;
         }
         // The word 20 is also in dates and texts, which 20.00 must not find.
@@ -120,7 +120,7 @@ pub fn anywhere(operand: &str, names: &dyn Names) -> Result<Object> {
             .map(|field| one(field, signed.clone()))
             .collect();
         if !equal.is_empty() {
-            meanings.push(joined("$and", vec![one(WORDS, digits), joined("$or", equal)]));
+            meanings.push(joined("$and", vec![one(WORDS_OPERATOR, digits), joined("$or", equal)]));
         }
     }
     let words = joined("$or", meanings);
@@ -313,7 +313,7 @@ impl<'t> Parser<'t> {
             self.unknown.push(format!("{unknown}, so \"{field}{sign}\" was searched as a text"));
         }
         let word = self.take_word();
-        if Phrase::all_in(&word).is_empty() {
+        if Phrase::parse_all(&word).is_empty() {
             return Err(Error::invalid(format!("{word:?} has no letters or digits to search for")));
         }
         let apart = || format!("{word} was searched in all fields, as a term of its own");

@@ -13,8 +13,8 @@ use std::error::Error;
 use std::path::Path;
 
 use blockdb::Timestamp;
-use blockdb::hosting::system::{Host, read_found};
-use blockdb_unusual::{Detector, Finding, Quantity};
+use blockdb::hosting::system::{Host, read_if_exists};
+use blockdb_unusual::{Detector, SeriesAnomaly, SeriesKind};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -34,7 +34,7 @@ struct Series {
 struct Score {
     points: f64,
     windows: usize,
-    found: usize,
+    detected_windows: usize,
     false_detections: usize,
 }
 
@@ -51,7 +51,7 @@ fn main() -> Result<()> {
         print_scores(name, &all, &detections.collect::<Result<Vec<_>>>()?);
         return Ok(());
     }
-    let episodes = all.iter().map(|series| detect(series, |finding| finding.is_new));
+    let episodes = all.iter().map(|series| detect(series, |finding| finding.starts_episode));
     print_scores("the first finding of each episode", &all, &episodes.collect::<Vec<_>>());
     let mut strong: Vec<_> = all.iter().map(|it| detect(it, |finding| finding.is_strong)).collect();
     for rows in &mut strong {
@@ -62,9 +62,9 @@ fn main() -> Result<()> {
 }
 
 /// The rows that have a wanted finding.
-fn detect(series: &Series, is_wanted: fn(Finding) -> bool) -> Vec<usize> {
-    let begun_s = series.rows.first().map_or(0, |(at_s, _)| *at_s);
-    let mut detector = Detector::new(Quantity::Level { rise_min: 0.0 }, begun_s);
+fn detect(series: &Series, is_wanted: fn(SeriesAnomaly) -> bool) -> Vec<usize> {
+    let start_s = series.rows.first().map_or(0, |(at_s, _)| *at_s);
+    let mut detector = Detector::new(SeriesKind::Gauge { rise_min: 0.0 }, start_s);
     let findings = series.rows.iter().map(|(at_s, value)| detector.observe(*at_s, *value));
     findings.enumerate().filter(|(_, it)| it.is_some_and(is_wanted)).map(|(row, _)| row).collect()
 }
@@ -76,11 +76,11 @@ fn print_scores(title: &str, all: &[Series], detections: &[Vec<usize>]) {
         let mut score = Score::default();
         let chosen = all.iter().zip(detections).skip(skipped).step_by(step);
         let count = chosen.map(|(series, rows)| score.add(series, rows)).count();
-        let Score { points, windows, found, false_detections } = score;
+        let Score { points, windows, detected_windows, false_detections } = score;
         // No detection scores 0, and a perfect detector 100.
         let normalised = 50.0 * (points / windows as f64 + 1.0);
         println!(
-            "  {part:9} {count} series: score {normalised:5.2}, {found} of {windows} anomalies, \
+            "  {part:9} {count} series: score {normalised:5.2}, {detected_windows} of {windows} anomalies, \
              {false_detections} false detections"
         );
     }
@@ -94,37 +94,37 @@ fn weight(position: f64) -> f64 {
 impl Score {
     fn add(&mut self, series: &Series, detections: &[usize]) {
         let probation = (series.rows.len() * 15 / 100).min(PROBATION_MAX);
-        let mut earned = BTreeMap::new();
+        let mut window_scores = BTreeMap::new();
         for &row in detections.iter().filter(|row| **row >= probation) {
             match series.windows.iter().rfind(|(first, _)| *first <= row) {
                 Some(&(first, last)) if row <= last => {
                     let position = -((last + 1 - row) as f64) / (last + 1 - first) as f64;
                     // Only the first detection in a window counts.
-                    earned.entry(first).or_insert(weight(position) / weight(-1.0));
+                    window_scores.entry(first).or_insert(weight(position) / weight(-1.0));
                 }
-                before => {
-                    let after = |&(first, last): &(usize, usize)| {
+                previous_window => {
+                    let weight_after = |&(first, last): &(usize, usize)| {
                         weight((row - last) as f64 / (last - first) as f64)
                     };
-                    self.points += FALSE_COST * before.map_or(-1.0, after);
+                    self.points += FALSE_COST * previous_window.map_or(-1.0, weight_after);
                     self.false_detections += 1;
                 }
             }
         }
-        let missed = series.windows.len() - earned.len();
-        self.points += earned.values().sum::<f64>() - missed as f64;
+        let missed = series.windows.len() - window_scores.len();
+        self.points += window_scores.values().sum::<f64>() - missed as f64;
         self.windows += series.windows.len();
-        self.found += earned.len();
+        self.detected_windows += window_scores.len();
     }
 }
 
 fn read(path: &Path) -> Result<String> {
-    let bytes = read_found(&*Host::real().vfs, path, usize::MAX)?;
+    let bytes = read_if_exists(&*Host::real().vfs, path, usize::MAX)?;
     Ok(String::from_utf8(bytes.ok_or_else(|| format!("{} is missing", path.display()))?)?)
 }
 
 /// Parses a time such as `2014-04-10 07:15:00`.
-fn seconds(text: &str) -> Result<i64> {
+fn parse_time_s(text: &str) -> Result<i64> {
     Ok(Timestamp::parse(&format!("{}Z", text.replace(' ', "T")))?.micros() / 1_000_000)
 }
 
@@ -136,11 +136,11 @@ fn read_series(root: &Path) -> Result<Vec<Series>> {
         let mut rows = Vec::new();
         for line in read(&root.join("data").join(&name))?.lines().skip(1) {
             let (time, value) = line.split_once(',').ok_or("a row has no value")?;
-            rows.push((seconds(time)?, value.parse()?));
+            rows.push((parse_time_s(time)?, value.parse()?));
         }
         let row_of = |time: &str| -> Result<usize> {
-            let wanted_s = seconds(time)?;
-            Ok(rows.iter().position(|(at_s, _)| *at_s == wanted_s).ok_or("a label has no row")?)
+            let label_s = parse_time_s(time)?;
+            Ok(rows.iter().position(|(at_s, _)| *at_s == label_s).ok_or("a label has no row")?)
         };
         let windows = labelled.iter().map(|(first, last)| Ok((row_of(first)?, row_of(last)?)));
         let windows = windows.collect::<Result<_>>()?;
@@ -150,8 +150,13 @@ fn read_series(root: &Path) -> Result<Vec<Series>> {
 }
 
 /// The rows in which the published score of `detector` reaches `threshold`.
-fn read_detections(root: &Path, of: &Series, detector: &str, threshold: f64) -> Result<Vec<usize>> {
-    let name = of.name.replace('/', &format!("/{detector}_"));
+fn read_detections(
+    root: &Path,
+    series: &Series,
+    detector: &str,
+    threshold: f64,
+) -> Result<Vec<usize>> {
+    let name = series.name.replace('/', &format!("/{detector}_"));
     let text = read(&root.join("results").join(detector).join(name))?;
     let mut lines = text.lines().map(|line| line.split(','));
     let column = lines.next().and_then(|mut names| names.position(|name| name == "anomaly_score"));

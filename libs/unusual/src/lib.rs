@@ -13,8 +13,10 @@ mod detector;
 pub mod stored;
 mod watch;
 
-pub use detector::{Detector, Finding, LEARNING_DAYS, Quantity};
-pub use watch::{Activity, Incident, Measure, STEP_S, SUBJECTS_MAX, Subject, Watch};
+pub use detector::{Detector, LEARNING_DAYS, SeriesAnomaly, SeriesKind};
+pub use watch::{
+    Activity, ActivityMetric, ActivityMonitor, ActivitySubject, Incident, STEP_S, SUBJECTS_MAX,
+};
 
 const HOUR_S: i64 = 3600;
 const DAY_S: i64 = 24 * HOUR_S;

@@ -4,7 +4,9 @@
 
 use std::f64::consts::TAU;
 
-use blockdb_unusual::{Activity, Incident, LEARNING_DAYS, Measure, STEP_S, Subject, Watch};
+use blockdb_unusual::{
+    Activity, ActivityMetric, ActivityMonitor, ActivitySubject, Incident, LEARNING_DAYS, STEP_S,
+};
 
 const HOUR_S: i64 = 3600;
 const DAY_S: i64 = 24 * HOUR_S;
@@ -48,7 +50,7 @@ impl Random {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Habit {
+enum TrafficPattern {
     /// Machines, at all times.
     Steady,
     /// Customers: a wave each day, and less on weekends.
@@ -63,13 +65,19 @@ enum Habit {
     Sparse,
 }
 
-const HABITS: [Habit; 6] =
-    [Habit::Steady, Habit::Shop, Habit::Office, Habit::Nightly, Habit::Weekly, Habit::Sparse];
+const PATTERNS: [TrafficPattern; 6] = [
+    TrafficPattern::Steady,
+    TrafficPattern::Shop,
+    TrafficPattern::Office,
+    TrafficPattern::Nightly,
+    TrafficPattern::Weekly,
+    TrafficPattern::Sparse,
+];
 
 /// The clients of one collection, or those of one token.
 struct Client {
-    subject: Subject,
-    habit: Habit,
+    subject: ActivitySubject,
+    pattern: TrafficPattern,
     /// Requests per step while it is active.
     rate: f64,
     zone_s: i64,
@@ -95,15 +103,17 @@ impl Client {
         let is_within = |from_s: i64, length_s: i64| (from_s..from_s + length_s).contains(&time_s);
         let is_work = weekday < 5 && is_within(8 * HOUR_S, 10 * HOUR_S);
         let wave = 1.0 - 0.9 * (TAU * time_s as f64 / DAY_S as f64).cos();
-        let share = match self.habit {
-            Habit::Steady => 1.0,
-            Habit::Shop => wave * if weekday < 5 { 1.0 } else { 0.5 },
-            Habit::Office if is_work => wave,
-            Habit::Office => 0.01,
-            Habit::Nightly if is_within(2 * HOUR_S + self.delay_s, 1200) => 50.0,
-            Habit::Weekly if weekday == 6 && is_within(HOUR_S + self.delay_s, 7200) => 50.0,
-            Habit::Nightly | Habit::Weekly => 0.0,
-            Habit::Sparse => {
+        let share = match self.pattern {
+            TrafficPattern::Steady => 1.0,
+            TrafficPattern::Shop => wave * if weekday < 5 { 1.0 } else { 0.5 },
+            TrafficPattern::Office if is_work => wave,
+            TrafficPattern::Office => 0.01,
+            TrafficPattern::Nightly if is_within(2 * HOUR_S + self.delay_s, 1200) => 50.0,
+            TrafficPattern::Weekly if weekday == 6 && is_within(HOUR_S + self.delay_s, 7200) => {
+                50.0
+            }
+            TrafficPattern::Nightly | TrafficPattern::Weekly => 0.0,
+            TrafficPattern::Sparse => {
                 if is_work && random.uniform() < 0.005 {
                     let length_s = (1200.0 * random.factor(0.7)) as i64;
                     self.session = (at_s + length_s, 10.0 * random.factor(1.0));
@@ -123,15 +133,15 @@ impl Client {
         // One step in 500 has a slow disk, and one in 1,000 a client that repeats a refused request.
         let latency_us = if random.uniform() < 0.002 { 40_000.0 } else { 2000.0 };
         let repeated = if expected > 0.0 && random.uniform() < 0.001 { 20.0 } else { 0.0 };
-        let is_token = matches!(self.subject, Subject::Token(_));
-        let timed = writes + reads;
+        let is_token = matches!(self.subject, ActivitySubject::Token(_));
+        let timed_requests = writes + reads;
         Activity {
             writes: Some(writes),
             reads: Some(reads),
             sent_bytes: is_token.then(|| (reads as f64 * 4000.0 * random.factor(0.5)) as u64),
             refusals: Some(random.poisson(0.002 * expected + repeated)),
-            timed,
-            timed_us: (timed as f64 * latency_us * random.factor(0.4)) as u64,
+            timed_requests,
+            total_latency_us: (timed_requests as f64 * latency_us * random.factor(0.4)) as u64,
         }
     }
 }
@@ -145,28 +155,29 @@ fn simulate(
 ) -> Vec<(i64, Incident)> {
     let mut random = Random(seed);
     let client = |number: usize| {
-        let habit = HABITS[number % HABITS.len()];
-        let name = format!("{habit:?}{number}");
-        let round = number / HABITS.len();
-        let subject = [Subject::Token, Subject::Collection][round % 2](name);
+        let pattern = PATTERNS[number % PATTERNS.len()];
+        let name = format!("{pattern:?}{number}");
+        let round = number / PATTERNS.len();
+        let subject = [ActivitySubject::Token, ActivitySubject::Collection][round % 2](name);
         let rate = [100.0, 30.0, 1.0, 3000.0, 10_000.0, 0.2, 5.0, 500.0][round % 8];
         let zone_s = (random.uniform() * 24.0) as i64 * HOUR_S;
-        Client { subject, habit, rate, zone_s, day_factor: 1.0, delay_s: 0, session: (0, 0.0) }
+        Client { subject, pattern, rate, zone_s, day_factor: 1.0, delay_s: 0, session: (0, 0.0) }
     };
     let mut clients: Vec<Client> = (0..count).map(client).collect();
-    let mut watch = Watch::default();
+    let mut watch = ActivityMonitor::default();
     let mut incidents = Vec::new();
     let stopped_s = RESTART_DAY * DAY_S + 10 * HOUR_S + 4 * STEP_S;
     for at_s in (0..END_S).step_by(STEP_S as usize) {
         if at_s == stopped_s {
-            watch = Watch::from_bytes(&watch.to_bytes()).unwrap();
+            watch = ActivityMonitor::from_bytes(&watch.to_bytes()).unwrap();
         }
         for (number, client) in clients.iter_mut().enumerate() {
             let mut activity = client.activity(at_s, &mut random);
             change(number, at_s, &mut activity);
             if !(stopped_s..stopped_s + 3 * HOUR_S).contains(&at_s) {
-                let begun = watch.observe(&client.subject, at_s, &activity);
-                incidents.extend(begun.into_iter().map(|incident| (at_s + STEP_S, incident)));
+                let new_incidents = watch.observe(&client.subject, at_s, &activity);
+                incidents
+                    .extend(new_incidents.into_iter().map(|incident| (at_s + STEP_S, incident)));
             }
         }
     }
@@ -192,13 +203,13 @@ fn a_month_of_ordinary_traffic_raises_at_most_one_alert() {
 fn incidents_are_found_soon() {
     type Change = fn(&mut Activity);
     // The client, the series, the change for a day, and the minutes within which it must be found.
-    let planned: [(usize, Measure, Change, i64); 6] = [
-        (6, Measure::Writes, |it| it.writes = Some(0), 60),
-        (1, Measure::Reads, |it| it.reads = it.reads.map(|reads| 100 * reads), 60),
-        (5, Measure::Sent, |it| it.sent_bytes = Some(200 << 20), 5),
-        (2, Measure::Refusals, |it| it.refusals = Some(300), 5),
-        (0, Measure::Latency, |it| it.timed_us = it.timed * 200_000, 60),
-        (9, Measure::Writes, |it| it.writes = Some(0), 24 * 60),
+    let planned: [(usize, ActivityMetric, Change, i64); 6] = [
+        (6, ActivityMetric::Writes, |it| it.writes = Some(0), 60),
+        (1, ActivityMetric::Reads, |it| it.reads = it.reads.map(|reads| 100 * reads), 60),
+        (5, ActivityMetric::SentKib, |it| it.sent_bytes = Some(200 << 20), 5),
+        (2, ActivityMetric::Refusals, |it| it.refusals = Some(300), 5),
+        (0, ActivityMetric::Latency, |it| it.total_latency_us = it.timed_requests * 200_000, 60),
+        (9, ActivityMetric::Writes, |it| it.writes = Some(0), 24 * 60),
     ];
     let begin_s = |number: usize| (19 + 2 * number as i64) * DAY_S;
     let incidents = simulate(7, 12, |client, at_s, activity| {
@@ -209,10 +220,10 @@ fn incidents_are_found_soon() {
         }
     });
     for (number, (client, measure, _, minutes)) in planned.into_iter().enumerate() {
-        let name = format!("{:?}{client}\"", HABITS[client % HABITS.len()]);
-        let is_it =
+        let name = format!("{:?}{client}\"", PATTERNS[client % PATTERNS.len()]);
+        let is_planned =
             |it: &Incident| it.measure == measure && it.subject.to_string().ends_with(&name);
-        let (found_s, incident) = incidents.iter().find(|(_, it)| is_it(it)).expect(&name);
+        let (found_s, incident) = incidents.iter().find(|(_, it)| is_planned(it)).expect(&name);
         let after = (found_s - begin_s(number)) / 60;
         println!("after {after} minutes: {incident}");
         assert!((1..=minutes).contains(&after), "{incident} after {after} minutes");

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use blockdb::{Aggregate, Code, Collection, Db, Timestamp, doc};
-use blockdb_unusual::stored::{Judgement, Question, judge};
+use blockdb_unusual::stored::{AnomalyQuery, AnomalyReport, find_anomalies};
 
 fn time(hour: i64) -> Timestamp {
     Timestamp::from_micros(hour * 3_600_000_000)
@@ -23,20 +23,20 @@ fn sensors(db: &Db) -> Collection {
     events
 }
 
-fn question(since: Option<i64>, until: Option<i64>) -> Question {
+fn query(since: Option<i64>, until: Option<i64>) -> AnomalyQuery {
     let records = Aggregate::new().by("sensor").time("at");
-    Question { records, since: since.map(time), until: until.map(time) }
+    AnomalyQuery { records, since: since.map(time), until: until.map(time) }
 }
 
 #[test]
-fn each_group_has_its_own_episodes_within_the_period_of_the_question() {
+fn each_group_has_its_own_episodes_within_the_period_of_the_query() {
     let folder = tempfile::tempdir().unwrap();
     let db = Db::open(folder.path()).unwrap();
     let events = sensors(&db);
     let strong = |since, until| {
-        let episodes = judge(&events, &question(since, until)).unwrap().episodes;
+        let episodes = find_anomalies(&events, &query(since, until)).unwrap().episodes;
         let strong = episodes.into_iter().filter(|it| it.is_strong);
-        Vec::from_iter(strong.map(|it| (it.from, it.to, it.seen, it.usual)))
+        Vec::from_iter(strong.map(|it| (it.from, it.to, it.observed, it.baseline)))
     };
     let burst = (time(230), time(231), 200, 1);
     let silence = (time(250), time(360), 0, 660);
@@ -44,13 +44,13 @@ fn each_group_has_its_own_episodes_within_the_period_of_the_question() {
     assert_eq!(strong(Some(340), None), [silence]);
     assert_eq!(strong(None, Some(240)), [burst]);
 
-    let all = judge(&events, &question(None, None)).unwrap();
-    assert_eq!((all.history_hours, all.judged_hours, all.groups), (360, 168, 2));
-    let early = judge(&events, &question(None, Some(100))).unwrap();
-    assert_eq!((early.history_hours, early.judged_hours, early.episodes.len()), (100, 0, 0));
-    let late = judge(&events, &question(Some(2000), Some(2100))).unwrap();
+    let all = find_anomalies(&events, &query(None, None)).unwrap();
+    assert_eq!((all.history_hours, all.analyzed_hours, all.groups), (360, 168, 2));
+    let early = find_anomalies(&events, &query(None, Some(100))).unwrap();
+    assert_eq!((early.history_hours, early.analyzed_hours, early.episodes.len()), (100, 0, 0));
+    let late = find_anomalies(&events, &query(Some(2000), Some(2100))).unwrap();
     assert_eq!((late.episodes.len(), late.silent_since), (0, Some(time(360))));
-    let endless = judge(&events, &question(None, Some(3_000_000))).unwrap_err();
+    let endless = find_anomalies(&events, &query(None, Some(3_000_000))).unwrap_err();
     assert_eq!(endless.code(), Code::TooLarge);
 }
 
@@ -61,12 +61,12 @@ fn a_source_that_a_filter_selects_is_judged_over_the_history_of_the_collection()
     let events = sensors(&db);
     events.insert_many(vec![doc! { "sensor": "roof", "at": time(300) }; 500]).unwrap();
     let first = |sensor: &str| {
-        let mut question = question(None, None);
+        let mut question = query(None, None);
         question.records.filter = doc! { "sensor": sensor }.try_to_object().unwrap();
-        let judgement = judge(&events, &question).unwrap();
-        assert_eq!((judgement.history_hours, judgement.end), (360, Some(time(360))));
-        let strong = judgement.episodes.into_iter().find(|it| it.is_strong);
-        strong.map(|it| (it.from, it.to, it.seen))
+        let report = find_anomalies(&events, &question).unwrap();
+        assert_eq!((report.history_hours, report.end), (360, Some(time(360))));
+        let strong = report.episodes.into_iter().find(|it| it.is_strong);
+        strong.map(|it| (it.from, it.to, it.observed))
     };
     assert_eq!(first("gate"), Some((time(250), time(360), 0)));
     assert_eq!(first("roof"), Some((time(300), time(301), 500)));
@@ -78,21 +78,21 @@ fn a_few_times_far_from_all_others_change_no_finding() {
     let folder = tempfile::tempdir().unwrap();
     let db = Db::open(folder.path()).unwrap();
     let events = sensors(&db);
-    let clean = judge(&events, &question(None, None)).unwrap();
-    assert_eq!((clean.untimed, clean.strays), (1, 0));
-    let strays = [-16 * 24, -7 * 24, 360 + 10 * 24, 800_000, 70_000_000];
-    events.insert_many(strays.map(|hour| doc! { "sensor": "gate", "at": time(hour) })).unwrap();
-    let judged = || judge(&events, &question(None, None)).unwrap();
-    assert_eq!(judged(), Judgement { strays: 5, ..clean.clone() });
+    let clean = find_anomalies(&events, &query(None, None)).unwrap();
+    assert_eq!((clean.untimed_records, clean.time_outliers), (1, 0));
+    let outliers = [-16 * 24, -7 * 24, 360 + 10 * 24, 800_000, 70_000_000];
+    events.insert_many(outliers.map(|hour| doc! { "sensor": "gate", "at": time(hour) })).unwrap();
+    let analyze = || find_anomalies(&events, &query(None, None)).unwrap();
+    assert_eq!(analyze(), AnomalyReport { time_outliers: 5, ..clean.clone() });
     events.insert_many(vec![doc! { "sensor": "gate", "at": time(-400_000) }; 300]).unwrap();
-    assert!(judged().history_hours < 1000, "{:?}", judged());
+    assert!(analyze().history_hours < 1000, "{:?}", analyze());
 
     // The advice of the error works.
     events.insert(doc! { "sensor": "gate", "at": "junk" }).unwrap();
-    let mut question = question(None, None);
-    assert!(judge(&events, &question).unwrap_err().detail().contains("with a filter"));
+    let mut question = query(None, None);
+    assert!(find_anomalies(&events, &question).unwrap_err().detail().contains("with a filter"));
     question.records.filter = doc! { "at": { "$ne": "junk" } }.try_to_object().unwrap();
-    assert_eq!(judge(&events, &question).unwrap().end, clean.end);
+    assert_eq!(find_anomalies(&events, &question).unwrap().end, clean.end);
 }
 
 #[test]
@@ -104,8 +104,8 @@ fn a_missed_job_counts_once_if_the_next_one_is_late() {
         let at = time(24 * day + if day < 12 { 2 } else { 3 });
         events.insert_many(vec![doc! { "sensor": "job", "at": at }; 150]).unwrap();
     }
-    let episodes = judge(&events, &question(None, None)).unwrap().episodes;
-    let strong = episodes.iter().filter(|it| it.is_strong).map(|it| (it.seen, it.usual));
+    let episodes = find_anomalies(&events, &query(None, None)).unwrap().episodes;
+    let strong = episodes.iter().filter(|it| it.is_strong).map(|it| (it.observed, it.baseline));
     assert_eq!(Vec::from_iter(strong), [(0, 150)]);
 }
 
@@ -127,8 +127,8 @@ fn a_long_rise_a_second_burst_and_a_bad_day_are_shown_whole() {
         }
     }
     events.insert_many(records).unwrap();
-    let episodes = judge(&events, &question(None, None)).unwrap().episodes;
-    let strong = episodes.iter().filter(|it| it.is_strong).map(|it| (it.from, it.to, it.seen));
+    let episodes = find_anomalies(&events, &query(None, None)).unwrap().episodes;
+    let strong = episodes.iter().filter(|it| it.is_strong).map(|it| (it.from, it.to, it.observed));
     let expected =
         [(time(480), time(504), 480), (time(590), time(591), 1500), (time(600), time(672), 6480)];
     assert_eq!(Vec::from_iter(strong), expected);

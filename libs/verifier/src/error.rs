@@ -226,7 +226,7 @@ struct Inner {
     remarks: Vec<String>,
     bulk_stop: Option<BulkStop>,
     errors: Vec<Violation>,
-    place: Option<(PathBuf, Option<u64>)>,
+    location: Option<(PathBuf, Option<u64>)>,
     source: Option<std::io::Error>,
 }
 
@@ -244,7 +244,7 @@ impl Error {
             remarks: Vec::new(),
             bulk_stop: None,
             errors: Vec::new(),
-            place: None,
+            location: None,
             source: None,
         }))
     }
@@ -262,24 +262,24 @@ impl Error {
     /// `corrupt`: the bytes at `offset` of `path` differ from those that were written.
     pub fn corrupt(path: &Path, offset: u64, what: impl Into<String>) -> Self {
         let mut error = Error::new(Code::Corrupt, what);
-        error.0.place = Some((path.to_owned(), Some(offset)));
+        error.0.location = Some((path.to_owned(), Some(offset)));
         error
     }
 
     /// An operating-system failure of `operation` on `path`; out of space becomes `storage_full`. If `source` contains an
     /// error of BlockDB, as about a damaged encrypted file, the result is this error.
     pub fn storage(operation: &str, path: &Path, source: std::io::Error) -> Self {
-        let own = source.get_ref().and_then(|source| source.downcast_ref::<Error>());
-        if let Some(own) = own {
-            return own.again();
+        let wrapped = source.get_ref().and_then(|source| source.downcast_ref::<Error>());
+        if let Some(wrapped) = wrapped {
+            return wrapped.again();
         }
-        let full = matches!(
+        let is_full = matches!(
             source.kind(),
             std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded
         );
-        let code = if full { Code::StorageFull } else { Code::StorageFailed };
+        let code = if is_full { Code::StorageFull } else { Code::StorageFailed };
         let mut error = Error::new(code, format!("{operation} failed: {source}"));
-        error.0.place = Some((path.to_owned(), None));
+        error.0.location = Some((path.to_owned(), None));
         error.0.source = Some(source);
         error
     }
@@ -296,7 +296,7 @@ impl Error {
 
     /// Clones the error with another detail. Only the original keeps the cause in the operating system.
     pub fn reworded(&self, detail: impl Into<String>) -> Self {
-        let Inner { code, reason, detail: _, remarks, bulk_stop, errors, place, source: _ } =
+        let Inner { code, reason, detail: _, remarks, bulk_stop, errors, location, source: _ } =
             &*self.0;
         Error(Box::new(Inner {
             code: *code,
@@ -305,7 +305,7 @@ impl Error {
             remarks: remarks.clone(),
             bulk_stop: *bulk_stop,
             errors: errors.clone(),
-            place: place.clone(),
+            location: location.clone(),
             source: None,
         }))
     }
@@ -433,7 +433,7 @@ impl Error {
 
     /// File and byte offset of a storage fault.
     pub fn place(&self) -> Option<(&Path, Option<u64>)> {
-        self.0.place.as_ref().map(|(path, offset)| (path.as_path(), *offset))
+        self.0.location.as_ref().map(|(path, offset)| (path.as_path(), *offset))
     }
 }
 

@@ -13,10 +13,10 @@ macro_rules! bucket_tables {
             /// How to reach the bucket of this table. The variables of AWS replace its empty settings.
             pub fn place_options(&self) -> PlaceOptions {
                 PlaceOptions {
-                    endpoint: given(&self.endpoint),
-                    region: given(&self.region),
-                    credentials_file: given(&self.credentials),
-                    authority_file: given(&self.authority),
+                    endpoint: non_empty(&self.endpoint),
+                    region: non_empty(&self.region),
+                    credentials_file: non_empty(&self.credentials),
+                    authority_file: non_empty(&self.authority),
                     ..PlaceOptions::default()
                 }
             }
@@ -26,14 +26,14 @@ macro_rules! bucket_tables {
 
 bucket_tables!(ArchiveTable, BackupSettings, PublishSettings);
 
-fn given<T: From<String>>(setting: &str) -> Option<T> {
+fn non_empty<T: From<String>>(setting: &str) -> Option<T> {
     (!setting.is_empty()).then(|| setting.to_owned().into())
 }
 
 impl BackupSettings {
     /// How a command reaches the backup at `address`. These settings apply to their own bucket. The command may run on
     /// another machine, where the variables of AWS replace the files that it lacks.
-    pub fn access_to(&self, address: &Path) -> PlaceOptions {
+    pub fn store_options_for(&self, address: &Path) -> PlaceOptions {
         let bucket = |path: &Path| path.iter().take(2).collect::<PathBuf>();
         if bucket(address) != bucket(Path::new(&self.place)) {
             return PlaceOptions::default();
@@ -47,7 +47,7 @@ impl BackupSettings {
 
 impl ArchiveTable {
     /// Lets `options` open archives with the credentials and the certificate authority of this table.
-    pub fn give_access(&self, options: blockdb::Options) -> blockdb::Options {
+    pub fn add_credentials(&self, options: blockdb::Options) -> blockdb::Options {
         // The engine passes the endpoint and region of each object store, because it also opens former stores.
         let access = PlaceOptions { endpoint: None, region: None, ..self.place_options() };
         blockdb_storage::with_archives(options, &access)

@@ -10,12 +10,12 @@ use super::{Config, SETTINGS};
 
 /// Parses `text`, the content of the file at `path`. An error names its line.
 pub fn parse(text: &str, path: &Path) -> Result<Config> {
-    let refuse = |offset: usize, what: &str| {
+    let error_at = |offset: usize, message: &str| {
         let line = text.get(..offset).unwrap_or_default().matches('\n').count() + 1;
-        Error::invalid(format!("{} line {line}: {}", path.display(), what.replace('\n', " ")))
+        Error::invalid(format!("{} line {line}: {}", path.display(), message.replace('\n', " ")))
     };
     let invalid = |start: usize, error: toml::de::Error| {
-        refuse(start + error.span().map_or(0, |span| span.start), error.message())
+        error_at(start + error.span().map_or(0, |span| span.start), error.message())
     };
     if text.parse::<Table>().is_ok() {
         return toml::from_str(text).map_err(|error| invalid(0, error));
@@ -23,20 +23,21 @@ pub fn parse(text: &str, path: &Path) -> Result<Config> {
 
     let defaults = Table::try_from(Config::default()).expect("every setting has a form in TOML");
     let mut merged = defaults.clone();
-    for (start, part) in tables_of(text) {
+    for (start, part) in split_tables(text) {
         // This refuses unknown names, so all others have a default.
         toml::from_str::<Config>(part).map_err(|error| invalid(start, error))?;
         for (section, settings) in part.parse::<Table>().map_err(|error| invalid(start, error))? {
-            let settings = settings.as_table().ok_or_else(|| refuse(start, "expected a table"))?;
+            let settings =
+                settings.as_table().ok_or_else(|| error_at(start, "expected a table"))?;
             for (name, value) in settings {
                 let earlier = &mut merged[&section][name];
                 let default = &defaults[&section][name];
                 // A snippet above the output of `--print-config` would have no effect.
                 if value == default && earlier != default {
-                    let what = format!(
+                    let message = format!(
                         "this table resets {section}.{name}, which an earlier one sets; delete one of the two lines"
                     );
-                    return Err(refuse(start, &what));
+                    return Err(error_at(start, &message));
                 }
                 earlier.clone_from(value);
             }
@@ -46,7 +47,7 @@ pub fn parse(text: &str, path: &Path) -> Result<Config> {
 }
 
 /// Cuts `text` before each line that begins a section. Returns the parts with their offsets.
-fn tables_of(text: &str) -> Vec<(usize, &str)> {
+fn split_tables(text: &str) -> Vec<(usize, &str)> {
     let mut parts = Vec::new();
     let mut start = 0;
     let mut end = 0;

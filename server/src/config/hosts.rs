@@ -48,10 +48,10 @@ pub fn check_origins(origins: &[String]) -> Result<()> {
 fn check_origin(headers: &HeaderMap, host: &str, accepted: &[String]) -> Result<()> {
     let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
     let origin = String::from_utf8_lossy(origin.as_bytes());
-    let is_own = origin
-        .parse::<Uri>()
-        .is_ok_and(|uri| uri.host().is_some_and(|own| own.eq_ignore_ascii_case(host)));
-    match is_own || accepted.iter().any(|accepted| *accepted == origin) {
+    let is_same_host = origin.parse::<Uri>().is_ok_and(|uri| {
+        uri.host().is_some_and(|origin_host| origin_host.eq_ignore_ascii_case(host))
+    });
+    match is_same_host || accepted.iter().any(|accepted| *accepted == origin) {
         true => Ok(()),
         false => Err(Error::new(
             Code::PermissionDenied,
@@ -72,26 +72,27 @@ pub fn check_request<B>(
 ) -> Result<()> {
     let uri = request.uri();
     let headers = request.headers();
-    let mut given = headers.get_all(HOST).iter();
-    let named = match (given.next(), given.next()) {
+    let mut host_headers = headers.get_all(HOST).iter();
+    let header_host = match (host_headers.next(), host_headers.next()) {
         // RFC 9112 section 3.2. HTTP/1.0 does not need the header.
         (None, _) if request.version() == Version::HTTP_11 => {
             return Err(Error::invalid("the request has no `Host` header; HTTP/1.1 needs one"));
         }
         (None, _) => None,
-        (Some(host), None) => Some(parse(host.as_bytes())?),
+        (Some(host), None) => Some(parse_host_header(host.as_bytes())?),
         (Some(_), Some(_)) => {
             return Err(Error::invalid("the request has several `Host` headers; send one"));
         }
     };
-    let Some(authority) = uri.authority().cloned().or(named) else { return Ok(()) };
+    let Some(authority) = uri.authority().cloned().or(header_host) else { return Ok(()) };
     let host = authority.host();
     check_origin(headers, host, &settings.origins)?;
-    let host = without_dot(host);
+    let host = strip_trailing_dot(host);
     let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    let is = |name: &str| without_dot(name).eq_ignore_ascii_case(host);
-    let is_local = || is("localhost") || host.to_ascii_lowercase().ends_with(".localhost");
-    if has_tls || is_address || is_local() || settings.hosts.iter().any(|name| is(name)) {
+    let matches_host = |name: &str| strip_trailing_dot(name).eq_ignore_ascii_case(host);
+    let is_local =
+        || matches_host("localhost") || host.to_ascii_lowercase().ends_with(".localhost");
+    if has_tls || is_address || is_local() || settings.hosts.iter().any(|name| matches_host(name)) {
         return Ok(());
     }
     Err(Error::new(
@@ -104,11 +105,11 @@ pub fn check_request<B>(
 }
 
 /// A name means the same with a dot at its end (RFC 3986 section 3.2.2).
-fn without_dot(name: &str) -> &str {
+fn strip_trailing_dot(name: &str) -> &str {
     name.strip_suffix('.').unwrap_or(name)
 }
 
-fn parse(host: &[u8]) -> Result<Authority> {
+fn parse_host_header(host: &[u8]) -> Result<Authority> {
     let authority = std::str::from_utf8(host).ok().and_then(|host| host.parse::<Authority>().ok());
     authority.filter(|authority| !authority.as_str().contains('@')).ok_or_else(|| {
         let host = String::from_utf8_lossy(host);

@@ -5,8 +5,8 @@
 mod buckets;
 mod file;
 pub mod hosts;
-mod level;
-pub mod places;
+mod log_level;
+pub mod paths;
 pub mod protection;
 pub(crate) mod proxies;
 mod sources;
@@ -22,7 +22,7 @@ use toml::Value;
 use tracing_subscriber::EnvFilter;
 
 use self::protection::Protection;
-use crate::jobs::{backups, cosigning, following, publishing, timestamping};
+use crate::jobs::{backups, cdc, cosigning, publishing, timestamping};
 
 pub use sources::Sources;
 
@@ -411,22 +411,25 @@ impl ArchiveTable {
 impl Config {
     /// The value of a setting.
     fn value(&self, setting: &Setting) -> Value {
-        let whole = toml::Table::try_from(self).expect("every setting has a form in TOML");
-        whole[setting.section][setting.name].clone()
+        let table = toml::Table::try_from(self).expect("every setting has a form in TOML");
+        table[setting.section][setting.name].clone()
     }
 
     /// The settings whose values differ in `other`.
-    pub fn differing(&self, other: &Config) -> Vec<&'static Setting> {
+    pub fn changed_settings(&self, other: &Config) -> Vec<&'static Setting> {
         SETTINGS.iter().filter(|setting| self.value(setting) != other.value(setting)).collect()
     }
 
     /// Describes settings that do not act as written. The server runs with them, as earlier versions did.
     pub fn warnings(&self) -> Vec<String> {
-        let given = self.limits.body_bytes_max;
-        let acts = self.limits.body_bytes();
-        let warning =
-            || format!("limits.body_bytes_max is {given}, but a body has at most {acts} bytes");
-        (u64::from(given) > acts).then(warning).into_iter().collect()
+        let configured_bytes = self.limits.body_bytes_max;
+        let effective_bytes = self.limits.body_bytes();
+        let warning = || {
+            format!(
+                "limits.body_bytes_max is {configured_bytes}, but a body has at most {effective_bytes} bytes"
+            )
+        };
+        (u64::from(configured_bytes) > effective_bytes).then(warning).into_iter().collect()
     }
 
     /// Refuses settings with which no server can run. The error names the setting.
@@ -468,7 +471,7 @@ impl Config {
             blockdb_storage::check_archive_with(&archive, &self.archive.place_options())?;
         }
         timestamping::check(&self.timestamp)?;
-        following::check(&self.follow)?;
+        cdc::check(&self.follow)?;
         protection::check(self)?;
         // Check the settings that depend on each other.
         let TlsSettings { certificate, key, authority, node_certificate, node_key, .. } = &self.tls;
@@ -515,11 +518,11 @@ impl Config {
     /// The address to listen on. An address that other machines can reach needs TLS and authentication.
     pub fn listen_address(&self) -> Result<SocketAddr> {
         let listen = &self.server.listen;
-        let refuse = |why: &str| Error::invalid(format!("the address {listen:?} {why}"));
+        let refuse = |reason: &str| Error::invalid(format!("the address {listen:?} {reason}"));
         let address = listen
             .to_socket_addrs()
             .ok()
-            .and_then(|mut found| found.next())
+            .and_then(|mut addresses| addresses.next())
             .ok_or_else(|| refuse("is invalid; use host and port, such as 127.0.0.1:7420"))?;
         match address.ip().is_loopback() || self.may_be_public() {
             true => Ok(address),
@@ -559,9 +562,9 @@ impl Config {
 
     /// Like [`Config::to_documented_toml`], with only these settings.
     pub(crate) fn to_toml<'a>(&self, settings: impl IntoIterator<Item = &'a Setting>) -> String {
-        let mut shown = self.clone();
-        if following::has_password(&shown.follow.address) {
-            "(not shown, because it contains a password)".clone_into(&mut shown.follow.address);
+        let mut redacted = self.clone();
+        if cdc::has_password(&redacted.follow.address) {
+            "(not shown, because it contains a password)".clone_into(&mut redacted.follow.address);
         }
         let mut text = String::new();
         let mut section = "";
@@ -572,7 +575,7 @@ impl Config {
                 text.push_str(&format!("{gap}[{section}]\n"));
             }
             setting.about.iter().for_each(|line| text.push_str(&format!("#{line}\n")));
-            text.push_str(&format!("{} = {}\n", setting.name, shown.value(setting)));
+            text.push_str(&format!("{} = {}\n", setting.name, redacted.value(setting)));
         }
         text
     }
@@ -596,8 +599,10 @@ pub fn read_file(name: &str, path: &str) -> Result<Vec<u8>> {
 impl LogSettings {
     /// The filter for log lines.
     pub fn filter(&self) -> Result<EnvFilter> {
-        let levels = level::parse(&self.level)?;
-        EnvFilter::builder().parse(levels).map_err(|error| level::refused(&self.level, &error))
+        let levels = log_level::parse(&self.level)?;
+        EnvFilter::builder()
+            .parse(levels)
+            .map_err(|error| log_level::invalid_level(&self.level, &error))
     }
 }
 
@@ -610,11 +615,13 @@ mod tests {
         let defaults = Config::default();
         let mut table = "| setting | default | changes | |\n|---|---|---|---|\n".to_owned();
         for setting in SETTINGS {
-            let Setting { section, name, about, changes } = setting;
-            let about: Vec<&str> = about.iter().map(|line| line.trim()).collect();
+            let Setting { section, name, about: description, changes } = setting;
+            let description: Vec<&str> = description.iter().map(|line| line.trim()).collect();
             let value = defaults.value(setting);
-            let about = about.join(" ");
-            table.push_str(&format!("| `{section}.{name}` | `{value}` | {changes} | {about} |\n"));
+            let description = description.join(" ");
+            table.push_str(&format!(
+                "| `{section}.{name}` | `{value}` | {changes} | {description} |\n"
+            ));
         }
         table
     }

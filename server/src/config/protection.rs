@@ -12,7 +12,7 @@ use super::Config;
 static DEFAULTS: LazyLock<Table> = LazyLock::new(|| to_table(&Config::default()));
 
 /// The settings of one protection that differ from their defaults, by their names.
-pub type Values = Table;
+pub type ProtectionValues = Table;
 
 /// A safeguard of a database that its servers must not turn off by accident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,23 +34,23 @@ pub enum Protection {
 
 /// The table of the configuration file that describes a protection.
 #[derive(Clone, Copy, Debug)]
-pub struct Section {
+pub struct ProtectionSection {
     /// Its name.
     pub name: &'static str,
     /// The settings that must be the same on all nodes. The first one turns the protection on.
-    pub essential: &'static [&'static str],
+    pub cluster_wide: &'static [&'static str],
     /// Returns all its settings. Servers do this each second, so it converts no other table.
     read: fn(&Config) -> Table,
     /// Replaces all its settings. Missing ones get their defaults.
     write: fn(&mut Config, Table) -> Result<(), toml::de::Error>,
 }
 
-/// The [`Section`] for a field of [`Config`].
+/// The [`ProtectionSection`] for a field of [`Config`].
 macro_rules! section {
     ($field:ident, $essential:expr) => {
-        Section {
+        ProtectionSection {
             name: stringify!($field),
-            essential: $essential,
+            cluster_wide: $essential,
             read: |config| to_table(&config.$field),
             write: |config, table| {
                 config.$field = table.try_into()?;
@@ -84,7 +84,7 @@ impl Protection {
     }
 
     /// Its table, if it is a job that one node can take over from another.
-    pub fn section(self) -> Option<Section> {
+    pub fn section(self) -> Option<ProtectionSection> {
         match self {
             Protection::Tokens | Protection::Encryption => None,
             Protection::Witnesses => Some(section!(witness, &["witnesses", "policy"])),
@@ -95,33 +95,34 @@ impl Protection {
     }
 }
 
-impl Section {
+impl ProtectionSection {
     /// The full name of the setting that turns the protection on.
-    pub fn switch(self) -> String {
-        format!("{}.{}", self.name, self.essential[0])
+    pub fn enabling_setting(self) -> String {
+        format!("{}.{}", self.name, self.cluster_wide[0])
     }
 
     /// Its values in `config`. Returns `None` if the protection is turned off.
-    pub fn values_in(self, config: &Config) -> Option<Values> {
-        Some(self.changed_in(config)).filter(|values| values.contains_key(self.essential[0]))
+    pub fn values_if_enabled(self, config: &Config) -> Option<ProtectionValues> {
+        Some(self.non_default_values(config))
+            .filter(|values| values.contains_key(self.cluster_wide[0]))
     }
 
     /// Its values in `config`, also if the protection is turned off.
-    pub fn changed_in(self, config: &Config) -> Values {
+    pub fn non_default_values(self, config: &Config) -> ProtectionValues {
         let mut values = (self.read)(config);
         values.retain(|name, value| DEFAULTS[self.name][name] != *value);
         values
     }
 
     /// Returns `config` with `values` for those settings of this table that have their defaults.
-    pub fn fill(self, config: &Config, values: &Values) -> Result<Config> {
+    pub fn fill(self, config: &Config, values: &ProtectionValues) -> Result<Config> {
         let mut table = (self.read)(config);
         for (name, value) in values {
             // A later version can have recorded a setting that this one lacks.
-            if let Some(own) = table.get_mut(name)
-                && *own == DEFAULTS[self.name][name]
+            if let Some(current) = table.get_mut(name)
+                && *current == DEFAULTS[self.name][name]
             {
-                own.clone_from(value);
+                current.clone_from(value);
             }
         }
         let mut filled = config.clone();
@@ -147,7 +148,9 @@ impl Section {
 pub(super) fn check(config: &Config) -> Result<()> {
     for protection in &config.server.give_up {
         let setting = match protection.section() {
-            Some(section) if section.values_in(config).is_some() => section.switch(),
+            Some(section) if section.values_if_enabled(config).is_some() => {
+                section.enabling_setting()
+            }
             _ if *protection == Protection::Tokens && config.auth.required => {
                 "auth.required".to_owned()
             }

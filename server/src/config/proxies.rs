@@ -6,7 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use axum::http::{HeaderMap, HeaderName};
-use blockdb::hosting::collections::Network;
+use blockdb::hosting::collections::IpNetwork;
 use blockdb::{Error, Result};
 
 /// The header in which proxies list addresses.
@@ -14,7 +14,8 @@ pub const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for")
 
 /// Refuses a setting with an entry that is invalid, or that would let every client choose its address.
 pub fn check(proxies: &[String]) -> Result<()> {
-    match proxies.iter().find(|proxy| Network::parse(proxy).is_none_or(Network::is_everything)) {
+    match proxies.iter().find(|proxy| IpNetwork::parse(proxy).is_none_or(IpNetwork::is_everything))
+    {
         None => Ok(()),
         Some(proxy) => Err(Error::invalid(format!(
             "server.proxies: {proxy:?} does not identify a proxy; write its address or network, as \"10.0.0.5\" or \"10.0.0.0/24\""
@@ -23,14 +24,15 @@ pub fn check(proxies: &[String]) -> Result<()> {
 }
 
 /// The address of the client, if `peer` is one of `proxies` and has named it.
-pub fn client(proxies: &[String], peer: IpAddr, headers: &HeaderMap) -> Option<IpAddr> {
-    let is_proxy =
-        |address| proxies.iter().filter_map(|it| Network::parse(it)).any(|it| it.contains(address));
+pub fn client_address(proxies: &[String], peer: IpAddr, headers: &HeaderMap) -> Option<IpAddr> {
+    let is_proxy = |address| {
+        proxies.iter().filter_map(|it| IpNetwork::parse(it)).any(|it| it.contains(address))
+    };
     let lines = headers.get_all(FORWARDED_FOR).iter().rev();
     let mut entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
     let mut client = None;
     while is_proxy(client.unwrap_or(peer))
-        && let Some(address) = entries.next().and_then(address_of)
+        && let Some(address) = entries.next().and_then(parse_address)
     {
         client = Some(address);
     }
@@ -38,7 +40,7 @@ pub fn client(proxies: &[String], peer: IpAddr, headers: &HeaderMap) -> Option<I
 }
 
 /// Parses an entry of the header. Some proxies add the port.
-fn address_of(entry: &[u8]) -> Option<IpAddr> {
+fn parse_address(entry: &[u8]) -> Option<IpAddr> {
     let text = str::from_utf8(entry).ok()?.trim();
     text.parse().ok().or_else(|| text.parse::<SocketAddr>().ok().map(|address| address.ip()))
 }
@@ -60,7 +62,7 @@ mod tests {
             ("10.0.1.5", &["192.0.2.66"], None),
         ] {
             let headers = lines.iter().map(|line| (FORWARDED_FOR, line.parse().unwrap())).collect();
-            let found = client(&proxies, peer.parse().unwrap(), &headers);
+            let found = client_address(&proxies, peer.parse().unwrap(), &headers);
             assert_eq!(found, expected.map(|it| it.parse().unwrap()), "{peer} {lines:?}");
         }
     }

@@ -30,21 +30,21 @@ pub struct Sources {
 impl Sources {
     /// Loads and checks the configuration. `invalid_argument` names what is wrong.
     pub fn load(&self) -> Result<Config> {
-        let config = self.read()?;
+        let config = self.load_unchecked()?;
         config.check()?;
         Ok(config)
     }
 
     /// Loads the configuration without checking it as a whole. Another process than the server may lack variables that
     /// some settings need, such as the credentials of a bucket.
-    pub fn read(&self) -> Result<Config> {
-        let text = self.text()?;
+    pub fn load_unchecked(&self) -> Result<Config> {
+        let text = self.read_file_text()?;
         let mut config = match &self.file {
             Some(path) => file::parse(&text, path)?,
             None => Config::default(),
         };
         for (name, text) in &self.environment {
-            overlay(&mut config, name, text)?;
+            apply_variable(&mut config, name, text)?;
         }
         if let Some(listen) = &self.listen {
             config.server.listen = listen.clone();
@@ -71,18 +71,18 @@ impl Sources {
 
     /// The content of the file, so that the caller notices changes. Empty if there is no file.
     #[allow(clippy::disallowed_methods, reason = "a file of the operator's, not the database's")]
-    pub fn text(&self) -> Result<String> {
+    pub fn read_file_text(&self) -> Result<String> {
         let Some(path) = &self.file else { return Ok(String::new()) };
-        let refuse = |what: std::io::Error| {
-            Error::invalid(format!("the configuration {} cannot be read: {what}", path.display()))
+        let refuse = |detail: std::io::Error| {
+            Error::invalid(format!("the configuration {} cannot be read: {detail}", path.display()))
         };
         let mut text = Vec::new();
         let file = std::fs::File::open(path).map_err(refuse)?;
         file.take(FILE_BYTES_MAX + 1).read_to_end(&mut text).map_err(refuse)?;
         match text.len() as u64 > FILE_BYTES_MAX {
             true => {
-                let what = "the size of the configuration";
-                Err(Error::too_large(what, text.len() as u64, FILE_BYTES_MAX))
+                let detail = "the size of the configuration";
+                Err(Error::too_large(detail, text.len() as u64, FILE_BYTES_MAX))
             }
             false => blockdb::hosting::text::decode(&text).map(String::from).map_err(|error| {
                 Error::invalid(format!(
@@ -96,31 +96,32 @@ impl Sources {
 }
 
 /// Applies an environment variable, if it belongs to a section of the configuration.
-fn overlay(config: &mut Config, variable: &str, text: &str) -> Result<()> {
-    let is_of = |section: &str| {
+fn apply_variable(config: &mut Config, variable: &str, text: &str) -> Result<()> {
+    let setting_name_in = |section: &str| {
         let prefix = format!("BLOCKDB_{}_", section.to_uppercase());
         variable.strip_prefix(&prefix).map(str::to_lowercase)
     };
     let Some((section, name)) =
-        SETTINGS.iter().find_map(|each| Some((each.section, is_of(each.section)?)))
+        SETTINGS.iter().find_map(|each| Some((each.section, setting_name_in(each.section)?)))
     else {
         return Ok(());
     };
-    let refuse = |why: String| Error::invalid(format!("the variable {variable} {why}"));
-    let whole = Table::try_from(&*config).expect("every setting has a form in TOML");
-    let known = whole[section].get(&name);
-    let known = known.ok_or_else(|| refuse("is not a setting; see --print-config".to_owned()))?;
-    let with = |value: Value| -> Result<Config> {
-        let mut whole = whole.clone();
-        whole[section][name.as_str()] = value;
-        whole.try_into().map_err(|error: toml::de::Error| {
+    let refuse = |reason: String| Error::invalid(format!("the variable {variable} {reason}"));
+    let table = Table::try_from(&*config).expect("every setting has a form in TOML");
+    let current = table[section].get(&name);
+    let current =
+        current.ok_or_else(|| refuse("is not a setting; see --print-config".to_owned()))?;
+    let config_with = |value: Value| -> Result<Config> {
+        let mut table = table.clone();
+        table[section][name.as_str()] = value;
+        table.try_into().map_err(|error: toml::de::Error| {
             refuse(format!("is invalid: {}", error.message().replace('\n', " ")))
         })
     };
     let not_a_number = || refuse(format!("must be a number, found {text:?}"));
     let integer = |text: &str| text.parse().map(Value::Integer).map_err(|_| not_a_number());
     let items = || text.split(',').map(str::trim).filter(|each| !each.is_empty());
-    let given = match known {
+    let parsed = match current {
         Value::Integer(_) => integer(text)?,
         Value::Float(_) => Value::Float(text.parse().map_err(|_| not_a_number())?),
         Value::Boolean(_) => match text.parse() {
@@ -128,13 +129,13 @@ fn overlay(config: &mut Config, variable: &str, text: &str) -> Result<()> {
             Err(_) => return Err(refuse(format!("must be true or false, found {text:?}"))),
         },
         // An empty list does not show the type of its items, so the setting is tried with a number.
-        Value::Array(_) if with(Value::Array(vec![Value::Integer(1)])).is_ok() => {
+        Value::Array(_) if config_with(Value::Array(vec![Value::Integer(1)])).is_ok() => {
             Value::Array(items().map(integer).collect::<Result<_>>()?)
         }
         Value::Array(_) => Value::Array(items().map(Value::from).collect()),
         _ => Value::String(text.to_owned()),
     };
-    *config = with(given)?;
+    *config = config_with(parsed)?;
     Ok(())
 }
 
@@ -142,7 +143,7 @@ fn overlay(config: &mut Config, variable: &str, text: &str) -> Result<()> {
 mod tests {
     use super::*;
 
-    fn of_text(text: &str) -> (tempfile::TempDir, Sources) {
+    fn sources_with_file(text: &str) -> (tempfile::TempDir, Sources) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("blockdb.toml");
         #[allow(clippy::disallowed_methods, reason = "the file of an operator")]
@@ -150,14 +151,15 @@ mod tests {
         (dir, Sources { file: Some(path), ..Sources::default() })
     }
 
-    fn refusal(sources: &Sources) -> String {
+    fn load_error(sources: &Sources) -> String {
         sources.load().unwrap_err().detail().to_owned()
     }
 
     #[test]
     fn flags_override_the_environment_which_overrides_the_file() {
-        let (_dir, mut sources) =
-            of_text("[server]\nlisten = \"127.0.0.1:1\"\n[limits]\ncalls_max = 3\nqueue_max = 4\n");
+        let (_dir, mut sources) = sources_with_file(
+            "[server]\nlisten = \"127.0.0.1:1\"\n[limits]\ncalls_max = 3\nqueue_max = 4\n",
+        );
         sources.environment = vec![
             ("BLOCKDB_SERVER_LISTEN".to_owned(), "127.0.0.1:2".to_owned()),
             ("BLOCKDB_LIMITS_CALLS_MAX".to_owned(), "5".to_owned()),
@@ -172,11 +174,11 @@ mod tests {
 
     #[test]
     fn an_unknown_setting_is_refused_with_its_name_and_line() {
-        let (_dir, sources) = of_text("[limits]\ncalls_max = 3\nconections_max = 4\n");
-        let detail = refusal(&sources);
+        let (_dir, sources) = sources_with_file("[limits]\ncalls_max = 3\nconections_max = 4\n");
+        let detail = load_error(&sources);
         assert!(detail.contains("line 3") && detail.contains("conections_max"), "{detail}");
         let environment = vec![("BLOCKDB_LIMITS_CALL_MAX".to_owned(), "5".to_owned())];
-        let detail = refusal(&Sources { environment, ..Sources::default() });
+        let detail = load_error(&Sources { environment, ..Sources::default() });
         assert!(detail.contains("BLOCKDB_LIMITS_CALL_MAX is not a setting"), "{detail}");
     }
 
@@ -194,7 +196,7 @@ mod tests {
             ("[server]\nhosts = [\"db.example.com:443\"]", "server.hosts"),
             ("[server]\nhosts = [\"https://db.example.com\"]", "server.hosts"),
         ] {
-            let detail = refusal(&of_text(text).1);
+            let detail = load_error(&sources_with_file(text).1);
             assert!(detail.contains(word), "{text}: {detail}");
         }
     }
@@ -209,7 +211,8 @@ mod tests {
     #[test]
     fn the_type_of_a_setting_decides_whether_its_list_has_numbers() {
         let read = |name: &str, text: &str| {
-            Sources { environment: vec![(name.into(), text.into())], ..Sources::default() }.read()
+            Sources { environment: vec![(name.into(), text.into())], ..Sources::default() }
+                .load_unchecked()
         };
         assert_eq!(read("BLOCKDB_SERVER_HOSTS", "1, 2").unwrap().server.hosts, ["1", "2"]);
         let groups = "BLOCKDB_BACKUP_WITHOUT_GROUPS";
@@ -220,14 +223,14 @@ mod tests {
     #[test]
     fn an_unknown_log_level_is_refused_in_the_environment_too() {
         let environment = vec![("BLOCKDB_LOG_LEVEL".to_owned(), "warning".to_owned())];
-        let detail = refusal(&Sources { environment, ..Sources::default() });
+        let detail = load_error(&Sources { environment, ..Sources::default() });
         assert!(detail.contains("there is no level \"warning\""), "{detail}");
     }
 
     #[test]
     fn addresses_that_others_can_reach_are_refused() {
         for listen in ["0.0.0.0:7420", "[::]:7420", "192.0.2.1:7420", "[::ffff:127.0.0.1]:7420"] {
-            let detail = refusal(&Sources { listen: Some(listen.into()), ..Sources::default() });
+            let detail = load_error(&Sources { listen: Some(listen.into()), ..Sources::default() });
             assert!(detail.contains("blockdb certs") && detail.contains("--auth"), "{detail}");
         }
         for listen in ["127.0.0.1:0", "127.9.9.9:1", "[::1]:7420"] {
@@ -238,11 +241,11 @@ mod tests {
     #[test]
     fn the_printed_configuration_round_trips() {
         let mut config = Config::default();
-        assert_eq!(of_text(&config.to_documented_toml()).1.load().unwrap(), config);
+        assert_eq!(sources_with_file(&config.to_documented_toml()).1.load().unwrap(), config);
         config.limits.calls_max = 7;
         config.alerts.error_share_max = 0.25;
         config.log.level = "warn".to_owned();
         config.server.hosts = vec!["db.example.com".to_owned()];
-        assert_eq!(of_text(&config.to_documented_toml()).1.load().unwrap(), config);
+        assert_eq!(sources_with_file(&config.to_documented_toml()).1.load().unwrap(), config);
     }
 }

@@ -35,10 +35,11 @@ mod tests {
 
     #[test]
     fn a_name_with_only_ipv6_addresses_is_served_on_ipv6() {
-        let of = |list: &str| for_addresses(list.split(' ').map(|text| text.parse().unwrap()));
-        assert_eq!(of("[fd00::5]:1 [fd00::6]:1").to_string(), "::");
-        assert_eq!(of("[fd00::5]:1 10.0.0.5:1").to_string(), "0.0.0.0");
-        assert_eq!(of("10.0.0.5:1").to_string(), "0.0.0.0");
+        let wildcard_for =
+            |list: &str| for_addresses(list.split(' ').map(|text| text.parse().unwrap()));
+        assert_eq!(wildcard_for("[fd00::5]:1 [fd00::6]:1").to_string(), "::");
+        assert_eq!(wildcard_for("[fd00::5]:1 10.0.0.5:1").to_string(), "0.0.0.0");
+        assert_eq!(wildcard_for("10.0.0.5:1").to_string(), "0.0.0.0");
         assert_eq!(with_port_of("[fd00::5]:7000").unwrap().to_string(), "[::]:7000");
     }
 }

@@ -5,15 +5,15 @@ use blockdb::api::remote::wire;
 use blockdb::{CollectionOptions, IndexOptions, Result};
 use blockdb_proto::v1;
 
-use crate::grpc::answers::{Answer, Received, administer, answer};
-use crate::grpc::messages::part;
+use crate::grpc::message_limits::first_page;
+use crate::grpc::responses::{GrpcRequest, GrpcResult, run_admin, run_call};
 use crate::requests::cursors;
 
 pub async fn create_collection(
-    received: Received<v1::CreateCollectionRequest>,
-) -> Answer<v1::Description> {
-    let Received { app, request, .. } = received;
-    answer(&app, move |app| {
+    received: GrpcRequest<v1::CreateCollectionRequest>,
+) -> GrpcResult<v1::Description> {
+    let GrpcRequest { app, request, .. } = received;
+    run_call(&app, move |app| {
         let mut options = CollectionOptions::new().if_not_exists(request.if_not_exists);
         for (name, value) in wire::read_object(request.settings)? {
             options = options.set(&name, value);
@@ -32,45 +32,45 @@ pub async fn create_collection(
 }
 
 pub async fn list_collections(
-    received: Received<v1::ListCollectionsRequest>,
-) -> Answer<v1::Descriptions> {
-    let Received { app, request, .. } = received;
-    answer(&app, move |app| {
+    received: GrpcRequest<v1::ListCollectionsRequest>,
+) -> GrpcResult<v1::Descriptions> {
+    let GrpcRequest { app, request, .. } = received;
+    run_call(&app, move |app| {
         let cursor = request.cursor.as_deref();
-        let last = cursor.map(cursors::read).transpose()?;
+        let last = cursor.map(cursors::decode).transpose()?;
         let infos = app.db.collections_after(&request.prefix, last.as_deref())?;
         let mut names = Vec::new();
-        let described = infos.map(|info| -> Result<v1::Description> {
+        let descriptions = infos.map(|info| -> Result<v1::Description> {
             let info = info?;
             let description = wire::told(&info);
             names.push(info.name);
             Ok(description)
         });
-        let (described, has_more) = part(described, request.in_parts)?;
-        let last = described.len().checked_sub(1).filter(|_| has_more);
+        let (descriptions, has_more) = first_page(descriptions, request.in_parts)?;
+        let last = descriptions.len().checked_sub(1).filter(|_| has_more);
         Ok(v1::Descriptions {
-            json: described.into_iter().map(|description| description.json).collect(),
-            next_cursor: last.map(|last| cursors::of(&names[last])),
+            json: descriptions.into_iter().map(|description| description.json).collect(),
+            next_cursor: last.map(|last| cursors::encode(&names[last])),
         })
     })
     .await
 }
 
 pub async fn describe_collection(
-    received: Received<v1::CollectionRequest>,
-) -> Answer<v1::Description> {
-    let Received { app, request, .. } = received;
-    answer(&app, move |app| {
+    received: GrpcRequest<v1::CollectionRequest>,
+) -> GrpcResult<v1::Description> {
+    let GrpcRequest { app, request, .. } = received;
+    run_call(&app, move |app| {
         app.db.collection(&request.collection).describe().map(|info| wire::told(&info))
     })
     .await
 }
 
 pub async fn configure_collection(
-    received: Received<v1::ConfigureCollectionRequest>,
-) -> Answer<v1::Description> {
-    let Received { app, request, .. } = received;
-    administer(&app, move |app| {
+    received: GrpcRequest<v1::ConfigureCollectionRequest>,
+) -> GrpcResult<v1::Description> {
+    let GrpcRequest { app, request, .. } = received;
+    run_admin(&app, move |app| {
         let changes: Vec<_> = wire::read_object(request.changes)?.into_iter().collect();
         let info = app.db.collection(&request.collection).configure(&changes)?;
         Ok(wire::told(&info))
@@ -79,10 +79,10 @@ pub async fn configure_collection(
 }
 
 pub async fn drop_collection(
-    received: Received<v1::DropCollectionRequest>,
-) -> Answer<v1::Tombstone> {
-    let Received { app, request, .. } = received;
-    administer(&app, move |app| {
+    received: GrpcRequest<v1::DropCollectionRequest>,
+) -> GrpcResult<v1::Tombstone> {
+    let GrpcRequest { app, request, .. } = received;
+    run_admin(&app, move |app| {
         let tombstone = app.db.drop_collection(&request.collection, request.purge)?;
         Ok(v1::Tombstone {
             dropped_us: tombstone.dropped_us,
@@ -94,9 +94,11 @@ pub async fn drop_collection(
     .await
 }
 
-pub async fn set_schema(received: Received<v1::SetSchemaRequest>) -> Answer<v1::SetSchemaResponse> {
-    let Received { app, request, .. } = received;
-    answer(&app, move |app| {
+pub async fn set_schema(
+    received: GrpcRequest<v1::SetSchemaRequest>,
+) -> GrpcResult<v1::SetSchemaResponse> {
+    let GrpcRequest { app, request, .. } = received;
+    run_call(&app, move |app| {
         let schema = wire::read_document(request.schema)?;
         let version = app.db.collection(&request.collection).set_schema(&schema)?;
         Ok(v1::SetSchemaResponse { version })
@@ -104,9 +106,11 @@ pub async fn set_schema(received: Received<v1::SetSchemaRequest>) -> Answer<v1::
     .await
 }
 
-pub async fn create_index(received: Received<v1::CreateIndexRequest>) -> Answer<v1::Description> {
-    let Received { app, request, .. } = received;
-    answer(&app, move |app| {
+pub async fn create_index(
+    received: GrpcRequest<v1::CreateIndexRequest>,
+) -> GrpcResult<v1::Description> {
+    let GrpcRequest { app, request, .. } = received;
+    run_call(&app, move |app| {
         let options = IndexOptions {
             unique: request.unique,
             sparse: request.sparse,
@@ -120,18 +124,20 @@ pub async fn create_index(received: Received<v1::CreateIndexRequest>) -> Answer<
     .await
 }
 
-pub async fn drop_index(received: Received<v1::DropIndexRequest>) -> Answer<v1::Empty> {
-    let Received { app, request, .. } = received;
-    answer(&app, move |app| {
+pub async fn drop_index(received: GrpcRequest<v1::DropIndexRequest>) -> GrpcResult<v1::Empty> {
+    let GrpcRequest { app, request, .. } = received;
+    run_call(&app, move |app| {
         app.db.collection(&request.collection).drop_index(&request.index)?;
         Ok(v1::Empty {})
     })
     .await
 }
 
-pub async fn list_indexes(received: Received<v1::CollectionRequest>) -> Answer<v1::Descriptions> {
-    let Received { app, request, .. } = received;
-    answer(&app, move |app| {
+pub async fn list_indexes(
+    received: GrpcRequest<v1::CollectionRequest>,
+) -> GrpcResult<v1::Descriptions> {
+    let GrpcRequest { app, request, .. } = received;
+    run_call(&app, move |app| {
         let infos = app.db.collection(&request.collection).indexes()?;
         let json = infos.iter().map(|info| wire::told(info).json).collect();
         Ok(v1::Descriptions { json, next_cursor: None })
@@ -140,10 +146,10 @@ pub async fn list_indexes(received: Received<v1::CollectionRequest>) -> Answer<v
 }
 
 pub async fn collection_stats(
-    received: Received<v1::CollectionRequest>,
-) -> Answer<v1::Description> {
-    let Received { app, request, .. } = received;
-    answer(&app, move |app| {
+    received: GrpcRequest<v1::CollectionRequest>,
+) -> GrpcResult<v1::Description> {
+    let GrpcRequest { app, request, .. } = received;
+    run_call(&app, move |app| {
         app.db.collection(&request.collection).stats().map(|stats| wire::told(&stats))
     })
     .await

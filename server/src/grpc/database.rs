@@ -6,20 +6,22 @@ use std::sync::atomic::AtomicBool;
 use blockdb::api::remote::status::status_of;
 use blockdb::api::remote::wire;
 use blockdb::hosting::access::AccessRequest;
-use blockdb::hosting::limits::ANSWER_BYTES_MAX;
+use blockdb::hosting::limits::RESPONSE_BYTES_MAX;
 use blockdb::proof::VerifierKeys;
 use blockdb::{Error, VerifyOptions};
 use blockdb_proto::v1;
 use tonic::Response;
 
-use crate::grpc::answers::{Answer, Answers, Received, administer, stream};
-use crate::grpc::messages::divide;
-use crate::grpc::operations::Reports;
+use crate::grpc::message_limits::split_text;
+use crate::grpc::operations::ProgressReporter;
+use crate::grpc::responses::{GrpcRequest, GrpcResult, ResponseStream, run_admin, stream};
 use crate::requests::cursors;
 
-pub async fn verify(received: Received<v1::VerifyRequest>) -> Answer<Answers<v1::VerifyResponse>> {
-    let Received { app, request, .. } = received;
-    stream(&app, move |app, pieces| {
+pub async fn verify(
+    received: GrpcRequest<v1::VerifyRequest>,
+) -> GrpcResult<ResponseStream<v1::VerifyResponse>> {
+    let GrpcRequest { app, request, .. } = received;
+    stream(&app, move |app, sender| {
         let lines = request.verifier_keys.join("\n");
         let keys = Some(lines).filter(|lines| !lines.is_empty());
         let stop = Arc::new(AtomicBool::new(false));
@@ -33,49 +35,51 @@ pub async fn verify(received: Received<v1::VerifyRequest>) -> Answer<Answers<v1:
             stop: Some(stop.clone()),
         };
         let message = |done, total| v1::VerifyResponse { done, total, report: None };
-        let reports = Reports::new(pieces, message, stop);
-        let report = app.db.verify_as_given(&options, &|done, total| reports.send(done, total))?;
+        let reporter = ProgressReporter::new(sender, message, stop);
+        let report = app.db.verify_as_given(&options, &|done, total| reporter.send(done, total))?;
         let report = wire::told(&report.into_claim()).json;
-        let parts = if request.in_parts { divide(&report) } else { vec![report] };
+        let parts = if request.in_parts { split_text(&report) } else { vec![report] };
         parts.into_iter().try_for_each(|part| {
-            pieces.put(v1::VerifyResponse { done: 0, total: 0, report: Some(part) })
+            sender.blocking_send(v1::VerifyResponse { done: 0, total: 0, report: Some(part) })
         })
     })
     .await
 }
 
-pub async fn database_stats(received: Received<v1::Empty>) -> Answer<v1::Description> {
-    let Received { app, .. } = received;
-    administer(&app, |app| app.db.stats().map(|stats| wire::told(&stats))).await
+pub async fn database_stats(received: GrpcRequest<v1::Empty>) -> GrpcResult<v1::Description> {
+    let GrpcRequest { app, .. } = received;
+    run_admin(&app, |app| app.db.stats().map(|stats| wire::told(&stats))).await
 }
 
-pub async fn backup(received: Received<v1::BackupRequest>) -> Answer<v1::Description> {
-    let Received { app, request, .. } = received;
-    let done = app.backup(request.folder).await.map_err(|error| status_of(&error))?;
-    Ok(Response::new(wire::told(&done)))
+pub async fn backup(received: GrpcRequest<v1::BackupRequest>) -> GrpcResult<v1::Description> {
+    let GrpcRequest { app, request, .. } = received;
+    let report = app.backup(request.folder).await.map_err(|error| status_of(&error))?;
+    Ok(Response::new(wire::told(&report)))
 }
 
-pub async fn manage_access(received: Received<v1::ManageAccessRequest>) -> Answer<v1::Description> {
-    let Received { app, request, .. } = received;
-    administer(&app, move |app| {
-        let act: AccessRequest = serde_json::from_str(&request.act)
+pub async fn manage_access(
+    received: GrpcRequest<v1::ManageAccessRequest>,
+) -> GrpcResult<v1::Description> {
+    let GrpcRequest { app, request, .. } = received;
+    run_admin(&app, move |app| {
+        let access_request: AccessRequest = serde_json::from_str(&request.act)
             .map_err(|error| Error::invalid(format!("act: {error}")))?;
-        let last = request.cursor.as_deref().map(cursors::read).transpose()?;
-        if last.is_some() && act.is_change() {
+        let last_name = request.cursor.as_deref().map(cursors::decode).transpose()?;
+        if last_name.is_some() && access_request.is_change() {
             return Err(Error::invalid(
                 "`cursor` cannot be combined with a change; send it with `tokens`, `roles` or `tenants`",
             ));
         }
-        let mut answer = app.manage_access(&act)?;
-        if let Some(last) = last {
-            answer = answer.after(&last);
+        let mut response = app.manage_access(&access_request)?;
+        if let Some(last_name) = last_name {
+            response = response.after(&last_name);
         }
-        let last = match request.in_parts {
-            true => answer.shorten(usize::MAX, ANSWER_BYTES_MAX),
+        let last_name = match request.in_parts {
+            true => response.shorten(usize::MAX, RESPONSE_BYTES_MAX),
             false => None,
         };
-        let next_cursor = last.map(|last| cursors::of(&last));
-        Ok(v1::Description { next_cursor, ..wire::told(&answer) })
+        let next_cursor = last_name.map(|last_name| cursors::encode(&last_name));
+        Ok(v1::Description { next_cursor, ..wire::told(&response) })
     })
     .await
 }

@@ -13,97 +13,97 @@ use tokio_stream::StreamExt;
 use tonic::{Response, Status};
 
 use crate::app::App;
-use crate::grpc::answers::{Answers, Form, PIECE_BYTES, stream};
-use crate::grpc::messages::Groups;
-use crate::requests::stream::{Pieces, with_outcome};
+use crate::grpc::message_limits::MessageBatcher;
+use crate::grpc::responses::{DocumentEncoding, MESSAGE_BYTES_TARGET, ResponseStream, stream};
+use crate::requests::stream::{ChunkSender, with_producer_error};
 use crate::tasks::spawn;
 
-/// Events in one message. Large documents end a message earlier, at [`PIECE_BYTES`].
+/// Events in one message. Large documents end a message earlier, at [`MESSAGE_BYTES_TARGET`].
 const EVENTS_MAX: usize = 256;
 /// Messages that are buffered for the client.
-const MESSAGES_AHEAD: usize = 4;
+const BUFFERED_MESSAGES: usize = 4;
 /// How often an idle feed sends an empty message, to show that it is alive.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Streams changes: those up to now, or without an end if `request` follows. A client that `accepts_old` data may stay
+/// Streams changes: those up to now, or without an end if `request` follows. A client that `accepts_stale` data may stay
 /// on a node that is cut off from its cluster.
 pub async fn feed(
     app: &App,
-    form: Form,
-    accepts_old: bool,
+    encoding: DocumentEncoding,
+    accepts_stale: bool,
     mut request: v1::FeedRequest,
-) -> Result<Response<Answers<v1::Events>>, Status> {
-    let told = Told { form, with_receipts: request.receipts };
-    let refused = |error: Error| status_of(&error);
-    let after = wire::read_place(request.after.take()).map_err(refused)?;
+) -> Result<Response<ResponseStream<v1::Events>>, Status> {
+    let encoder = EventEncoder { encoding, with_receipts: request.receipts };
+    let to_status = |error: Error| status_of(&error);
+    let after = wire::read_place(request.after.take()).map_err(to_status)?;
     let mut start = match after {
-        LogBound::Open => LogBound::parse_given(request.cursor.as_deref()).map_err(refused)?,
+        LogBound::Open => LogBound::parse_given(request.cursor.as_deref()).map_err(to_status)?,
         after => after,
     };
     if !request.follow {
-        return past(app, told, request, start).await;
+        return stream_past_changes(app, encoder, request, start).await;
     }
-    let place = app.place_for_feed().map_err(|error| status_of(&error))?;
-    let mut begins = None;
+    let permit = app.acquire_feed_permit().map_err(|error| status_of(&error))?;
+    let mut start_us = None;
     if start == LogBound::Open {
         let now = match &request.scope {
             Some(v1::feed_request::Scope::Prefix(prefix)) => {
-                app.present(prefix).await.map_err(refused)?
+                app.prefix_commit_time(prefix).await.map_err(to_status)?
             }
-            _ => app.now(),
+            _ => app.last_commit_time(),
         };
         start = now.into();
-        begins = Some(now.micros());
+        start_us = Some(now.micros());
     }
-    let news = app.commits.listen().map_err(refused)?;
-    let watch = app.call(move |app| open(app, request, start)).await.map_err(refused)?;
-    let source = Source::new(app, watch, told);
-    let (pieces, receiver) = Pieces::channel(MESSAGES_AHEAD);
-    let running = spawn(async move {
-        let _held = place;
-        follow(source, news, &pieces, begins, accepts_old).await
+    let commits = app.commits.subscribe().map_err(to_status)?;
+    let watch = app.call(move |app| open_watch(app, request, start)).await.map_err(to_status)?;
+    let source = EventReader::new(app, watch, encoder);
+    let (sender, receiver) = ChunkSender::channel(BUFFERED_MESSAGES);
+    let task = spawn(async move {
+        let _permit = permit;
+        follow(source, commits, &sender, start_us, accepts_stale).await
     });
-    let messages = with_outcome(app, receiver, running);
-    Ok(Response::new(Box::pin(messages.map(move |message| message.map_err(refused)))))
+    let messages = with_producer_error(app, receiver, task);
+    Ok(Response::new(Box::pin(messages.map(move |message| message.map_err(to_status)))))
 }
 
 /// Sends events until an error, for example because the client disconnects. The caller must report it to the client.
 async fn follow(
-    mut source: Source,
-    mut news: watch::Receiver<u64>,
-    pieces: &Pieces<v1::Events>,
+    mut source: EventReader,
+    mut commits: watch::Receiver<u64>,
+    sender: &ChunkSender<v1::Events>,
     begins_us: Option<i64>,
-    accepts_old: bool,
+    accepts_stale: bool,
 ) -> Result<()> {
     // The first message confirms that no later change will be missed. It has no events.
-    pieces.send(v1::Events { begins_us, ..Default::default() }).await?;
-    let mut sign_at = Instant::now() + SIGN_OF_LIFE;
+    sender.send(v1::Events { begins_us, ..Default::default() }).await?;
+    let mut heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
     loop {
-        news.borrow_and_update();
-        let (rest, events) = source.read().await?;
-        source = rest;
+        commits.borrow_and_update();
+        let (returned_source, events) = source.read().await?;
+        source = returned_source;
         if !events.is_empty() {
-            pieces.send(v1::Events { events, begins_us: None }).await?;
-            sign_at = Instant::now() + SIGN_OF_LIFE;
+            sender.send(v1::Events { events, begins_us: None }).await?;
+            heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
             continue;
         }
         // Commits that this feed does not show send no message, so they cannot reveal that the client has gone.
-        if pieces.is_closed() {
+        if sender.is_closed() {
             return Ok(());
         }
-        match timeout_at(sign_at, news.changed()).await {
+        match timeout_at(heartbeat_at, commits.changed()).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(Error::new(Code::Unavailable, "the server is stopping")),
             Err(_) => {
-                source.app.check_feed(accepts_old)?;
-                pieces.send(v1::Events::default()).await?;
-                sign_at = Instant::now() + SIGN_OF_LIFE;
+                source.app.check_feed(accepts_stale)?;
+                sender.send(v1::Events::default()).await?;
+                heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
             }
         }
     }
 }
 
-fn open(app: &App, request: v1::FeedRequest, after: LogBound) -> Result<Watch> {
+fn open_watch(app: &App, request: v1::FeedRequest, after: LogBound) -> Result<Watch> {
     match wire::needed(request.scope, "scope")? {
         v1::feed_request::Scope::Prefix(prefix) => app.db.watch(&prefix, Some(&after.to_string())),
         v1::feed_request::Scope::Collection(name) => {
@@ -119,28 +119,28 @@ fn open(app: &App, request: v1::FeedRequest, after: LogBound) -> Result<Watch> {
 }
 
 /// The events of a feed that are available now. After the last one, further events can become available.
-type Available = Box<dyn Iterator<Item = Result<v1::Event>> + Send>;
+type AvailableEvents = Box<dyn Iterator<Item = Result<v1::Event>> + Send>;
 
 /// Reads the events of a feed.
-struct Source {
+struct EventReader {
     app: App,
-    events: Groups<v1::Event, Available>,
+    events: MessageBatcher<v1::Event, AvailableEvents>,
 }
 
-impl Source {
-    fn new(app: &App, mut watch: Watch, told: Told) -> Self {
+impl EventReader {
+    fn new(app: &App, mut watch: Watch, encoder: EventEncoder) -> Self {
         let reader = app.clone();
         let events = std::iter::from_fn(move || watch.next_within(Duration::ZERO).transpose());
-        let told = move |event| told.event(&reader, event).transpose();
-        let events: Available = Box::new(events.filter_map(told));
-        Source { app: app.clone(), events: Groups::new(events) }
+        let encoder = move |event| encoder.encode(&reader, event).transpose();
+        let events: AvailableEvents = Box::new(events.filter_map(encoder));
+        EventReader { app: app.clone(), events: MessageBatcher::new(events) }
     }
 
     /// Reads the events that are available now. Returns the source for the next call.
-    async fn read(mut self) -> Result<(Source, Vec<v1::Event>)> {
+    async fn read(mut self) -> Result<(EventReader, Vec<v1::Event>)> {
         let app = self.app.clone();
         let read = move |_: &App| {
-            let events = self.events.next_group(EVENTS_MAX, PIECE_BYTES)?;
+            let events = self.events.next_batch(EVENTS_MAX, MESSAGE_BYTES_TARGET)?;
             Ok((self, events))
         };
         app.read_feed(read).await
@@ -149,46 +149,46 @@ impl Source {
 
 /// How events are encoded.
 #[derive(Clone, Copy)]
-struct Told {
-    form: Form,
+struct EventEncoder {
+    encoding: DocumentEncoding,
     with_receipts: bool,
 }
 
-impl Told {
+impl EventEncoder {
     /// Encodes an event. `None` if its record was erased since, and has no receipt.
-    fn event(self, app: &App, event: Result<Event>) -> Result<Option<v1::Event>> {
+    fn encode(self, app: &App, event: Result<Event>) -> Result<Option<v1::Event>> {
         let event = event?;
         let mut receipt = None;
         if self.with_receipts {
-            let Some(found) = app.receipt(&event.record)? else { return Ok(None) };
-            receipt = Some(found.into());
+            let Some(bytes) = app.receipt(&event.record)? else { return Ok(None) };
+            receipt = Some(bytes.into());
         }
-        let record = Some(self.form.record(event.record));
+        let record = Some(self.encoding.encode_record(event.record));
         Ok(Some(v1::Event { record, cursor: event.cursor, receipt }))
     }
 }
 
-async fn past(
+async fn stream_past_changes(
     app: &App,
-    told: Told,
+    encoder: EventEncoder,
     request: v1::FeedRequest,
     after: LogBound,
-) -> Result<Response<Answers<v1::Events>>, Status> {
-    stream(app, move |app, pieces| {
+) -> Result<Response<ResponseStream<v1::Events>>, Status> {
+    stream(app, move |app, sender| {
         let v1::feed_request::Scope::Prefix(prefix) = wire::needed(request.scope, "scope")? else {
             let detail = "`collection` needs `follow`; use Changes for its past changes";
             return Err(Error::invalid(detail));
         };
         let cursor = (after != LogBound::Open).then(|| after.to_string());
         let changes = app.db.changes(&prefix, cursor.as_deref())?;
-        let told = |event| told.event(app, event).transpose();
-        let mut events = Groups::new(changes.filter_map(told));
+        let encoder = |event| encoder.encode(app, event).transpose();
+        let mut events = MessageBatcher::new(changes.filter_map(encoder));
         loop {
-            let events = events.next_group(EVENTS_MAX, PIECE_BYTES)?;
+            let events = events.next_batch(EVENTS_MAX, MESSAGE_BYTES_TARGET)?;
             if events.is_empty() {
                 return Ok(());
             }
-            pieces.put(v1::Events { events, begins_us: None })?;
+            sender.blocking_send(v1::Events { events, begins_us: None })?;
         }
     })
     .await
@@ -207,15 +207,16 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let db = Db::open(folder.path()).unwrap();
         let events = db.create_collection("events", Default::default()).unwrap();
-        events.insert_many((0..(MESSAGES_AHEAD + 1) * EVENTS_MAX).map(|_| doc! {})).unwrap();
+        events.insert_many((0..(BUFFERED_MESSAGES + 1) * EVENTS_MAX).map(|_| doc! {})).unwrap();
         let app = App::new(db, 2, 2);
         let scope = Some(v1::feed_request::Scope::Prefix(String::new()));
         let cursor = Some(blockdb::Timestamp::from_micros(0).to_string());
         let request = v1::FeedRequest { scope, cursor, follow: true, ..Default::default() };
-        let messages = feed(&app, Form::Cbor, false, request).await.unwrap().into_inner();
+        let messages =
+            feed(&app, DocumentEncoding::Cbor, false, request).await.unwrap().into_inner();
         tokio::time::sleep(Duration::from_secs(3600)).await;
         let messages: Vec<_> = messages.collect().await;
-        assert_eq!(messages.len(), MESSAGES_AHEAD + 1);
+        assert_eq!(messages.len(), BUFFERED_MESSAGES + 1);
         let status = messages.last().unwrap().as_ref().unwrap_err();
         assert_eq!(status.code(), tonic::Code::ResourceExhausted);
     }
@@ -231,7 +232,8 @@ mod tests {
             let scope = Some(v1::feed_request::Scope::Prefix(String::new()));
             let cursor = follow.then(|| blockdb::Timestamp::from_micros(0).to_string());
             let request = v1::FeedRequest { scope, cursor, follow, ..Default::default() };
-            let mut messages = feed(&app, Form::Cbor, false, request).await.unwrap().into_inner();
+            let mut messages =
+                feed(&app, DocumentEncoding::Cbor, false, request).await.unwrap().into_inner();
             let mut all = 0;
             let mut largest = 0;
             while all < 10 {
@@ -254,7 +256,8 @@ mod tests {
             let scope = Some(v1::feed_request::Scope::Prefix(String::new()));
             let cursor = follow.then(|| blockdb::Timestamp::from_micros(0).to_string());
             let request = v1::FeedRequest { scope, cursor, follow, receipts, ..Default::default() };
-            let messages = feed(&app, Form::Cbor, false, request).await.unwrap().into_inner();
+            let messages =
+                feed(&app, DocumentEncoding::Cbor, false, request).await.unwrap().into_inner();
             let mut messages =
                 messages.filter(|message| !message.as_ref().unwrap().events.is_empty());
             let event = messages.next().await.unwrap().unwrap().events.remove(0);
@@ -275,13 +278,13 @@ mod tests {
         people.insert(("ada", doc! { "n": 1 })).unwrap();
         let event = db.changes("", None).unwrap().next().unwrap().unwrap();
         let app = App::new(db.clone(), 2, 2);
-        let told = Told { form: Form::Cbor, with_receipts: true };
-        let is_told = || told.event(&app, Ok(event.clone())).unwrap().is_some();
-        assert!(is_told());
+        let encoder = EventEncoder { encoding: DocumentEncoding::Cbor, with_receipts: true };
+        let is_sent = || encoder.encode(&app, Ok(event.clone())).unwrap().is_some();
+        assert!(is_sent());
         let request = EraseOptions { reason: "request 17".to_owned(), ..Default::default() };
         people.erase(&["ada"], &request).unwrap();
-        assert!(!is_told());
+        assert!(!is_sent());
         people.insert(("ada", doc! { "n": 2 })).unwrap();
-        assert!(!is_told());
+        assert!(!is_sent());
     }
 }

@@ -3,42 +3,48 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use blockdb::api::operation::{self, Control, Facts};
+use blockdb::api::operation::{self, Control, OperationSpec};
 use blockdb::api::remote::status::status_of;
 use blockdb::api::remote::wire;
 use blockdb::{Document, Error, Object, Result};
 use blockdb_proto::v1;
 
 use crate::app::App;
-use crate::grpc::answers::{Answer, Answers, Received, administer, answer, ready, stream};
-use crate::grpc::messages::divide;
-use crate::requests::stream::Pieces;
+use crate::grpc::message_limits::split_text;
+use crate::grpc::responses::{
+    GrpcRequest, GrpcResult, ResponseStream, run_admin, run_call, stream, stream_from_vec,
+};
+use crate::requests::stream::ChunkSender;
 
 /// Reports the progress of a long operation to its client.
-pub struct Reports<'p, T> {
+pub struct ProgressReporter<'p, T> {
     /// The response stream, which carries the reports before the result.
-    pieces: &'p Pieces<T>,
+    sender: &'p ChunkSender<T>,
     /// Makes a message of the amount of work done, and the total.
-    message: fn(u64, u64) -> T,
+    make_message: fn(u64, u64) -> T,
     /// The amount in the last report. A thread that cannot lock it at once skips its report.
-    last: Mutex<u64>,
+    last_reported: Mutex<u64>,
     /// Ends the operation.
     stop: Arc<AtomicBool>,
 }
 
-impl<'p, T: Send + 'static> Reports<'p, T> {
+impl<'p, T: Send + 'static> ProgressReporter<'p, T> {
     /// Reports to the client through `sender`. Sets `stop` if the client has disconnected.
-    pub fn new(pieces: &'p Pieces<T>, message: fn(u64, u64) -> T, stop: Arc<AtomicBool>) -> Self {
-        Reports { pieces, message, last: Mutex::new(0), stop }
+    pub fn new(
+        sender: &'p ChunkSender<T>,
+        make_message: fn(u64, u64) -> T,
+        stop: Arc<AtomicBool>,
+    ) -> Self {
+        ProgressReporter { sender, make_message, last_reported: Mutex::new(0), stop }
     }
 
     /// Sends at most about a hundred reports. Ends the operation if the client has disconnected or reads nothing,
     /// because it would not receive the result either.
     pub fn send(&self, done: u64, total: u64) {
-        let Ok(mut last) = self.last.try_lock() else { return };
+        let Ok(mut last) = self.last_reported.try_lock() else { return };
         if done >= *last + total.div_ceil(100).max(1) {
             *last = done;
-            if self.pieces.put((self.message)(done, total)).is_err() {
+            if self.sender.blocking_send((self.make_message)(done, total)).is_err() {
                 self.stop.store(true, Ordering::Relaxed);
             }
         }
@@ -46,59 +52,60 @@ impl<'p, T: Send + 'static> Reports<'p, T> {
 }
 
 pub async fn perform(
-    received: Received<v1::PerformRequest>,
-) -> Answer<Answers<v1::PerformResponse>> {
-    let Received { app, request, .. } = received;
-    let offer = operation::find(&request.operation).map_err(|error| status_of(&error))?;
+    received: GrpcRequest<v1::PerformRequest>,
+) -> GrpcResult<ResponseStream<v1::PerformResponse>> {
+    let GrpcRequest { app, request, .. } = received;
+    let registration = operation::find(&request.operation).map_err(|error| status_of(&error))?;
     let execute = move |app: &App, control: &Control<'_>| -> Result<Vec<v1::PerformResponse>> {
-        let arguments = with_named_body(&offer.facts, wire::read_document(request.arguments)?)?;
-        let parts = divide(&app.perform(offer, &arguments, control)?).into_iter();
+        let arguments =
+            with_named_body(&registration.facts, wire::read_document(request.arguments)?)?;
+        let parts = split_text(&app.perform(registration, &arguments, control)?).into_iter();
         Ok(parts.map(|answer| v1::PerformResponse { answer, ..Default::default() }).collect())
     };
-    if offer.facts.reports_progress {
-        return stream(&app, move |app, pieces| {
+    if registration.facts.reports_progress {
+        return stream(&app, move |app, sender| {
             let stop = Arc::<AtomicBool>::default();
             let message = |done, total| v1::PerformResponse { done, total, ..Default::default() };
-            let reports = Reports::new(pieces, message, stop.clone());
-            let progress = |done, total| reports.send(done, total);
+            let reporter = ProgressReporter::new(sender, message, stop.clone());
+            let progress = |done, total| reporter.send(done, total);
             let parts = execute(app, &Control { progress: &progress, stop, threads: 1 })?;
-            parts.into_iter().try_for_each(|part| pieces.put(part))
+            parts.into_iter().try_for_each(|part| sender.blocking_send(part))
         })
         .await;
     }
     let execute = move |app: &App| execute(app, &Control::default());
-    let parts = match offer.facts.is_urgent {
-        true => administer(&app, execute).await?,
-        false => answer(&app, execute).await?,
+    let parts = match registration.facts.is_urgent {
+        true => run_admin(&app, execute).await?,
+        false => run_call(&app, execute).await?,
     };
-    Ok(parts.map(ready))
+    Ok(parts.map(stream_from_vec))
 }
 
 /// Some HTTP routes take one argument as their whole body. If `arguments` has the fields of such a body, this moves
 /// them into that argument.
-fn with_named_body(facts: &Facts, arguments: Document) -> Result<Document> {
-    let Some((name, route)) = facts.route.body.zip(facts.http) else { return Ok(arguments) };
-    let mut named = Object::new();
+fn with_named_body(spec: &OperationSpec, arguments: Document) -> Result<Document> {
+    let Some((name, route)) = spec.route.body.zip(spec.http) else { return Ok(arguments) };
+    let mut top_level = Object::new();
     let mut body = Object::new();
     for (field, value) in arguments.try_to_object()? {
         let is_in_path = route.contains(&format!("{{{field}}}"));
-        let part = if is_in_path { &mut named } else { &mut body };
+        let part = if is_in_path { &mut top_level } else { &mut body };
         part.insert(&field, value);
     }
     if body.is_empty() || body.get(name).is_some() {
         return Ok(arguments);
     }
-    named.insert(name, body);
-    Document::from_value(&named)
+    top_level.insert(name, body);
+    Document::from_value(&top_level)
 }
 
 /// Executes an operation that concerns only this node of a cluster.
 pub async fn perform_on_node(
-    received: Received<v1::PerformRequest>,
-) -> Answer<Answers<v1::PerformResponse>> {
+    received: GrpcRequest<v1::PerformRequest>,
+) -> GrpcResult<ResponseStream<v1::PerformResponse>> {
     let name = &received.request.operation;
-    let offer = operation::find(name).map_err(|error| status_of(&error))?;
-    if !offer.facts.is_of_node {
+    let registration = operation::find(name).map_err(|error| status_of(&error))?;
+    if !registration.facts.is_of_node {
         // This node may have old data.
         let detail = format!("{name:?} does not belong to one node; execute it with Perform");
         return Err(status_of(&Error::invalid(detail)));
@@ -112,15 +119,15 @@ mod tests {
 
     #[tokio::test]
     async fn a_long_operation_ends_if_its_client_disconnects() {
-        let (pieces, receiver) = Pieces::channel(1);
+        let (sender, receiver) = ChunkSender::channel(1);
         let report = move || {
             let stop = Arc::<AtomicBool>::default();
-            let reports = Reports::new(&pieces, |done, _| done, stop.clone());
+            let reporter = ProgressReporter::new(&sender, |done, _| done, stop.clone());
             let is_stopped = || stop.load(Ordering::Relaxed);
-            reports.send(10, 100);
+            reporter.send(10, 100);
             assert!(!is_stopped());
             drop(receiver);
-            reports.send(20, 100);
+            reporter.send(20, 100);
             assert!(is_stopped());
         };
         tokio::task::spawn_blocking(report).await.unwrap();

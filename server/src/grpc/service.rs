@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use blockdb::api::remote::inside::INSIDE;
-use blockdb::api::remote::lanes::{self, GIVEN_UP, WRITE};
+use blockdb::api::remote::enclosing_transactions::INSIDE;
 use blockdb::api::remote::reads::{LOCAL, READS};
+use blockdb::api::remote::request_slots::{self, GIVEN_UP, WRITE};
 use blockdb::api::remote::status::status_of;
 use blockdb_proto::v1;
 use blockdb_proto::v1::block_db_server::BlockDb;
@@ -12,49 +12,51 @@ use tonic::{Request, Status, Streaming};
 
 use crate::app::App;
 use crate::config::proxies::FORWARDED_FOR;
-use crate::grpc::answers::{Answer, Answers, Form, Received};
-use crate::grpc::collection_of::collection_of;
+use crate::grpc::request_collection::collection_of;
+use crate::grpc::responses::{DocumentEncoding, GrpcRequest, GrpcResult, ResponseStream};
 use crate::grpc::{
-    collections, database, each, feed, import, inputs, operations, proofs, records, transactions,
+    batched, collections, database, feed, import, operations, proofs, records, transactions,
+    validation,
 };
 use crate::requests::forwarded::Forwarded;
 
 /// The gRPC service for clients.
 #[derive(Clone, Debug)]
-pub struct Service {
+pub struct ClientService {
     app: App,
 }
 
-impl Service {
+impl ClientService {
     /// The service over the database of `app`.
     pub fn new(app: App) -> Self {
-        Service { app }
+        ClientService { app }
     }
 
     /// Checks a request for `method`. Returns its message, and the state for its caller.
-    fn received<T: 'static>(
+    fn accept_request<T: 'static>(
         &self,
         method: &str,
         request: Request<T>,
-    ) -> Result<Received<T>, Status> {
-        let mut app = self.app.of(request.extensions()).map_err(|error| status_of(&error))?;
-        inputs::check_metadata(method, request.metadata().as_ref())
-            .and_then(|()| inputs::check_fields(method, request.get_ref()))
+    ) -> Result<GrpcRequest<T>, Status> {
+        let mut app =
+            self.app.for_request(request.extensions()).map_err(|error| status_of(&error))?;
+        validation::check_metadata(method, request.metadata().as_ref())
+            .and_then(|()| validation::check_fields(method, request.get_ref()))
             .map_err(|error| status_of(&error))?;
-        let inside = request.metadata().get(INSIDE).and_then(|ids| ids.to_str().ok());
-        app.inside = inside.map(Arc::from);
-        let header = |name: &str| lanes::read(request.metadata().get(name)?.to_str().ok()?);
+        let transaction_ids = request.metadata().get(INSIDE).and_then(|ids| ids.to_str().ok());
+        app.enclosing_transactions = transaction_ids.map(Arc::from);
+        let header = |name: &str| request_slots::read(request.metadata().get(name)?.to_str().ok()?);
         if let Some((client, bounds)) = header(GIVEN_UP) {
-            app.note_given_up(client, bounds);
+            app.record_cancelled(client, bounds);
         }
         if let Some((client, numbers)) = header(WRITE) {
-            app.begin_write(client, numbers[0]).map_err(|error| status_of(&error))?;
+            app.register_write(client, numbers[0]).map_err(|error| status_of(&error))?;
         }
         if let Some(collection) = collection_of(request.get_ref()) {
-            app.count_for(collection);
+            app.count_for_collection(collection);
         }
-        let form = Form::of(&request);
-        Ok(Received { app, form, request: request.into_inner() })
+        let encoding = DocumentEncoding::from_request(&request);
+        Ok(GrpcRequest { app, encoding, request: request.into_inner() })
     }
 }
 
@@ -67,32 +69,32 @@ macro_rules! service {
         })*
     ) => {
         #[tonic::async_trait]
-        impl BlockDb for Service {
-            $(type $stream = Answers<v1::$piece>;)*
+        impl BlockDb for ClientService {
+            $(type $stream = ResponseStream<v1::$piece>;)*
 
             $($(
                 async fn $name(
                     &self,
                     request: Request<v1::$request>,
-                ) -> Answer<$owner::$answer> {
-                    $module::$name(self.received(stringify!($name), request)?).await
+                ) -> GrpcResult<$owner::$answer> {
+                    $module::$name(self.accept_request(stringify!($name), request)?).await
                 }
             )*)*
 
             async fn insert_many(
                 &self,
                 request: Request<Streaming<v1::InsertManyRequest>>,
-            ) -> Answer<Self::InsertManyStream> {
+            ) -> GrpcResult<Self::InsertManyStream> {
                 let is_forwarded = request.metadata().as_ref().contains_key(FORWARDED_FOR)
                     || request.extensions().get::<Forwarded>().is_some();
-                let Received { app, request, .. } = self.received("insert_many", request)?;
+                let GrpcRequest { app, request, .. } = self.accept_request("insert_many", request)?;
                 import::insert_many(&app, is_forwarded, request).await
             }
 
-            async fn feed(&self, request: Request<v1::FeedRequest>) -> Answer<Self::FeedStream> {
+            async fn feed(&self, request: Request<v1::FeedRequest>) -> GrpcResult<Self::FeedStream> {
                 let reads = request.metadata().get(READS);
                 let accepts_old = reads.is_some_and(|reads| reads == LOCAL);
-                let Received { app, form, request } = self.received("feed", request)?;
+                let GrpcRequest { app, encoding: form, request } = self.accept_request("feed", request)?;
                 feed::feed(&app, form, accepts_old, request).await
             }
         }
@@ -139,7 +141,7 @@ service! {
         count: CountRequest => v1::CountResponse,
         changes: ChangesRequest => Self::ChangesStream,
     }
-    each {
+    batched {
         insert_each: InsertEachRequest => v1::InsertEachResponse,
         get_each: GetEachRequest => v1::GetEachResponse,
         prove_each: ProveEachRequest => v1::ProveEachResponse,

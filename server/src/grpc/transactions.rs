@@ -1,20 +1,23 @@
 //! Transactions, as a list of operations or over several calls. Each function handles the RPC of the same name.
 
 use blockdb::api::remote::wire;
-use blockdb::hosting::limits::{ANSWER_BYTES_MAX, MESSAGE_BYTES_MAX};
+use blockdb::hosting::limits::{MESSAGE_BYTES_MAX, RESPONSE_BYTES_MAX};
 use blockdb::{Code, CommitInfo, Error, OperationList, OperationResult, Result};
 use blockdb_proto::{Message, v1};
 
 use crate::app::App;
-use crate::grpc::answers::{
-    Answer, Answers, Form, Received, answer, ended, parts, ready, request_of,
+use crate::grpc::message_limits::{MessageBatcher, first_page, split_list};
+use crate::grpc::responses::{
+    DocumentEncoding, GrpcRequest, GrpcResult, ResponseStream, register_request_id, run_call,
+    run_in_parts, run_unqueued, stream_from_vec,
 };
-use crate::grpc::messages::{Groups, part, split};
 
-pub async fn transact(received: Received<v1::TransactRequest>) -> Answer<v1::TransactResponse> {
-    let Received { app, form, request } = received;
-    answer(&app, move |app| {
-        let (response, results) = run(app, form, request)?;
+pub async fn transact(
+    received: GrpcRequest<v1::TransactRequest>,
+) -> GrpcResult<v1::TransactResponse> {
+    let GrpcRequest { app, encoding, request } = received;
+    run_call(&app, move |app| {
+        let (response, results) = run_operations(app, encoding, request)?;
         let results = in_one_message(results, "TransactInParts")?;
         Ok(v1::TransactResponse { results, ..response })
     })
@@ -22,12 +25,12 @@ pub async fn transact(received: Received<v1::TransactRequest>) -> Answer<v1::Tra
 }
 
 pub async fn transact_in_parts(
-    received: Received<v1::TransactRequest>,
-) -> Answer<Answers<v1::TransactResponse>> {
-    let Received { app, form, request } = received;
-    parts(&app, move |app| {
-        let (response, results) = run(app, form, request)?;
-        Ok(Groups::new(results).messages().map(move |results| {
+    received: GrpcRequest<v1::TransactRequest>,
+) -> GrpcResult<ResponseStream<v1::TransactResponse>> {
+    let GrpcRequest { app, encoding, request } = received;
+    run_in_parts(&app, move |app| {
+        let (response, results) = run_operations(app, encoding, request)?;
+        Ok(MessageBatcher::new(results).messages().map(move |results| {
             results.map(|results| v1::TransactResponse { results, ..response.clone() })
         }))
     })
@@ -36,46 +39,46 @@ pub async fn transact_in_parts(
 
 /// Executes a list of operations. Returns the response without the results, and the results. Documents that would need
 /// too much memory are read when the client receives them.
-fn run(
+fn run_operations(
     app: &App,
-    form: Form,
+    encoding: DocumentEncoding,
     request: v1::TransactRequest,
 ) -> Result<(v1::TransactResponse, impl Iterator<Item = Result<v1::OperationResult>> + use<>)> {
-    let list = OperationList::from_json(&request.operations)?.holding_at_most(ANSWER_BYTES_MAX);
+    let list = OperationList::from_json(&request.operations)?.holding_at_most(RESPONSE_BYTES_MAX);
     let options = wire::read_options(request.options);
-    let done = match request_of(app, request.request)? {
+    let outcome = match register_request_id(app, request.request)? {
         Some(id) => app.db.run_once(&list, options, &id),
         None => app.db.run(&list, options),
     }?;
     let app = app.clone();
-    let results = done.results.into_iter().map(move |result| -> Result<v1::OperationResult> {
+    let results = outcome.results.into_iter().map(move |result| -> Result<v1::OperationResult> {
         use v1::operation_result::Result as Told;
-        let told = match app.complete(result)? {
+        let encoded = match app.reload_document(result)? {
             OperationResult::Written(written) => Told::Written(wire::written(written)),
             OperationResult::Read(found) => Told::Read(v1::GetResponse {
-                record: found.map(|record| form.record(record)),
+                record: found.map(|record| encoding.encode_record(record)),
                 left_out: Vec::new(),
             }),
         };
-        Ok(v1::OperationResult { result: Some(told) })
+        Ok(v1::OperationResult { result: Some(encoded) })
     });
-    let transaction = done.transaction;
-    let timestamp = done.timestamp;
+    let transaction = outcome.transaction;
+    let timestamp = outcome.timestamp;
     Ok((v1::TransactResponse { transaction, timestamp, results: Vec::new() }, results))
 }
 
 /// Collects the results of a transaction for a single message. If they exceed the limit of all messages, the error
-/// names the method `in_parts`, which returns them.
+/// names the method `streaming_method`, which returns them.
 fn in_one_message<T: Message>(
     results: impl Iterator<Item = Result<T>>,
-    in_parts: &str,
+    streaming_method: &str,
 ) -> Result<Vec<T>> {
-    let results = part(results, false).map_err(|error| match error.code() {
+    let results = first_page(results, false).map_err(|error| match error.code() {
         Code::TooLarge => Error::new(
             Code::TooLarge,
             format!(
                 "the transaction has ended, but its result has more than {MESSAGE_BYTES_MAX} bytes, the limit of a \
-                 message; repeat the same request with {in_parts} to get the result"
+                 message; repeat the same request with {streaming_method} to get the result"
             ),
         ),
         _ => error,
@@ -83,24 +86,24 @@ fn in_one_message<T: Message>(
     results.map(|(results, _)| results)
 }
 
-pub async fn begin(received: Received<v1::BeginRequest>) -> Answer<v1::BeginResponse> {
-    let Received { app, request, .. } = received;
-    answer(&app, move |app| {
-        let begun = match request.again {
-            Some(id) => app.transactions.again(&id)?,
+pub async fn begin(received: GrpcRequest<v1::BeginRequest>) -> GrpcResult<v1::BeginResponse> {
+    let GrpcRequest { app, request, .. } = received;
+    run_call(&app, move |app| {
+        let new_transaction = match request.again {
+            Some(id) => app.transactions.restart(&id)?,
             None => app.db.begin(wire::read_options(request.options))?,
         };
-        let started_us = begun.started_at().micros();
-        let transaction = app.transactions.hold(begun)?;
+        let started_us = new_transaction.started_at().micros();
+        let transaction = app.transactions.register(new_transaction)?;
         Ok(v1::BeginResponse { transaction, started_us })
     })
     .await
 }
 
-pub async fn commit(received: Received<v1::CommitRequest>) -> Answer<v1::CommitResponse> {
-    let Received { app, request, .. } = received;
-    ended(&app, move |app| {
-        let response = commit_now(app, &request)?;
+pub async fn commit(received: GrpcRequest<v1::CommitRequest>) -> GrpcResult<v1::CommitResponse> {
+    let GrpcRequest { app, request, .. } = received;
+    run_unqueued(&app, move |app| {
+        let response = commit_transaction(app, &request)?;
         let records = in_one_message(response.records.into_iter().map(Ok), "CommitInParts")?;
         Ok(v1::CommitResponse { timestamp: response.timestamp, records })
     })
@@ -108,25 +111,25 @@ pub async fn commit(received: Received<v1::CommitRequest>) -> Answer<v1::CommitR
 }
 
 pub async fn commit_in_parts(
-    received: Received<v1::CommitRequest>,
-) -> Answer<Answers<v1::CommitResponse>> {
-    let Received { app, request, .. } = received;
-    let parts = ended(&app, move |app| {
-        let v1::CommitResponse { timestamp, records } = commit_now(app, &request)?;
+    received: GrpcRequest<v1::CommitRequest>,
+) -> GrpcResult<ResponseStream<v1::CommitResponse>> {
+    let GrpcRequest { app, request, .. } = received;
+    let parts = run_unqueued(&app, move |app| {
+        let v1::CommitResponse { timestamp, records } = commit_transaction(app, &request)?;
         let part = |records: Vec<v1::Written>| v1::CommitResponse {
             timestamp: timestamp.clone(),
             records,
         };
-        Ok(split(records)?.into_iter().map(part).collect::<Vec<_>>())
+        Ok(split_list(records)?.into_iter().map(part).collect::<Vec<_>>())
     });
-    Ok(parts.await?.map(ready))
+    Ok(parts.await?.map(stream_from_vec))
 }
 
-fn commit_now(app: &App, request: &v1::CommitRequest) -> Result<v1::CommitResponse> {
+fn commit_transaction(app: &App, request: &v1::CommitRequest) -> Result<v1::CommitResponse> {
     let committed = match request.without_records {
         true => CommitInfo {
             records: Vec::new(),
-            ..app.transactions.commit_briefly(&request.transaction)?
+            ..app.transactions.commit_without_records(&request.transaction)?
         },
         false => app.transactions.commit(&request.transaction)?,
     };
@@ -134,9 +137,9 @@ fn commit_now(app: &App, request: &v1::CommitRequest) -> Result<v1::CommitRespon
     Ok(v1::CommitResponse { timestamp: committed.timestamp, records })
 }
 
-pub async fn rollback(received: Received<v1::TransactionRequest>) -> Answer<v1::Empty> {
-    let Received { app, request, .. } = received;
-    ended(&app, move |app| {
+pub async fn rollback(received: GrpcRequest<v1::TransactionRequest>) -> GrpcResult<v1::Empty> {
+    let GrpcRequest { app, request, .. } = received;
+    run_unqueued(&app, move |app| {
         app.transactions.rollback(&request.transaction);
         Ok(v1::Empty {})
     })
@@ -144,10 +147,10 @@ pub async fn rollback(received: Received<v1::TransactionRequest>) -> Answer<v1::
 }
 
 pub async fn transaction_outcome(
-    received: Received<v1::TransactionRequest>,
-) -> Answer<v1::Outcome> {
-    let Received { app, request, .. } = received;
-    answer(&app, move |app| {
+    received: GrpcRequest<v1::TransactionRequest>,
+) -> GrpcResult<v1::Outcome> {
+    let GrpcRequest { app, request, .. } = received;
+    run_call(&app, move |app| {
         let state = app.transactions.outcome(&request.transaction)?;
         Ok(v1::Outcome { state: state.to_owned() })
     })

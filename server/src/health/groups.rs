@@ -14,27 +14,27 @@ use blockdb_proto::cluster::GroupStatus;
 use serde_json::{Value, json};
 
 use crate::app::App;
-use crate::node::groups::Groups;
+use crate::node::groups::GroupManager;
 use crate::requests::problem::Problem;
 
 /// The route. `groups` is `None` on a server that is not a node of a cluster.
-pub fn router(app: App, groups: Option<Arc<Groups>>) -> Router {
-    let answer = move |extensions: Extensions| list(app, groups, extensions);
-    Router::new().route("/health/groups", get(answer))
+pub fn router(app: App, groups: Option<Arc<GroupManager>>) -> Router {
+    let handler = move |extensions: Extensions| list(app, groups, extensions);
+    Router::new().route("/health/groups", get(handler))
 }
 
 async fn list(
     app: App,
-    groups: Option<Arc<Groups>>,
+    groups: Option<Arc<GroupManager>>,
     extensions: Extensions,
 ) -> Result<Response, Problem> {
-    let app = app.of(&extensions)?;
+    let app = app.for_request(&extensions)?;
     if let Some(caller) = app.caller.clone() {
         let needs = Needs::One(Permission::Operate);
-        app.administer(move |_| caller.guard.check("cluster_groups", needs, None)).await?;
+        app.call_as_admin(move |_| caller.guard.check("cluster_groups", needs, None)).await?;
     }
-    let missing = || Error::new(Code::NotFound, "this server is not a node of a cluster");
-    let status = groups.ok_or_else(missing)?.status(None).await?;
+    let not_a_node = || Error::new(Code::NotFound, "this server is not a node of a cluster");
+    let status = groups.ok_or_else(not_a_node)?.status(None).await?;
     let groups: Vec<Value> = status.groups.iter().map(group_to_json).collect();
     let body = json!({ "groups": groups, "problems": status.problems });
     Ok(([(CACHE_CONTROL, "no-store")], Json(body)).into_response())

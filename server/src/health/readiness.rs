@@ -11,24 +11,25 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 /// Time limit for the connection, and for the response, which a server gives from memory.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns `unavailable` if the server at `url` does not respond, or if one of its health checks fails.
 pub fn check_ready(url: &str, options: &ConnectOptions) -> Result<()> {
     let (url, database) = split_database(url)?;
     let endpoint = options.security()?.endpoint(url)?;
-    let endpoint = endpoint.connect_timeout(ANSWER_WITHIN).timeout(ANSWER_WITHIN);
+    let endpoint = endpoint.connect_timeout(PROBE_TIMEOUT).timeout(PROBE_TIMEOUT);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Error::new(Code::Unavailable, error.to_string()))?;
-    let answer = runtime.block_on(async {
+    let response = runtime.block_on(async {
         // The empty name stands for the whole server.
         let headers = Credentials::default().meant_for(database);
         HealthClient::with_interceptor(endpoint.connect_lazy(), headers)
             .check(HealthCheckRequest::default())
             .await
     });
-    let answer = answer.map_err(|status| Error::new(Code::Unavailable, explain(url, &status).1))?;
-    match answer.into_inner().status() {
+    let response =
+        response.map_err(|status| Error::new(Code::Unavailable, explain(url, &status).1))?;
+    match response.into_inner().status() {
         ServingStatus::Serving => Ok(()),
         _ => Err(Error::new(
             Code::Unavailable,

@@ -9,36 +9,36 @@ use axum::body::{Body, BodyDataStream};
 use axum::extract::{FromRequestParts, RawPathParams, Request};
 use axum::http::header::{ACCEPT, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
-use blockdb::api::each::Insert;
+use blockdb::api::group_insert::Insert;
 use blockdb::api::remote::status::error_of;
 use blockdb::document::mistake::explain;
 use blockdb::hosting::limits::PAGE_RECORDS_MAX;
-use blockdb::hosting::supervision::{self, QUICK_BYTES_MAX};
+use blockdb::hosting::supervision::{self, NON_BLOCKING_BYTES_MAX};
 use blockdb::{Code, Document, Error, LogBound, Object, Record, RequestId, Result};
 use bytes::Bytes;
 use futures_util::stream::{Fuse, StreamExt};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::answer::{JSON, NDJSON, json, text_of};
 use super::gzip::Gunzip;
-use super::inputs::{check_headers, read_query, unsupported_header};
-use super::route::{Answer, Route};
-use super::shared::{Room, Shared};
+use super::response::{JSON, NDJSON, json, to_json_text};
+use super::route::{HttpResult, Route};
+use super::state::{BodyQuota, HttpState};
+use super::validation::{check_headers, read_query, unsupported_header};
 use crate::app::App;
-use crate::requests::front::{Silent, limits};
+use crate::requests::middleware::{BodyIdleError, limits};
 use crate::requests::problem::{Problem, body_incomplete};
 
 /// The default page size.
-const PAGE_RECORDS: u64 = 100;
+const PAGE_RECORDS_DEFAULT: u64 = 100;
 /// How long a repeated request with an `Idempotency-Key` waits for the first one. After that it fails with 409, as the
 /// draft about this header demands.
-const FIRST_REQUEST_MS_MAX: u64 = 2000;
+const DUPLICATE_WAIT_MS_MAX: u64 = 2000;
 /// The maximum length of an `Idempotency-Key`.
-pub const NAME_BYTES_MAX: usize = 255;
+pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 
 /// A request.
-pub struct Call {
+pub struct HttpCall {
     /// The server's state, with the rights of the caller.
     pub app: App,
     /// Whether the method is HEAD. The handler must not write anything then.
@@ -58,12 +58,16 @@ pub struct Call {
     /// shared.
     body: Mutex<Option<Body>>,
     /// The share of the memory for request bodies that this body has reserved.
-    room: Room,
+    body_quota: BodyQuota,
 }
 
-impl Call {
+impl HttpCall {
     /// Decodes a request. `invalid_argument` if it has a parameter, a header or a body that `route` does not declare.
-    pub async fn read(shared: &Shared, route: &Route, request: Request) -> Result<Call, Problem> {
+    pub async fn decode(
+        state: &HttpState,
+        route: &Route,
+        request: Request,
+    ) -> Result<HttpCall, Problem> {
         let (mut parts, body) = request.into_parts();
         let mut path = Vec::new();
         if route.path.contains('{') {
@@ -71,13 +75,13 @@ impl Call {
             let params = params.map_err(|_| Error::invalid("the path is not UTF-8"))?;
             path.extend(params.iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
         }
-        let app = shared.app.of(&parts.extensions)?;
+        let app = state.app.for_request(&parts.extensions)?;
         if let Some((_, name)) = path.iter().find(|(parameter, _)| parameter == "collection") {
-            app.count_for(name);
+            app.count_for_collection(name);
         }
         check_headers(route, &parts.headers)?;
         let query = read_query(route, parts.uri.query().unwrap_or_default())?;
-        let mut call = Call {
+        let mut call = HttpCall {
             format: route.format,
             is_head: parts.method == Method::HEAD,
             is_safe: parts.method.is_safe(),
@@ -85,7 +89,7 @@ impl Call {
             query,
             headers: parts.headers,
             body: Mutex::new(Some(body)),
-            room: shared.room(&app),
+            body_quota: state.body_quota(&app),
             app,
         };
         if route.body.is_none() {
@@ -101,40 +105,40 @@ impl Call {
     /// Runs `work` on a thread for blocking work.
     pub async fn run<T: Send + 'static>(
         &self,
-        act: impl FnOnce(&App) -> Result<T> + Send + 'static,
+        work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let body_bytes = self.room.bytes();
-        let act = move |app: &App| {
+        let body_bytes = self.body_quota.bytes();
+        let work = move |app: &App| {
             supervision::begin_conversion(body_bytes)?;
-            act(app)
+            work(app)
         };
-        self.app.call(act).await
+        self.app.call(work).await
     }
 
     /// Runs `work` on a thread for blocking work, and converts its result to JSON there.
-    pub async fn answer<T: Serialize>(
+    pub async fn run_to_json<T: Serialize>(
         &self,
-        act: impl FnOnce(&App) -> Result<T> + Send + 'static,
-    ) -> Answer {
-        Ok(json(self.run(move |app| text_of(&act(app)?)).await?))
+        work: impl FnOnce(&App) -> Result<T> + Send + 'static,
+    ) -> HttpResult {
+        Ok(json(self.run(move |app| to_json_text(&work(app)?)).await?))
     }
 
     /// Runs `work`, which reads or writes JSON of about `bytes` bytes. Large conversions run on another thread.
     pub async fn convert<T: Send + 'static>(
         &self,
         bytes: usize,
-        act: impl FnOnce() -> T + Send + 'static,
+        work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        if bytes > QUICK_BYTES_MAX { self.app.compute(act).await } else { act() }
+        if bytes > NON_BLOCKING_BYTES_MAX { self.app.compute(work).await } else { work() }
     }
 
     /// Reads one record of `collection` with `work`.
-    pub async fn look<T: Send + 'static>(
+    pub async fn point_read<T: Send + 'static>(
         &self,
         collection: &str,
-        act: impl Fn(&App) -> Result<T> + Send + 'static,
+        work: impl Fn(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.app.look(collection, act).await
+        self.app.point_read(collection, work).await
     }
 
     /// Inserts the record that `read` decodes.
@@ -143,34 +147,34 @@ impl Call {
         collection: &str,
         read: impl FnOnce() -> Result<Insert> + Send + 'static,
     ) -> Result<Record> {
-        self.app.insert(collection.to_owned(), self.room.bytes(), read).await
+        self.app.insert(collection.to_owned(), self.body_quota.bytes(), read).await
     }
 
     /// Starts to count memory for another body of this caller.
-    pub fn room(&self) -> Room {
-        self.room.another()
+    pub fn body_quota(&self) -> BodyQuota {
+        self.body_quota.for_next_body()
     }
 
     /// The path parameter `name`.
     pub fn path(&self, name: &str) -> String {
-        let found = self.path.iter().find(|(known, _)| known == name);
-        found.map(|(_, value)| value.clone()).unwrap_or_default()
+        let matching = self.path.iter().find(|(param_name, _)| param_name == name);
+        matching.map(|(_, value)| value.clone()).unwrap_or_default()
     }
 
     /// The first value of a query parameter.
     pub fn query(&self, name: &str) -> Option<String> {
-        self.queries(name).next()
+        self.query_values(name).next()
     }
 
     /// All values of a query parameter.
-    pub fn queries(&self, name: &str) -> impl Iterator<Item = String> {
-        let found = self.query.iter().filter(move |(known, _)| known == name);
-        found.map(|(_, value)| value.clone())
+    pub fn query_values(&self, name: &str) -> impl Iterator<Item = String> {
+        let matching = self.query.iter().filter(move |(param_name, _)| param_name == name);
+        matching.map(|(_, value)| value.clone())
     }
 
     /// A query parameter that is a number.
     pub fn number(&self, name: &str) -> Result<Option<u64>> {
-        self.query(name).map(|text| number(name, &text)).transpose()
+        self.query(name).map(|text| parse_number(name, &text)).transpose()
     }
 
     /// A query parameter that is `true` or `false`. The default is false.
@@ -183,13 +187,13 @@ impl Call {
     }
 
     /// A query parameter that is a position in a log.
-    pub fn place(&self, name: &str) -> Result<LogBound> {
+    pub fn position(&self, name: &str) -> Result<LogBound> {
         LogBound::parse_given(self.query(name).as_deref())
     }
 
     /// The position whose state the client wants to read. `LogBound::Open` without the parameters `as_of` and
     /// `as_of_seq`.
-    pub fn moment(&self) -> Result<LogBound> {
+    pub fn as_of(&self) -> Result<LogBound> {
         LogBound::moment(self.query("as_of").as_deref(), self.number("as_of_seq")?)
     }
 
@@ -210,9 +214,9 @@ impl Call {
     }
 
     /// Returns an error if one of the parameters `names` is given. `reason` completes the message.
-    pub fn refuse(&self, names: &[&str], why: &str) -> Result<()> {
+    pub fn refuse_params(&self, names: &[&str], reason: &str) -> Result<()> {
         match names.iter().find(|name| self.query(name).is_some()) {
-            Some(name) => Err(Error::invalid(format!("{name} {why}"))),
+            Some(name) => Err(Error::invalid(format!("{name} {reason}"))),
             None => Ok(()),
         }
     }
@@ -234,11 +238,13 @@ impl Call {
         if let Some(format) = self.format {
             return format == media;
         }
-        let all = self.headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
-        let ranges: Vec<_> = all.flat_map(|value| value.split(',')).map(range_of).collect();
+        let accept_values =
+            self.headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+        let ranges: Vec<_> =
+            accept_values.flat_map(|value| value.split(',')).map(parse_accept_range).collect();
         let quality = |media: &str| {
-            let found = ranges.iter().find(|(range, _)| range == media);
-            found.map_or(0.0, |(_, quality)| *quality)
+            let matching = ranges.iter().find(|(range, _)| range == media);
+            matching.map_or(0.0, |(_, quality)| *quality)
         };
         quality(media) > 0.0 && quality(media) >= quality(JSON)
     }
@@ -250,16 +256,17 @@ impl Call {
         // The value is a string as in RFC 9651. Some clients leave out the quotes.
         let unquoted = name.strip_prefix('"').and_then(|name| name.strip_suffix('"'));
         let name = unquoted.unwrap_or(name);
-        if name.is_empty() || name.len() > NAME_BYTES_MAX {
-            let detail = format!("an Idempotency-Key must have 1 to {NAME_BYTES_MAX} characters");
+        if name.is_empty() || name.len() > IDEMPOTENCY_KEY_BYTES_MAX {
+            let detail =
+                format!("an Idempotency-Key must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} characters");
             return Err(Error::invalid(detail));
         }
         let id = RequestId::named(self.app.caller_name(), name);
-        Ok(Some(id.waiting_at_most_ms(FIRST_REQUEST_MS_MAX)))
+        Ok(Some(id.waiting_at_most_ms(DUPLICATE_WAIT_MS_MAX)))
     }
 
     /// Refuses an `Idempotency-Key`, for routes that can obey it only with some bodies.
-    pub fn refuse_key(&self, advice: &str) -> Result<()> {
+    pub fn refuse_idempotency_key(&self, advice: &str) -> Result<()> {
         match self.headers.contains_key(IDEMPOTENCY_KEY) {
             true => Err(unsupported_header("idempotency-key", advice)),
             false => Ok(()),
@@ -267,28 +274,28 @@ impl Call {
     }
 
     /// The media type of the body without parameters. Empty if the client does not state it.
-    pub fn media(&self) -> String {
+    pub fn media_type(&self) -> String {
         let media = self.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-        essence(media.unwrap_or_default())
+        bare_media_type(media.unwrap_or_default())
     }
 
     /// The JSON text of the body. Empty if there is no body.
-    pub async fn text(&mut self) -> Result<String, Problem> {
+    pub async fn body_text(&mut self) -> Result<String, Problem> {
         // The other checks of these limits see the compressed size.
         let limits = limits::current();
-        let all_max = u64::from(limits.bodies_bytes_max);
-        let bytes_max = all_max.min(limits.body_bytes());
-        let declared = self.header(CONTENT_LENGTH)?.and_then(|length| length.parse().ok());
-        check_length(declared.unwrap_or_default(), bytes_max)?;
-        let media = self.media();
+        let total_bytes_max = u64::from(limits.bodies_bytes_max);
+        let bytes_max = total_bytes_max.min(limits.body_bytes());
+        let declared_bytes = self.header(CONTENT_LENGTH)?.and_then(|length| length.parse().ok());
+        check_length(declared_bytes.unwrap_or_default(), bytes_max)?;
+        let media = self.media_type();
         let mut chunks = self.chunks();
         let mut bytes = Vec::new();
         while let Some(chunk) = chunks.next().await? {
             if media != JSON {
-                return Err(unknown_media(&media, &[JSON]));
+                return Err(media_type_error(&media, &[JSON]));
             }
             check_length((bytes.len() + chunk.len()) as u64, bytes_max)?;
-            self.room.take(chunk.len() as u64, &limits)?;
+            self.body_quota.reserve(chunk.len() as u64, &limits)?;
             bytes.extend_from_slice(&chunk);
         }
         let length = bytes.len();
@@ -300,25 +307,29 @@ impl Call {
     }
 
     /// Parses the JSON text of the body.
-    pub async fn parsed<T: DeserializeOwned + Send + 'static>(&mut self) -> Result<T, Problem> {
-        let text = self.text().await?;
+    pub async fn parse_body<T: DeserializeOwned + Send + 'static>(&mut self) -> Result<T, Problem> {
+        let text = self.body_text().await?;
         Ok(self.convert(text.len(), move || parse(&text)).await?)
     }
 
     /// Parses the JSON text of the body as an object of a document.
-    pub async fn object(&mut self) -> Result<Object, Problem> {
-        let text = self.text().await?;
+    pub async fn body_object(&mut self) -> Result<Object, Problem> {
+        let text = self.body_text().await?;
         let length = text.len();
         let read = move || Document::from_json(&text)?.try_to_object();
         Ok(self.convert(length, read).await?)
     }
 
     /// The body in chunks. A second call returns none.
-    pub fn chunks(&mut self) -> Chunks {
+    pub fn chunks(&mut self) -> BodyChunks {
         let coding = self.headers.get(CONTENT_ENCODING).cloned();
         let coding = coding.map(|coding| String::from_utf8_lossy(coding.as_bytes()).into_owned());
         let body = self.body.get_mut().unwrap_or_else(PoisonError::into_inner).take();
-        Chunks { stream: body.unwrap_or_default().into_data_stream().fuse(), coding, gunzip: None }
+        BodyChunks {
+            stream: body.unwrap_or_default().into_data_stream().fuse(),
+            coding,
+            gunzip: None,
+        }
     }
 }
 
@@ -333,7 +344,7 @@ pub fn header_list(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Stri
 }
 
 /// A body that arrives in chunks.
-pub struct Chunks {
+pub struct BodyChunks {
     stream: Fuse<BodyDataStream>,
     /// The compression of the body.
     coding: Option<String>,
@@ -341,11 +352,11 @@ pub struct Chunks {
     gunzip: Option<Box<Gunzip>>,
 }
 
-impl Chunks {
+impl BodyChunks {
     /// The next chunk, which is never empty, or `None` at the end. Fails with the status 408 if the client sends
     /// nothing for `limits.idle_ms`, which `requests` enforces for all bodies.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
-        while let Some(chunk) = self.step().await? {
+        while let Some(chunk) = self.advance().await? {
             if !chunk.is_empty() {
                 return Ok(Some(chunk));
             }
@@ -354,17 +365,17 @@ impl Chunks {
     }
 
     /// Receives or decompresses some bytes. The result can be empty.
-    async fn step(&mut self) -> Result<Option<Bytes>, Problem> {
+    async fn advance(&mut self) -> Result<Option<Bytes>, Problem> {
         if let Some(gunzip) = self.gunzip.as_mut().filter(|gunzip| !gunzip.input.is_empty()) {
             // One received chunk can grow to a thousand times its size.
             tokio::task::coop::consume_budget().await;
-            return Ok(Some(gunzip.step().map_err(body_incomplete)?));
+            return Ok(Some(gunzip.decompress_chunk().map_err(body_incomplete)?));
         }
         let Some(chunk) = self.stream.next().await else {
             let rest = self.gunzip.take().map(|gunzip| gunzip.finish());
             return Ok(rest.transpose().map_err(body_incomplete)?);
         };
-        let chunk = chunk.map_err(|error| broken_off(&error))?;
+        let chunk = chunk.map_err(|error| truncated_body_error(&error))?;
         match self.coding.as_deref().filter(|_| !chunk.is_empty()) {
             None => Ok(Some(chunk)),
             Some("gzip") => {
@@ -379,12 +390,12 @@ impl Chunks {
 }
 
 /// The error for a body that ended too early: because of the server's timeout, its end, or a lost connection.
-fn broken_off(error: &axum::Error) -> Problem {
+fn truncated_body_error(error: &axum::Error) -> Problem {
     let causes = || std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
     if let Some(status) = causes().find_map(|cause| cause.downcast_ref::<tonic::Status>()) {
         return error_of(status).into();
     }
-    match causes().any(|cause| cause.is::<Silent>()) {
+    match causes().any(|cause| cause.is::<BodyIdleError>()) {
         true => {
             let idle_ms = limits::current().idle_ms;
             let detail = format!("the client sent nothing of the body for {idle_ms} ms");
@@ -396,11 +407,11 @@ fn broken_off(error: &axum::Error) -> Problem {
 }
 
 /// The error for a body with a media type that the route does not accept.
-pub fn unknown_media(found: &str, taken: &[&str]) -> Problem {
-    let taken = taken.join(" or ");
-    unsupported_media(match found {
-        "" => format!("the header Content-Type is missing; use {taken}"),
-        found => format!("unsupported Content-Type {found}; use {taken}"),
+pub fn media_type_error(actual: &str, accepted: &[&str]) -> Problem {
+    let accepted = accepted.join(" or ");
+    unsupported_media(match actual {
+        "" => format!("the header Content-Type is missing; use {accepted}"),
+        actual => format!("unsupported Content-Type {actual}; use {accepted}"),
     })
 }
 
@@ -409,8 +420,8 @@ fn unsupported_media(detail: String) -> Problem {
 }
 
 /// Checks the page size that a client asks for, or returns the default.
-pub fn page_limit(asked: Option<u64>) -> Result<u64> {
-    match asked.unwrap_or(PAGE_RECORDS) {
+pub fn page_limit(requested: Option<u64>) -> Result<u64> {
+    match requested.unwrap_or(PAGE_RECORDS_DEFAULT) {
         0 => Err(Error::invalid("invalid limit 0: a page has at least one record")),
         limit if limit > PAGE_RECORDS_MAX as u64 => Err(Error::invalid(format!(
             "invalid limit {limit}: a page has at most {PAGE_RECORDS_MAX} records"
@@ -427,11 +438,11 @@ pub fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T> {
 }
 
 /// Checks the maximum number of lines that a client asks for. There is no default limit.
-pub fn line_limit(asked: Option<u64>, cursor: Option<&str>) -> Result<usize> {
+pub fn line_limit(requested: Option<u64>, cursor: Option<&str>) -> Result<usize> {
     if cursor.is_some() {
         return Err(Error::invalid(format!("`cursor` cannot be combined with {NDJSON}")));
     }
-    match asked {
+    match requested {
         Some(0) => Err(Error::invalid("invalid limit 0: a response has at least one line")),
         limit => Ok(limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)),
     }
@@ -445,25 +456,25 @@ fn check_length(length: u64, bytes_max: u64) -> Result<()> {
 }
 
 /// Reads the parameter `name` as a number.
-pub fn number(name: &str, text: &str) -> Result<u64> {
+pub fn parse_number(name: &str, text: &str) -> Result<u64> {
     // `u64::from_str` also accepts a plus sign.
-    let plain = text.bytes().all(|byte| byte.is_ascii_digit());
-    let number = plain.then(|| u64::from_str(text).ok()).flatten();
+    let is_digits = text.bytes().all(|byte| byte.is_ascii_digit());
+    let number = is_digits.then(|| u64::from_str(text).ok()).flatten();
     number.ok_or_else(|| {
         Error::invalid(format!("{name} must be a whole number of 64 bits, found {text:?}"))
     })
 }
 
 /// A range of an Accept header in lower case, and its quality (RFC 9110, section 12.4.2).
-pub fn range_of(text: &str) -> (String, f32) {
+pub fn parse_accept_range(text: &str) -> (String, f32) {
     let mut parameters = text.split(';').skip(1).filter_map(|parameter| parameter.split_once('='));
     let quality = parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case("q"));
     let quality = quality.and_then(|(_, value)| value.trim().parse().ok());
-    (essence(text), quality.unwrap_or(1.0))
+    (bare_media_type(text), quality.unwrap_or(1.0))
 }
 
 /// A media type without its parameters.
-fn essence(media: &str) -> String {
+fn bare_media_type(media: &str) -> String {
     media.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
 }
 
@@ -473,14 +484,14 @@ mod tests {
 
     #[test]
     fn numbers_are_digits_alone() {
-        assert_eq!(number("n", "18446744073709551615").unwrap(), u64::MAX);
+        assert_eq!(parse_number("n", "18446744073709551615").unwrap(), u64::MAX);
         for wrong in ["", "+1", "-1", "1.0", "18446744073709551616", "ten"] {
-            assert!(number("n", wrong).is_err(), "{wrong}");
+            assert!(parse_number("n", wrong).is_err(), "{wrong}");
         }
     }
 
     #[test]
     fn a_media_type_is_known_with_its_parameters() {
-        assert_eq!(essence(" Application/JSON; charset=utf-8"), "application/json");
+        assert_eq!(bare_media_type(" Application/JSON; charset=utf-8"), "application/json");
     }
 }

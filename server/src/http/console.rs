@@ -9,7 +9,7 @@ use axum::http::header::{
 use axum::routing::get;
 use blockdb::hosting::text::hex;
 use blockdb::proof::hash_leaf;
-use blockdb_console::pages::{HTML, PAGES, POLICY, Page};
+use blockdb_console::pages::{HTML, PAGES, POLICY, StaticFile};
 
 /// The checker must work as a single file, so it contains its own policy. Only a header can forbid frames.
 const CHECKER_POLICY: &str = "frame-ancestors 'none'";
@@ -17,12 +17,12 @@ const CHECKER_POLICY: &str = "frame-ancestors 'none'";
 /// The routes of the files.
 pub fn router() -> Router {
     let text = blockdb_evidence::checker_page();
-    let checker = Page { path: "/console/checker.html", media: HTML, text };
+    let checker = StaticFile { path: "/console/checker.html", media_type: HTML, text };
     let pages = PAGES.into_iter().map(|page| (page, POLICY)).chain([(checker, CHECKER_POLICY)]);
     pages.fold(Router::new(), |router, (page, policy)| {
         let tag = format!("\"{}\"", hex(&hash_leaf(page.text.as_bytes())[..16]));
         let headers = [
-            (CONTENT_TYPE, HeaderValue::from_static(page.media)),
+            (CONTENT_TYPE, HeaderValue::from_static(page.media_type)),
             (CONTENT_SECURITY_POLICY, HeaderValue::from_static(policy)),
             (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
             (X_FRAME_OPTIONS, HeaderValue::from_static("DENY")),

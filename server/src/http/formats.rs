@@ -4,13 +4,13 @@
 //! The route without the extension still negotiates the format with `Accept`, but the OpenAPI document does not say
 //! so.
 
-use super::answer::{CSV, EVENTS, JSON, NDJSON};
-use super::route::{Reply, Route};
-use super::schema::{binary, named, size};
+use super::response::{CSV, EVENT_STREAM, JSON, NDJSON};
+use super::route::{ResponseSpec, Route};
+use super::schema::{binary, reference, size};
 
 /// A further format of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum ResponseFormat {
     /// One JSON text per line, without pages.
     Lines,
     /// Server-sent events, without an end.
@@ -24,8 +24,8 @@ pub enum Format {
 
 /// The operation that returns a response in another format.
 #[derive(Clone, Copy, Debug)]
-pub struct Variant {
-    pub format: Format,
+pub struct RouteVariant {
+    pub format: ResponseFormat,
     /// Its name in generated clients.
     pub name: &'static str,
 }
@@ -33,45 +33,49 @@ pub struct Variant {
 /// Returns `route` and the routes of its variants.
 pub fn with_variants(route: Route) -> Vec<Route> {
     let mut routes: Vec<Route> =
-        route.variants.iter().map(|variant| variant.of(route.clone())).collect();
+        route.variants.iter().map(|variant| variant.derive_route(route.clone())).collect();
     routes.insert(0, route);
     routes
 }
 
-impl Variant {
-    fn of(self, mut route: Route) -> Route {
-        let (extension, media, schema, about) = match self.format {
-            Format::Lines => {
-                without(&mut route, &["cursor", "receipt", "Last-Event-ID"]);
+impl RouteVariant {
+    fn derive_route(self, mut route: Route) -> Route {
+        let (extension, media, schema, description) = match self.format {
+            ResponseFormat::Lines => {
+                remove_params(&mut route, &["cursor", "receipt", "Last-Event-ID"]);
                 ("ndjson", NDJSON, binary(), "The response is a stream of JSON lines.")
             }
-            Format::Events => {
-                without(&mut route, &["cursor", "limit", "until"]);
+            ResponseFormat::Events => {
+                remove_params(&mut route, &["cursor", "limit", "until"]);
                 (
                     "sse",
-                    EVENTS,
+                    EVENT_STREAM,
                     binary(),
                     "The response is an endless stream of server-sent events.",
                 )
             }
-            Format::Csv => {
-                without(&mut route, &["format"]);
+            ResponseFormat::Csv => {
+                remove_params(&mut route, &["format"]);
                 ("csv", CSV, binary(), "The response is a table in CSV.")
             }
-            Format::Json(name) => ("json", JSON, named(name), "The response is JSON."),
+            ResponseFormat::Json(name) => ("json", JSON, reference(name), "The response is JSON."),
         };
         for param in &mut route.params {
             param.is_deprecated = false;
             if param.name == "limit" {
                 param.schema = size();
-                param.about = "Maximum number of lines. There is no default.".into();
+                param.description = "Maximum number of lines. There is no default.".into();
             }
         }
         Route {
             path: format!("{}.{extension}", route.path).into(),
             name: self.name.into(),
-            summary: format!("{} {about}", route.summary).into(),
-            replies: vec![Reply { status: 200, about: about.into(), media: vec![(media, schema)] }],
+            summary: format!("{} {description}", route.summary).into(),
+            responses: vec![ResponseSpec {
+                status: 200,
+                description: description.into(),
+                media: vec![(media, schema)],
+            }],
             format: Some(media),
             variants: Vec::new(),
             ..route
@@ -80,6 +84,6 @@ impl Variant {
 }
 
 /// Removes parameters that belong to other formats.
-fn without(route: &mut Route, names: &[&str]) {
+fn remove_params(route: &mut Route, names: &[&str]) {
     route.params.retain(|param| !names.contains(&&*param.name));
 }

@@ -20,7 +20,7 @@ impl Gunzip {
 
     /// Decompresses a part of the input. The buffers of the decoder limit the result to some ten kilobytes. It can be
     /// empty.
-    pub fn step(&mut self) -> io::Result<Bytes> {
+    pub fn decompress_chunk(&mut self) -> io::Result<Bytes> {
         match self.decoder.write(&self.input)? {
             0 => return Err(io::ErrorKind::InvalidData.into()),
             count => self.input.advance(count),

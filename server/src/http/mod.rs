@@ -13,30 +13,30 @@
 //! a few chunks are buffered between a thread of the database and a connection. The server disconnects a client that
 //! makes no progress for `limits.idle_ms`.
 
-mod answer;
 mod call;
-mod codings;
 #[cfg(feature = "console")]
 mod console;
+mod content_encoding;
+mod content_length;
 mod formats;
 mod gzip;
-mod inputs;
-mod length;
-mod lists;
+mod index_page;
 mod openapi;
 #[cfg(feature = "otlp")]
 mod otlp;
-mod page;
-mod portable;
+mod pagination;
+mod portable_schema;
 mod progress;
+mod response;
 mod route;
 mod routes;
 mod schema;
-mod shared;
 mod spool;
+mod state;
 mod stream;
+mod validation;
 
-pub(crate) use routes::warnings::WARNINGS;
+pub(crate) use routes::warnings::WARNINGS_HEADER;
 
 use std::sync::Arc;
 
@@ -54,22 +54,25 @@ use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Pr
 use crate::app::App;
 use crate::requests::problem::Problem;
 
-use self::answer::OCTETS;
-use self::call::Call;
-pub(crate) use self::length::{needs_length, with_length};
+use self::call::HttpCall;
+pub(crate) use self::content_length::{needs_length, with_length};
+use self::response::OCTETS;
 use self::route::Route;
-use self::shared::Shared;
+use self::state::HttpState;
 
 /// The HTTP interface over `app`. Unknown paths and methods get a problem document. The limits that apply to all
 /// requests are enforced earlier, by `requests`.
 pub fn router(app: App) -> Router {
-    let shared = Arc::new(Shared::new(app));
+    let state = Arc::new(HttpState::new(app));
     let routes = routes::all();
-    let document = HeaderValue::from_static("application/json");
+    let json_type = HeaderValue::from_static("application/json");
     let page_type = HeaderValue::from_static("text/html; charset=utf-8");
     let mut router = Router::new()
-        .route("/openapi.json", get(constant(document, openapi::document(&routes).to_string())))
-        .route("/", get(constant(page_type, page::render(&routes))));
+        .route(
+            "/openapi.json",
+            get(static_handler(json_type, openapi::document(&routes).to_string())),
+        )
+        .route("/", get(static_handler(page_type, index_page::render(&routes))));
     #[cfg(feature = "console")]
     {
         router = router.merge(console::router());
@@ -79,8 +82,8 @@ pub fn router(app: App) -> Router {
         let filter = filter.expect("routes have methods that the router knows");
         let path = route.path.clone();
         let route = Arc::new(route);
-        let shared = shared.clone();
-        let serve = move |request| serve(route.clone(), shared.clone(), request);
+        let state = state.clone();
+        let serve = move |request| serve(route.clone(), state.clone(), request);
         router = router.route(&path, on(filter, serve));
     }
     // Hashes do not compress, so binary responses are compressed only if they are marked, as bundles of leaves are.
@@ -88,16 +91,16 @@ pub fn router(app: App) -> Router {
         extensions.get::<Compressible>().is_some()
     };
     let is_text = NotForContentType::const_new(OCTETS);
-    let compressed = DefaultPredicate::new().and(Either(is_text, is_bundle));
+    let should_compress = DefaultPredicate::new().and(Either(is_text, is_bundle));
     let router = router
-        .fallback(unknown)
+        .fallback(unknown_route)
         .method_not_allowed_fallback(wrong_method)
-        .layer(CompressionLayer::new().compress_when(compressed))
-        .layer(axum::middleware::from_fn(routes::tags::finish))
-        .layer(axum::middleware::from_fn(codings::normalize));
+        .layer(CompressionLayer::new().compress_when(should_compress))
+        .layer(axum::middleware::from_fn(routes::etags::etag_middleware))
+        .layer(axum::middleware::from_fn(content_encoding::normalize));
     // These routes decompress their bodies themselves, because gRPC has other rules.
     #[cfg(feature = "otlp")]
-    let router = router.merge(otlp::router(&shared));
+    let router = router.merge(otlp::router(&state));
     router
 }
 
@@ -126,12 +129,12 @@ pub fn trim_slash(uri: &mut Uri) {
 }
 
 /// Handles one request.
-async fn serve(route: Arc<Route>, shared: Arc<Shared>, request: Request) -> Response {
-    let answer = match Call::read(&shared, &route, request).await {
-        Ok(call) => (route.act)(call).await,
+async fn serve(route: Arc<Route>, state: Arc<HttpState>, request: Request) -> Response {
+    let result = match HttpCall::decode(&state, &route, request).await {
+        Ok(call) => (route.handler)(call).await,
         Err(problem) => Err(problem),
     };
-    let mut response = answer.unwrap_or_else(Problem::into_response);
+    let mut response = result.unwrap_or_else(Problem::into_response);
     // Collections change, so caches must check for a new version, unless the handler has set another rule.
     let headers = response.headers_mut();
     headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache"));
@@ -139,7 +142,7 @@ async fn serve(route: Arc<Route>, shared: Arc<Shared>, request: Request) -> Resp
 }
 
 /// A handler that returns a constant text.
-fn constant(
+fn static_handler(
     media: HeaderValue,
     text: String,
 ) -> impl Fn() -> std::future::Ready<Response> + Clone + Send + Sync + 'static {
@@ -147,7 +150,7 @@ fn constant(
     move || std::future::ready(([(CONTENT_TYPE, media.clone())], text.clone()).into_response())
 }
 
-async fn unknown(request: Request) -> Problem {
+async fn unknown_route(request: Request) -> Problem {
     let path = request.uri().path();
     let detail = format!("there is no route {path}; /openapi.json lists all routes");
     Error::new(Code::NotFound, detail).into()
@@ -170,14 +173,14 @@ mod tests {
     fn every_operation_of_the_catalogue_has_its_route() {
         let served: Vec<String> = routes::all()
             .iter()
-            .map(|route| format!("{} {}", route.method, openapi::template(&route.path)))
+            .map(|route| format!("{} {}", route.method, openapi::path_template(&route.path)))
             .collect();
         for operation in OPERATIONS {
             let Some((method, path)) = operation.http.and_then(|http| http.split_once(' ')) else {
                 continue;
             };
-            let wanted = format!("{method} /v1{path}");
-            assert!(served.contains(&wanted), "{}: {wanted} is not served", operation.name);
+            let expected = format!("{method} /v1{path}");
+            assert!(served.contains(&expected), "{}: {expected} is not served", operation.name);
         }
     }
 

@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use blockdb::Code;
 use serde_json::{Map, Value, json};
 
-use super::answer::JSON;
-use super::portable::portable;
-use super::route::{Place, Reply, Route};
+use super::portable_schema::make_portable;
+use super::response::JSON;
+use super::route::{ParamLocation, ResponseSpec, Route};
 use super::schema;
-use crate::requests::problem::PROBLEM;
+use crate::requests::problem::PROBLEM_JSON;
 
 /// Errors of HTTP itself for routes with a body.
-const OF_BODIES: [(u16, &str, &str); 2] = [
+const BODY_ERRORS: [(u16, &str, &str); 2] = [
     (408, "silence", "The client sent nothing of the body for too long."),
     (415, "media_type", "The media type is not supported, or the compression is not gzip."),
 ];
 
 /// Errors that are returned before the request is read. They have no problem document.
-const OF_CONNECTIONS: [(u16, &str, &str); 2] = [
+const CONNECTION_ERRORS: [(u16, &str, &str); 2] = [
     (414, "long_address", "The address is too long."),
     (431, "long_headers", "The headers are too long."),
 ];
@@ -30,13 +30,13 @@ pub fn document(routes: &[Route]) -> Value {
     let mut schemas = schema::components();
     for route in routes {
         let route = &with_named_results(route.clone(), &mut schemas);
-        let methods = paths.entry(template(&route.path)).or_insert_with(|| json!({}));
+        let methods = paths.entry(path_template(&route.path)).or_insert_with(|| json!({}));
         methods[route.method.as_str().to_lowercase()] = operation(route, &mut problems);
     }
     // Otherwise Go reads the integers of documents as floats, which have only 53 bits.
     schemas["Document"]["x-go-type"] = json!("json.RawMessage");
     for schema in schemas.as_object_mut().into_iter().flat_map(Map::values_mut) {
-        *schema = portable(schema.take());
+        *schema = make_portable(schema.take());
     }
     json!({
         "openapi": "3.1.0",
@@ -63,17 +63,17 @@ pub fn document(routes: &[Route]) -> Value {
 fn with_named_results(mut route: Route, schemas: &mut Value) -> Route {
     let (first, rest) = route.name.split_at(1);
     let name = format!("{}{rest}Result", first.to_uppercase());
-    for (media, schema) in route.replies.iter_mut().flat_map(|reply| &mut reply.media) {
+    for (media, schema) in route.responses.iter_mut().flat_map(|reply| &mut reply.media) {
         if *media == JSON && schema.get("$ref").is_none() {
             assert!(schemas.get(&name).is_none(), "two schemas have the name {name}");
-            schemas[&name] = std::mem::replace(schema, schema::named(&name));
+            schemas[&name] = std::mem::replace(schema, schema::reference(&name));
         }
     }
     route
 }
 
 /// Converts a path to the syntax of OpenAPI.
-pub fn template(path: &str) -> String {
+pub fn path_template(path: &str) -> String {
     path.replace("{*", "{")
 }
 
@@ -87,30 +87,30 @@ pub fn path_params(path: &str) -> impl Iterator<Item = &str> {
 
 /// Describes one method of a path. Adds its error responses to `problems`, which all routes share.
 fn operation(route: &Route, problems: &mut Map<String, Value>) -> Value {
-    let of_path = path_params(&route.path).map(|name| {
-        json!({ "name": name, "in": "path", "required": true, "schema": portable(schema::path_param(name)) })
+    let path_parameters = path_params(&route.path).map(|name| {
+        json!({ "name": name, "in": "path", "required": true, "schema": make_portable(schema::path_param(name)) })
     });
-    let others = route.params.iter().map(|param| {
-        let place = match param.place {
-            Place::Query => "query",
-            Place::Header => "header",
+    let other_parameters = route.params.iter().map(|param| {
+        let location = match param.location {
+            ParamLocation::Query => "query",
+            ParamLocation::Header => "header",
         };
-        let mut described = json!({
+        let mut parameter = json!({
             "name": param.name,
-            "in": place,
+            "in": location,
             "required": param.required,
-            "description": param.about,
-            "schema": portable(param.schema.clone()),
+            "description": param.description,
+            "schema": make_portable(param.schema.clone()),
         });
         if param.is_deprecated {
-            described["deprecated"] = json!(true);
+            parameter["deprecated"] = json!(true);
         }
-        described
+        parameter
     });
     let mut operation = json!({
         "operationId": route.name,
         "summary": route.summary,
-        "parameters": of_path.chain(others).collect::<Vec<_>>(),
+        "parameters": path_parameters.chain(other_parameters).collect::<Vec<_>>(),
         "responses": responses(route, problems),
     });
     if let Some(body) = &route.body {
@@ -122,38 +122,38 @@ fn operation(route: &Route, problems: &mut Map<String, Value>) -> Value {
 
 fn responses(route: &Route, problems: &mut Map<String, Value>) -> Value {
     let mut responses = Map::new();
-    for Reply { status, about, media } in &route.replies {
-        let mut reply = json!({ "description": about });
+    for ResponseSpec { status, description, media } in &route.responses {
+        let mut reply = json!({ "description": description });
         if !media.is_empty() {
             reply["content"] = content(media);
         }
-        if route.has_tag {
-            let about = "Identifies the revision in If-Match and If-None-Match.";
+        if route.has_etag {
+            let description = "Identifies the revision in If-Match and If-None-Match.";
             reply["headers"] =
-                json!({ "ETag": { "description": about, "schema": schema::text() } });
+                json!({ "ETag": { "description": description, "schema": schema::text() } });
         }
         if *status == 201 && !route.links.is_empty() {
             reply["links"] = links(route);
         }
         responses.insert(status.to_string(), reply);
     }
-    let mut refer = |status: u16, name: String, reply: Value| {
-        let place = json!({ "$ref": format!("#/components/responses/{name}") });
-        responses.insert(status.to_string(), place);
+    let mut add_shared_response = |status: u16, name: String, reply: Value| {
+        let reference = json!({ "$ref": format!("#/components/responses/{name}") });
+        responses.insert(status.to_string(), reference);
         problems.insert(name, reply);
     };
-    let problem = |about: &str| {
-        let content = content(&[(PROBLEM, schema::named("Problem"))]);
-        json!({ "description": about, "content": content })
+    let problem = |description: &str| {
+        let content = content(&[(PROBLEM_JSON, schema::reference("Problem"))]);
+        json!({ "description": description, "content": content })
     };
-    for (status, codes) in by_status(&route.errors) {
-        refer(status, codes.join("."), problem(&format!("`{}`", codes.join("`, `"))));
+    for (status, codes) in codes_by_status(&route.errors) {
+        add_shared_response(status, codes.join("."), problem(&format!("`{}`", codes.join("`, `"))));
     }
-    for (status, name, about) in OF_BODIES.into_iter().filter(|_| route.body.is_some()) {
-        refer(status, name.to_owned(), problem(about));
+    for (status, name, description) in BODY_ERRORS.into_iter().filter(|_| route.body.is_some()) {
+        add_shared_response(status, name.to_owned(), problem(description));
     }
-    for (status, name, about) in OF_CONNECTIONS {
-        refer(status, name.to_owned(), json!({ "description": about }));
+    for (status, name, description) in CONNECTION_ERRORS {
+        add_shared_response(status, name.to_owned(), json!({ "description": description }));
     }
     Value::Object(responses)
 }
@@ -169,18 +169,18 @@ fn links(route: &Route) -> Value {
 }
 
 /// Codes by status, in an order that does not depend on the route.
-fn by_status(codes: &[Code]) -> BTreeMap<u16, Vec<&'static str>> {
-    let mut found: BTreeMap<u16, Vec<&'static str>> = BTreeMap::new();
+fn codes_by_status(codes: &[Code]) -> BTreeMap<u16, Vec<&'static str>> {
+    let mut grouped: BTreeMap<u16, Vec<&'static str>> = BTreeMap::new();
     for code in Code::ALL.iter().filter(|code| codes.contains(code)) {
-        found.entry(code.http_status()).or_default().push(code.as_str());
+        grouped.entry(code.http_status()).or_default().push(code.as_str());
     }
-    found
+    grouped
 }
 
 fn content(media: &[(&'static str, Value)]) -> Value {
     let media = media.iter().map(|(name, schema)| {
         let name = name.split(';').next().unwrap_or(name);
-        (name.to_owned(), json!({ "schema": portable(schema.clone()) }))
+        (name.to_owned(), json!({ "schema": make_portable(schema.clone()) }))
     });
     Value::Object(media.collect())
 }

@@ -14,59 +14,59 @@ use axum::http::header::{ALLOW, CONTENT_ENCODING, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
-use blockdb::api::catalogue::{On, needs};
+use blockdb::api::catalogue::{OperationTarget, needs};
 use blockdb::hosting::access::Permission;
 use blockdb::hosting::collections::validate_name;
 use blockdb::hosting::supervision;
 use blockdb::{Code, Error, Result};
-use blockdb_otlp::framing::{self, Compression, HEAD_BYTES};
+use blockdb_otlp::framing::{self, Compression, HEADER_BYTES};
 use blockdb_otlp::trace::{TRACE_ID, TRACE_INDEX};
-use blockdb_otlp::{Batch, Encoding, Signal, Stored};
+use blockdb_otlp::{Encoding, IngestOutcome, OtlpBatch, Signal};
 use bytes::Bytes;
 use http_body::Frame;
 use http_body_util::StreamBody;
 use tokio_stream::StreamExt;
 
-use super::shared::Shared;
+use super::state::HttpState;
 use crate::app::App;
 use crate::config::Limits;
-use crate::requests::front::{Protocol, limits, refuse};
-use crate::requests::otlp::{COLLECTION, Export, PATHS, collection_of};
+use crate::requests::middleware::{Protocol, error_response, limits};
+use crate::requests::otlp::{COLLECTION_HEADER, OtlpExport, PATHS, collection_of};
 use crate::requests::problem::Problem;
 
 const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const GRPC_ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 /// With the value `keep`, a request is stored even if it equals an earlier one.
-const REPEATS: HeaderName = HeaderName::from_static("blockdb-repeats");
+const REPEATS_HEADER: HeaderName = HeaderName::from_static("blockdb-repeats");
 
-const REFUSED: &str = "a request of OpenTelemetry was refused";
+const REFUSAL_MESSAGE: &str = "a request of OpenTelemetry was refused";
 
 /// The routes of both protocols.
-pub fn router(shared: &Arc<Shared>) -> Router {
+pub fn router(state: &Arc<HttpState>) -> Router {
     PATHS.into_iter().fold(Router::new(), |router, (path, _)| {
-        let shared = shared.clone();
-        router.route(path, any(move |request| answer(shared.clone(), request)))
+        let state = state.clone();
+        router.route(path, any(move |request| handle_export(state.clone(), request)))
     })
 }
 
-async fn answer(shared: Arc<Shared>, request: Request) -> Response {
-    let export = Export::of(&request).expect("the router has only the paths of OTLP");
-    let format = Format::of(export, &request).inspect_err(|(_, error)| {
+async fn handle_export(state: Arc<HttpState>, request: Request) -> Response {
+    let export = OtlpExport::from_request(&request).expect("the router has only the paths of OTLP");
+    let format = ExportFormat::from_request(export, &request).inspect_err(|(_, error)| {
         // An exporter sends metrics at intervals unless they are turned off, and loses no record by it.
         if export.signal.is_some() {
-            tracing::warn!(reason = error.detail(), "{REFUSED}");
+            tracing::warn!(reason = error.detail(), "{REFUSAL_MESSAGE}");
         }
     });
     let mut response = match (format, export.protocol) {
-        (Ok(format), protocol) => match receive(&shared, format, request).await {
-            Ok(stored) => format.success(&stored),
-            Err(error) => refuse(protocol, &error),
+        (Ok(format), protocol) => match receive(&state, format, request).await {
+            Ok(stored) => format.success_response(&stored),
+            Err(error) => error_response(protocol, &error),
         },
         (Err((status, error)), Protocol::Http) => {
             ([(ALLOW, "POST")], Problem::new(status, error)).into_response()
         }
-        (Err((_, error)), Protocol::Grpc) => refuse(Protocol::Grpc, &error),
+        (Err((_, error)), Protocol::Grpc) => error_response(Protocol::Grpc, &error),
     };
     if export.protocol == Protocol::Grpc {
         response
@@ -78,7 +78,7 @@ async fn answer(shared: Arc<Shared>, request: Request) -> Response {
 
 /// What the headers of a request state about its body.
 #[derive(Clone, Copy)]
-struct Format {
+struct ExportFormat {
     signal: Signal,
     protocol: Protocol,
     encoding: Encoding,
@@ -86,9 +86,12 @@ struct Format {
     keeps_repeats: bool,
 }
 
-impl Format {
+impl ExportFormat {
     /// Fails with an error and its status in HTTP if the server does not support the request.
-    fn of(export: Export, request: &Request) -> Result<Format, (StatusCode, Error)> {
+    fn from_request(
+        export: OtlpExport,
+        request: &Request,
+    ) -> Result<ExportFormat, (StatusCode, Error)> {
         let unsupported = |status, detail: String| (status, Error::new(Code::Unsupported, detail));
         let header = |name| {
             let value = request.headers().get(name).map(HeaderValue::as_bytes).unwrap_or_default();
@@ -104,38 +107,39 @@ impl Format {
             return Err(unsupported(StatusCode::METHOD_NOT_ALLOWED, detail));
         }
         let encoding = export.encoding.ok_or_else(|| {
-            let found = header(CONTENT_TYPE);
+            let content_type = header(CONTENT_TYPE);
             let detail = format!(
-                "unsupported Content-Type {found:?}; use application/x-protobuf or application/json"
+                "unsupported Content-Type {content_type:?}; use application/x-protobuf or application/json"
             );
             unsupported(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail)
         })?;
         let protocol = export.protocol;
         let name =
             header(if protocol == Protocol::Grpc { GRPC_ENCODING } else { CONTENT_ENCODING });
-        let compression = Compression::named(&name);
+        let compression = Compression::from_name(&name);
         if compression.is_none() && !matches!(&*name, "" | "identity") {
             let detail = format!("unsupported compression {name:?} of the body; use gzip or zstd");
             return Err(unsupported(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail));
         }
-        let keeps_repeats = match &*header(REPEATS) {
+        let keeps_repeats = match &*header(REPEATS_HEADER) {
             "" | "merge" => false,
             "keep" => true,
             other => {
-                let detail = format!("invalid header {REPEATS}: {other:?}; use keep or merge");
+                let detail =
+                    format!("invalid header {REPEATS_HEADER}: {other:?}; use keep or merge");
                 return Err((StatusCode::BAD_REQUEST, Error::invalid(detail)));
             }
         };
-        Ok(Format { signal, protocol, encoding, compression, keeps_repeats })
+        Ok(ExportFormat { signal, protocol, encoding, compression, keeps_repeats })
     }
 
-    /// Converts a whole body. `take` is called with the size of each decompressed chunk.
-    fn read(
+    /// Converts a whole body. `reserve` is called with the size of each decompressed chunk.
+    fn decode(
         self,
         body: &[u8],
         bytes_max: u64,
-        take: impl FnMut(u64) -> Result<()>,
-    ) -> Result<Batch> {
+        reserve: impl FnMut(u64) -> Result<()>,
+    ) -> Result<OtlpBatch> {
         let (message, is_compressed) = match self.protocol {
             Protocol::Http => (body, self.compression.is_some()),
             Protocol::Grpc => framing::unframe(body)?,
@@ -143,19 +147,19 @@ impl Format {
         let batch = if is_compressed {
             supervision::begin_long_work()?;
             let compression = self.compression.unwrap_or(Compression::Gzip);
-            let plain = framing::decompress(compression, message, bytes_max, take)?;
-            Batch::read(self.signal, self.encoding, &plain)?
+            let decompressed = framing::decompress(compression, message, bytes_max, reserve)?;
+            OtlpBatch::read(self.signal, self.encoding, &decompressed)?
         } else {
             supervision::begin_conversion(message.len())?;
-            Batch::read(self.signal, self.encoding, message)?
+            OtlpBatch::read(self.signal, self.encoding, message)?
         };
         Ok(if self.keeps_repeats { batch.keep_repeats() } else { batch })
     }
 
-    fn success(self, stored: &Stored) -> Response {
-        let message = self.encoding.success(self.signal, stored);
+    fn success_response(self, stored: &IngestOutcome) -> Response {
+        let message = self.encoding.success_body(self.signal, stored);
         if self.protocol == Protocol::Http {
-            return ([(CONTENT_TYPE, self.encoding.media())], message).into_response();
+            return ([(CONTENT_TYPE, self.encoding.media_type())], message).into_response();
         }
         let trailers = HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from_static("0"))]);
         let frames =
@@ -165,17 +169,22 @@ impl Format {
     }
 }
 
-async fn receive(shared: &Shared, format: Format, request: Request) -> Result<Stored> {
-    let app = shared.app.of(request.extensions())?;
+async fn receive(
+    state: &HttpState,
+    format: ExportFormat,
+    request: Request,
+) -> Result<IngestOutcome> {
+    let app = state.app.for_request(request.extensions())?;
     let name = collection_of(format.signal, request.headers(), app.tenant());
-    validate_name(&name).map_err(|error| error.note(format!("check the header {COLLECTION}")))?;
-    let mut room = shared.room(&app);
+    validate_name(&name)
+        .map_err(|error| error.note(format!("check the header {COLLECTION_HEADER}")))?;
+    let mut quota = state.body_quota(&app);
     let limits = limits::current();
-    let bytes_max = bytes_max(&app, &limits);
+    let bytes_max = message_bytes_max(&app, &limits);
     let body = read_body(request.into_body(), format.protocol, bytes_max).await;
     let body = body.inspect_err(|error| log_refusal(&name, error))?;
     app.call(move |app| {
-        let read = || format.read(&body, bytes_max, |bytes| room.take(bytes, &limits));
+        let read = || format.decode(&body, bytes_max, |bytes| quota.reserve(bytes, &limits));
         let stored = store(app, &name, read);
         stored
             .inspect(|stored| log_losses(&name, stored))
@@ -185,19 +194,20 @@ async fn receive(shared: &Shared, format: Format, request: Request) -> Result<St
 }
 
 /// Logs the records that were not stored as they were sent. Most exporters show their users only the status.
-fn log_losses(collection: &str, stored: &Stored) {
-    let Stored { rejected, kept, repeated, .. } = *stored;
+fn log_losses(collection: &str, stored: &IngestOutcome) {
+    let IngestOutcome { rejected, kept_as_text: kept, duplicates: repeated, .. } = *stored;
     if rejected > 0 {
         let reason = stored.causes.join(", ");
-        let what = "records of OpenTelemetry were rejected; kept ones are in the field `refused`";
-        tracing::warn!(collection, rejected, kept, reason, "{what}");
+        let message =
+            "records of OpenTelemetry were rejected; kept ones are in the field `refused`";
+        tracing::warn!(collection, rejected, kept, reason, "{message}");
     }
     if repeated > 0 {
         tracing::warn!(
             collection,
             repeated,
             "records of OpenTelemetry equal those of an earlier request, and were not stored again; \
-             if they are new events, send the header {REPEATS}: keep"
+             if they are new events, send the header {REPEATS_HEADER}: keep"
         );
     }
 }
@@ -210,16 +220,21 @@ fn log_refusal(collection: &str, error: &Error) {
         _ => error.detail(),
     };
     if !error.retryable() {
-        tracing::warn!(collection, code = error.code().as_str(), reason, "{REFUSED}");
+        tracing::warn!(collection, code = error.code().as_str(), reason, "{REFUSAL_MESSAGE}");
     }
 }
 
 /// Checks the rights of the caller, and stores the records that `read` returns.
-fn store(app: &App, name: &str, read: impl FnOnce() -> Result<Batch>) -> Result<Stored> {
-    let allowed = app.check("insert_many", needs(On::Collection, "insert_many"), name, None);
-    allowed.map_err(|error| match error.code() {
+fn store(app: &App, name: &str, read: impl FnOnce() -> Result<OtlpBatch>) -> Result<IngestOutcome> {
+    let permission = app.check_permission(
+        "insert_many",
+        needs(OperationTarget::Collection, "insert_many"),
+        name,
+        None,
+    );
+    permission.map_err(|error| match error.code() {
         Code::PermissionDenied => {
-            error.note(format!("the header {COLLECTION} chooses another collection"))
+            error.note(format!("the header {COLLECTION_HEADER} chooses another collection"))
         }
         _ => error,
     })?;
@@ -244,21 +259,21 @@ fn store(app: &App, name: &str, read: impl FnOnce() -> Result<Batch>) -> Result<
 }
 
 /// The largest message, before and after decompression. One that exceeds a shared limit alone could never be accepted.
-fn bytes_max(app: &App, limits: &Limits) -> u64 {
-    let shared =
+fn message_bytes_max(app: &App, limits: &Limits) -> u64 {
+    let shared_bytes_max =
         app.tenant().map_or(limits.bodies_bytes_max.into(), |_| limits.tenant_bodies_bytes());
-    limits.body_bytes().min(shared)
+    limits.body_bytes().min(shared_bytes_max)
 }
 
 async fn read_body(body: Body, protocol: Protocol, bytes_max: u64) -> Result<Vec<u8>> {
     let mut chunks = body.into_data_stream();
     let mut bytes = Vec::new();
     while let Some(chunk) = chunks.next().await {
-        bytes.extend_from_slice(&chunk.map_err(|error| broken_off(&error))?);
+        bytes.extend_from_slice(&chunk.map_err(|error| truncated_body_error(&error))?);
         let length = match protocol {
             Protocol::Http => bytes.len() as u64,
             Protocol::Grpc => {
-                let received = bytes.len().saturating_sub(HEAD_BYTES) as u64;
+                let received = bytes.len().saturating_sub(HEADER_BYTES) as u64;
                 received.max(framing::declared_bytes(&bytes).unwrap_or_default())
             }
         };
@@ -270,6 +285,6 @@ async fn read_body(body: Body, protocol: Protocol, bytes_max: u64) -> Result<Vec
 }
 
 /// The error for a body that did not arrive completely. The exporter can send it again.
-fn broken_off(error: &axum::Error) -> Error {
+fn truncated_body_error(error: &axum::Error) -> Error {
     Error::new(Code::Unavailable, format!("the body ended early: {error}"))
 }

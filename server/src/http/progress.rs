@@ -12,23 +12,23 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::answer::{NDJSON, typed};
-use super::route::Answer;
+use super::response::{NDJSON, with_media_type};
+use super::route::HttpResult;
 use crate::requests::problem::Problem;
 
 /// The time between two lines.
-const EVERY: Duration = Duration::from_millis(250);
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The progress of a call. Its threads set this, and never wait for the client.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct CallProgress {
     /// The completed units. It never decreases, even if threads report out of order.
     done: AtomicU64,
     /// The number of all units, as last reported.
     total: AtomicU64,
 }
 
-impl Progress {
+impl CallProgress {
     /// Records that `done` of `total` units are complete.
     pub fn set(&self, done: u64, total: u64) {
         self.total.store(total, Ordering::Relaxed);
@@ -43,26 +43,26 @@ impl Progress {
 
 /// Answers with the `progress` of `work`, and then with its result as `report`. An error before the first line is a
 /// normal error response. `work` is dropped if the client disconnects.
-pub async fn lines<T: Serialize + Send + 'static>(
-    progress: Arc<Progress>,
+pub async fn stream_progress<T: Serialize + Send + 'static>(
+    progress: Arc<CallProgress>,
     work: impl Future<Output = Result<T>> + Send + 'static,
-) -> Answer {
+) -> HttpResult {
     let line = |value: Value| Bytes::from(format!("{value}\n"));
     let mut work = Box::pin(work);
-    if let Ok(report) = timeout(EVERY, &mut work).await {
-        return Ok(typed(NDJSON, line(json!({ "report": report? }))));
+    if let Ok(report) = timeout(REPORT_INTERVAL, &mut work).await {
+        return Ok(with_media_type(NDJSON, line(json!({ "report": report? }))));
     }
-    let lines = stream::unfold(Some((work, progress)), move |running| async move {
-        let (mut work, progress) = running?;
-        let (value, running) = match timeout(EVERY, &mut work).await {
+    let lines = stream::unfold(Some((work, progress)), move |pending| async move {
+        let (mut work, progress) = pending?;
+        let (value, pending) = match timeout(REPORT_INTERVAL, &mut work).await {
             Err(_) => (progress.to_json(), Some((work, progress))),
             Ok(Ok(report)) => (json!({ "report": report }), None),
             Ok(Err(error)) => (json!({ "error": Problem::from(error).to_json() }), None),
         };
-        Some((Ok(line(value)), running))
+        Some((Ok(line(value)), pending))
     });
     // The compression polls a body again after its end.
-    Ok(typed(NDJSON, super::stream::body(lines.fuse())))
+    Ok(with_media_type(NDJSON, super::stream::body(lines.fuse())))
 }
 
 #[cfg(test)]
@@ -73,13 +73,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_late_error_follows_the_progress_as_the_last_line() {
-        let progress = Arc::new(Progress::default());
+        let progress = Arc::new(CallProgress::default());
         progress.set(1, 4);
         let work = async {
-            tokio::time::sleep(EVERY * 5 / 2).await;
+            tokio::time::sleep(REPORT_INTERVAL * 5 / 2).await;
             Err::<(), _>(Error::invalid("too late"))
         };
-        let Ok(response) = lines(progress, work).await else { panic!("the error came first") };
+        let Ok(response) = stream_progress(progress, work).await else {
+            panic!("the error came first")
+        };
         let mut body = response.into_body().into_data_stream();
         let mut next = async || {
             body.next().await.map(|line| serde_json::from_slice::<Value>(&line.unwrap()).unwrap())

@@ -11,9 +11,9 @@ use axum::response::Response;
 use blockdb::Code;
 use serde_json::{Value, json};
 
-use super::answer::JSON;
-use super::call::{Call, NAME_BYTES_MAX};
-use super::formats::{Format, Variant};
+use super::call::{HttpCall, IDEMPOTENCY_KEY_BYTES_MAX};
+use super::formats::{ResponseFormat, RouteVariant};
+use super::response::JSON;
 use crate::requests::problem::Problem;
 
 /// A route below a collection.
@@ -25,13 +25,14 @@ macro_rules! on {
 pub(super) use on;
 
 /// A constant, or a text that is built from the specification of an operation.
-pub type Text = Cow<'static, str>;
+pub type RouteText = Cow<'static, str>;
 
 /// The result of a handler.
-pub type Answer = Result<Response, Problem>;
+pub type HttpResult = Result<Response, Problem>;
 
 /// A handler.
-pub type Act = Arc<dyn Fn(Call) -> Pin<Box<dyn Future<Output = Answer> + Send>> + Send + Sync>;
+pub type Handler =
+    Arc<dyn Fn(HttpCall) -> Pin<Box<dyn Future<Output = HttpResult> + Send>> + Send + Sync>;
 
 /// A method on a path.
 #[derive(Clone)]
@@ -39,37 +40,37 @@ pub struct Route {
     /// The method.
     pub method: Method,
     /// The path in the syntax of the router: `{name}`, or `{*name}` for a parameter that may contain slashes.
-    pub path: Text,
+    pub path: RouteText,
     /// Its name in generated clients.
-    pub name: Text,
+    pub name: RouteText,
     /// A one-sentence description.
-    pub summary: Text,
+    pub summary: RouteText,
     /// Query parameters and headers.
-    pub params: Vec<Param>,
+    pub params: Vec<RouteParam>,
     /// The request body.
-    pub body: Option<Body>,
+    pub body: Option<BodySpec>,
     /// The successful responses.
-    pub replies: Vec<Reply>,
+    pub responses: Vec<ResponseSpec>,
     /// Operations that can use the created resource.
-    pub links: Vec<Link>,
+    pub links: Vec<RouteLink>,
     /// The error codes that it may return.
     pub errors: Vec<Code>,
     /// Other formats of the response, each with its own route.
-    pub variants: Vec<Variant>,
+    pub variants: Vec<RouteVariant>,
     /// The media type that the extension of the path asks for.
     pub format: Option<&'static str>,
     /// Whether successful responses have an `ETag`.
-    pub has_tag: bool,
+    pub has_etag: bool,
     /// The advice for a request with an `Idempotency-Key`, unless the route declares this header. `None` if a repeated
     /// request does no harm, so that the header needs no effect.
-    pub instead_of_key: Option<&'static str>,
+    pub idempotency_advice: Option<&'static str>,
     /// The handler.
-    pub act: Act,
+    pub handler: Handler,
 }
 
 /// The location of a parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum ParamLocation {
     /// In the query.
     Query,
     /// In a header.
@@ -78,11 +79,11 @@ pub enum Place {
 
 /// A parameter that is not part of the path.
 #[derive(Clone)]
-pub struct Param {
+pub struct RouteParam {
     /// The location.
-    pub place: Place,
+    pub location: ParamLocation,
     /// Its name.
-    pub name: Text,
+    pub name: RouteText,
     /// Its JSON Schema. An array may be given several times.
     pub schema: Value,
     /// Whether it must be given.
@@ -90,12 +91,12 @@ pub struct Param {
     /// Whether it belongs to a form of the request that has its own operation.
     pub is_deprecated: bool,
     /// A one-sentence description.
-    pub about: Text,
+    pub description: RouteText,
 }
 
 /// A request's body.
 #[derive(Clone)]
-pub struct Body {
+pub struct BodySpec {
     /// Whether it may be left out.
     pub optional: bool,
     /// Media types, each with its JSON Schema.
@@ -104,7 +105,7 @@ pub struct Body {
 
 /// Another operation, which takes a field of the response as its parameter.
 #[derive(Clone)]
-pub struct Link {
+pub struct RouteLink {
     /// Its name.
     pub operation: &'static str,
     /// The parameter of its path.
@@ -115,11 +116,11 @@ pub struct Link {
 
 /// A successful response.
 #[derive(Clone)]
-pub struct Reply {
+pub struct ResponseSpec {
     /// Its status.
     pub status: u16,
     /// A one-sentence description.
-    pub about: Text,
+    pub description: RouteText,
     /// Media types, each with its JSON Schema; none if there is no body.
     pub media: Vec<(&'static str, Value)>,
 }
@@ -131,24 +132,24 @@ impl Route {
         path: &'static str,
         name: &'static str,
         summary: &'static str,
-        act: fn(Call) -> F,
+        handler: fn(HttpCall) -> F,
     ) -> Route
     where
-        F: Future<Output = Answer> + Send + 'static,
+        F: Future<Output = HttpResult> + Send + 'static,
     {
-        Route::of(method, path.into(), name.into(), summary.into(), act)
+        Route::dynamic(method, path.into(), name.into(), summary.into(), handler)
     }
 
     /// [`Route::new`] with texts that are not constant, and with any function as handler.
-    pub fn of<F>(
+    pub fn dynamic<F>(
         method: Method,
-        path: Text,
-        name: Text,
-        summary: Text,
-        act: impl Fn(Call) -> F + Send + Sync + 'static,
+        path: RouteText,
+        name: RouteText,
+        summary: RouteText,
+        handler: impl Fn(HttpCall) -> F + Send + Sync + 'static,
     ) -> Route
     where
-        F: Future<Output = Answer> + Send + 'static,
+        F: Future<Output = HttpResult> + Send + 'static,
     {
         let mut errors = vec![
             Code::InvalidArgument,
@@ -171,59 +172,65 @@ impl Route {
             summary,
             params: Vec::new(),
             body: None,
-            replies: Vec::new(),
+            responses: Vec::new(),
             links: Vec::new(),
             errors,
             variants: Vec::new(),
             format: None,
-            has_tag: false,
-            instead_of_key: None,
-            act: Arc::new(move |call| Box::pin(act(call))),
+            has_etag: false,
+            idempotency_advice: None,
+            handler: Arc::new(move |call| Box::pin(handler(call))),
         }
     }
 
     /// Adds an optional query parameter.
-    pub fn query(self, name: &'static str, schema: Value, about: &'static str) -> Route {
-        self.param(Place::Query, name.into(), schema, about.into())
+    pub fn query(self, name: &'static str, schema: Value, description: &'static str) -> Route {
+        self.param(ParamLocation::Query, name.into(), schema, description.into())
     }
 
     /// Adds an optional header.
-    pub fn header(self, name: &'static str, schema: Value, about: &'static str) -> Route {
-        self.param(Place::Header, name.into(), schema, about.into())
+    pub fn header(self, name: &'static str, schema: Value, description: &'static str) -> Route {
+        self.param(ParamLocation::Header, name.into(), schema, description.into())
     }
 
-    fn param(mut self, place: Place, name: Text, schema: Value, about: Text) -> Route {
-        self.params.push(Param {
-            place,
+    fn param(
+        mut self,
+        location: ParamLocation,
+        name: RouteText,
+        schema: Value,
+        description: RouteText,
+    ) -> Route {
+        self.params.push(RouteParam {
+            location,
             name,
             schema,
             required: false,
             is_deprecated: false,
-            about,
+            description,
         });
         self
     }
 
     /// Adds the header `Idempotency-Key`, with which a repeated request has no second effect.
-    pub fn once(self) -> Route {
+    pub fn accepts_idempotency_key(self) -> Route {
         self.header(
             "Idempotency-Key",
-            json!({ "type": "string", "minLength": 1, "maxLength": NAME_BYTES_MAX }),
+            json!({ "type": "string", "minLength": 1, "maxLength": IDEMPOTENCY_KEY_BYTES_MAX }),
             "A name that you choose for this request. If you send it again within 24 hours, it \
              has no second effect and returns the first response.",
         )
         // The first request is still running.
-        .fails(&[Code::Conflict])
+        .fails_with(&[Code::Conflict])
     }
 
     /// Refuses the header `Idempotency-Key` with this advice.
-    pub fn without_key(self, advice: &'static str) -> Route {
-        Route { instead_of_key: Some(advice), ..self }
+    pub fn refuses_idempotency_key(self, advice: &'static str) -> Route {
+        Route { idempotency_advice: Some(advice), ..self }
     }
 
     /// States that a repeated write has no second effect, so that it may have an `Idempotency-Key`.
-    pub fn repeatable(self) -> Route {
-        Route { instead_of_key: None, ..self }
+    pub fn idempotent(self) -> Route {
+        Route { idempotency_advice: None, ..self }
     }
 
     /// Marks parameters that only apply to a form of the request that has its own operation.
@@ -235,24 +242,24 @@ impl Route {
     }
 
     /// States that successful responses have an `ETag`.
-    pub fn tagged(self) -> Route {
-        Route { has_tag: true, ..self }
+    pub fn with_etag(self) -> Route {
+        Route { has_etag: true, ..self }
     }
 
     /// Adds a JSON body.
-    pub fn takes(self, schema: Value) -> Route {
-        self.takes_as(JSON, schema)
+    pub fn json_body(self, schema: Value) -> Route {
+        self.body_as(JSON, schema)
     }
 
     /// Adds a media type for the body.
-    pub fn takes_as(mut self, media: &'static str, schema: Value) -> Route {
-        let body = self.body.get_or_insert(Body { optional: false, media: Vec::new() });
+    pub fn body_as(mut self, media: &'static str, schema: Value) -> Route {
+        let body = self.body.get_or_insert(BodySpec { optional: false, media: Vec::new() });
         body.media.push((media, schema));
         self
     }
 
     /// Makes the body optional.
-    pub fn or_nothing(mut self) -> Route {
+    pub fn optional_body(mut self) -> Route {
         if let Some(body) = &mut self.body {
             body.optional = true;
         }
@@ -260,53 +267,61 @@ impl Route {
     }
 
     /// Adds a response in JSON.
-    pub fn gives(self, status: u16, about: &'static str, schema: Value) -> Route {
-        self.gives_as(status, about, JSON, schema)
+    pub fn responds(self, status: u16, description: &'static str, schema: Value) -> Route {
+        self.responds_as(status, description, JSON, schema)
     }
 
     /// Adds a response of another media type.
-    pub fn gives_as(
+    pub fn responds_as(
         mut self,
         status: u16,
-        about: &'static str,
+        description: &'static str,
         media: &'static str,
         schema: Value,
     ) -> Route {
-        self.replies.push(Reply { status, about: about.into(), media: vec![(media, schema)] });
+        self.responses.push(ResponseSpec {
+            status,
+            description: description.into(),
+            media: vec![(media, schema)],
+        });
         self
     }
 
     /// Adds the operation `name`, which returns the response in another format.
-    pub fn or_as(mut self, format: Format, name: &'static str) -> Route {
-        self.variants.push(Variant { format, name });
+    pub fn variant(mut self, format: ResponseFormat, name: &'static str) -> Route {
+        self.variants.push(RouteVariant { format, name });
         self
     }
 
     /// Adds the operation `name`, which returns the response as a stream of lines.
-    pub fn or_lines(self, name: &'static str) -> Route {
-        self.or_as(Format::Lines, name)
+    pub fn ndjson_variant(self, name: &'static str) -> Route {
+        self.variant(ResponseFormat::Lines, name)
     }
 
     /// Adds a response without a body.
-    pub fn gives_nothing(mut self, status: u16, about: &'static str) -> Route {
-        self.replies.push(Reply { status, about: about.into(), media: Vec::new() });
+    pub fn responds_empty(mut self, status: u16, description: &'static str) -> Route {
+        self.responses.push(ResponseSpec {
+            status,
+            description: description.into(),
+            media: Vec::new(),
+        });
         self
     }
 
     /// States that `field` of the created resource is the parameter `param` of other operations.
-    pub fn leads(
+    pub fn links_to(
         mut self,
         field: &'static str,
         param: &'static str,
         operations: &[&'static str],
     ) -> Route {
-        let links = operations.iter().map(|operation| Link { operation, param, field });
+        let links = operations.iter().map(|operation| RouteLink { operation, param, field });
         self.links.extend(links);
         self
     }
 
     /// Adds error codes.
-    pub fn fails(mut self, codes: &[Code]) -> Route {
+    pub fn fails_with(mut self, codes: &[Code]) -> Route {
         self.errors.extend_from_slice(codes);
         self
     }
@@ -314,25 +329,30 @@ impl Route {
     /// Adds the error codes of writes, for example to a database that is read-only or full. POST and DELETE then
     /// refuse an `Idempotency-Key` that they do not declare. PUT and PATCH set values, so their repetition changes
     /// nothing.
-    pub fn writes(mut self) -> Route {
+    pub fn with_write_errors(mut self) -> Route {
         if matches!(self.method, Method::POST | Method::DELETE) {
-            self.instead_of_key =
+            self.idempotency_advice =
                 Some("if it gets no response, read whether it took effect before you repeat it");
         }
-        self.fails(&[Code::ReadOnly, Code::PermissionDenied, Code::StorageFull])
+        self.fails_with(&[Code::ReadOnly, Code::PermissionDenied, Code::StorageFull])
     }
 
     /// The query parameter `name`.
-    pub fn query_param(&self, name: &str) -> Option<&Param> {
-        self.params.iter().find(|param| param.place == Place::Query && param.name == name)
+    pub fn query_param(&self, name: &str) -> Option<&RouteParam> {
+        self.params
+            .iter()
+            .find(|param| param.location == ParamLocation::Query && param.name == name)
     }
     /// The names of all query parameters.
     pub fn query_names(&self) -> impl Iterator<Item = &str> {
-        self.params.iter().filter(|param| param.place == Place::Query).map(|param| &*param.name)
+        self.params
+            .iter()
+            .filter(|param| param.location == ParamLocation::Query)
+            .map(|param| &*param.name)
     }
 
     /// The names of all required parameters.
-    pub fn needed_names(&self) -> impl Iterator<Item = &str> {
+    pub fn required_names(&self) -> impl Iterator<Item = &str> {
         self.params.iter().filter(|param| param.required).map(|param| &*param.name)
     }
 }

@@ -50,7 +50,7 @@ pub fn time() -> Value {
 }
 
 /// A position in a log.
-pub fn place() -> Value {
+pub fn position() -> Value {
     json!({
         "description": "A sequence number; a time like 2026-01-31T12:00:00Z; a record by its number and time, \
                         `17@2026-01-31T12:00:00.000000Z`; or the cursor of an event. The last two are valid only \
@@ -60,10 +60,11 @@ pub fn place() -> Value {
 }
 
 /// The description of the parameter `as_of`.
-pub const AS_OF: &str = "Reads the state at this time instead of the newest one.";
+pub const AS_OF_DESCRIPTION: &str = "Reads the state at this time instead of the newest one.";
 
 /// The description of the parameter `as_of_seq`.
-pub const AS_OF_SEQ: &str = "Reads the state after the record with this sequence number.";
+pub const AS_OF_SEQ_DESCRIPTION: &str =
+    "Reads the state after the record with this sequence number.";
 
 /// The maximum number of records on a page.
 pub fn page_limit() -> Value {
@@ -123,18 +124,18 @@ pub fn sort() -> Value {
 }
 
 /// A list.
-pub fn list(of: Value) -> Value {
-    json!({ "type": "array", "items": of })
+pub fn list(item: Value) -> Value {
+    json!({ "type": "array", "items": item })
 }
 
 /// A reference to the schema `name`.
-pub fn named(name: &str) -> Value {
+pub fn reference(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
 /// A reference to the schema `name`, or null.
-pub fn named_or_null(name: &str) -> Value {
-    or_null(named(name))
+pub fn reference_or_null(name: &str) -> Value {
+    or_null(reference(name))
 }
 
 /// The same schema, or null.
@@ -162,29 +163,29 @@ pub fn object(fields: Value) -> Value {
 }
 
 /// An object of these fields and no others.
-pub fn closed(fields: Value) -> Value {
+pub fn strict_object(fields: Value) -> Value {
     let mut schema = object(fields);
     schema["additionalProperties"] = json!(false);
     schema
 }
 
 /// A page with a list of `of` in `field`.
-pub fn page(field: &str, of: Value) -> Value {
+pub fn page(field: &str, item: Value) -> Value {
     let mut fields = json!({ "next_cursor": optional_text() });
-    fields[field] = list(of);
+    fields[field] = list(item);
     object(fields)
 }
 
 /// A page, or the whole list without a cursor.
-pub fn list_or_page(field: &str, of: Value) -> Value {
+pub fn list_or_page(field: &str, item: Value) -> Value {
     let mut fields = json!({ "next_cursor?": optional_text() });
-    fields[field] = list(of);
+    fields[field] = list(item);
     object(fields)
 }
 
 /// Settings of a collection in a request. Null restores a default.
-pub fn settings_to_give() -> Value {
-    let number = |least: u64| json!({ "type": ["integer", "null"], "minimum": least });
+pub fn settings_input() -> Value {
+    let number = |minimum: u64| json!({ "type": ["integer", "null"], "minimum": minimum });
     json!({
         "block_records?": number(1),
         "seal_interval_ms?": number(0),
@@ -211,7 +212,7 @@ pub fn settings_to_give() -> Value {
 
 /// Converts a schema made from a Rust type to the form of the others in the document: no titles and defaults, and the
 /// required fields in the order of their names.
-pub fn plain(mut schema: Value) -> Value {
+pub fn simplified(mut schema: Value) -> Value {
     simplify(&mut schema);
     schema
 }
@@ -240,7 +241,7 @@ fn simplify(schema: &mut Value) {
 
 /// All named schemas.
 pub fn components() -> Value {
-    let mut components = records();
+    let mut components = record_components();
     for more in [
         access::components(),
         queries::components(),
@@ -254,11 +255,11 @@ pub fn components() -> Value {
     components
 }
 
-fn records() -> Value {
+fn record_components() -> Value {
     let codes: Vec<&str> = Code::ALL.iter().map(|code| code.as_str()).collect();
     let bytes = json!({ "type": "string", "format": "byte" });
-    let mut records = page("records", named("Record"));
-    records["properties"]["left_out"] = list(named("LeftOut"));
+    let mut records = page("records", reference("Record"));
+    records["properties"]["left_out"] = list(reference("LeftOut"));
     json!({
         "RecordPage": records,
         "Receipt": object(json!({
@@ -287,12 +288,12 @@ fn records() -> Value {
             "schema?": count(),
             "transaction?": text(),
             "actor?": text(),
-            "document": named("Document"),
+            "document": reference("Document"),
             // Only in the pages and lines of a feed. A server-sent event has it as its id.
             "cursor?": text(),
         })),
-        "Event": object(json!({ "cursor": text(), "record": named("Record") })),
-        "NewRecord": closed(json!({ "key?": or_null(key()), "document": named("Document") })),
+        "Event": object(json!({ "cursor": text(), "record": reference("Record") })),
+        "NewRecord": strict_object(json!({ "key?": or_null(key()), "document": reference("Document") })),
         "BulkResult": object(json!({
             "inserted": count(),
             "rejected": count(),
@@ -307,7 +308,7 @@ fn records() -> Value {
         "Commit": object(json!({
             "transaction": text(),
             "timestamp": { "type": ["string", "null"], "format": "date-time" },
-            "records": list(named("Written")),
+            "records": list(reference("Written")),
         })),
         "Problem": object(json!({
             "type": { "type": "string", "format": "uri-reference" },
@@ -320,7 +321,7 @@ fn records() -> Value {
                 "description": "The cause, where a code has several, such as `unique_value`. Later releases can add reasons.",
             },
             "retryable": flag(),
-            "errors?": list(named("Violation")),
+            "errors?": list(reference("Violation")),
             "inserted?": { "type": "integer", "description": "The number of records that a failed import has stored." },
             "item?": { "type": "integer", "description": "The item that has ended an import, from 0. Empty lines do not count." },
         })),

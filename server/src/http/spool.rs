@@ -12,10 +12,10 @@ use blockdb::{Error, Result};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use tempfile::SpooledTempFile;
 
-use super::stream::TEXT_BYTES_MAX;
+use super::stream::BUFFERED_BYTES_MAX;
 
 /// The text is written and read in chunks of this size.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// A text of any length. A long text is in a file without a name, which the system deletes when it is closed.
 #[derive(Debug)]
@@ -23,9 +23,9 @@ pub struct Spool {
     file: SpooledTempFile,
     folder: PathBuf,
     /// The end of the text, which is shorter than a chunk.
-    rest: Vec<u8>,
+    tail: Vec<u8>,
     /// The number of chunks in `file`.
-    pieces: u64,
+    chunk_count: u64,
     /// Encrypts each chunk. It is used for this text only, so the number of a chunk can be its nonce.
     key: Option<LessSafeKey>,
 }
@@ -33,92 +33,94 @@ pub struct Spool {
 impl Spool {
     /// Creates an empty text. Its file is in the folder of the database. Without a folder, the text remains in memory.
     pub fn new(database: &Database) -> Self {
-        Spool::of(database, BATCH_BYTES_MAX)
+        Spool::for_database(database, BATCH_BYTES_MAX)
     }
 
     /// Like [`Spool::new`], for a text that is known to be long. It needs no memory.
     pub fn for_stream(database: &Database) -> Self {
-        Spool::of(database, 0)
+        Spool::for_database(database, 0)
     }
 
-    fn of(database: &Database, bytes_max: usize) -> Self {
-        let bytes_max = if database.status().is_in_memory { usize::MAX } else { bytes_max };
+    fn for_database(database: &Database, memory_bytes_max: usize) -> Self {
+        let memory_bytes_max =
+            if database.status().is_in_memory { usize::MAX } else { memory_bytes_max };
         let secret = database.host().vfs.encryption().map(|_| database.host().random.array());
-        Spool::with_memory(bytes_max, database.dir(), secret)
+        Spool::with_memory(memory_bytes_max, database.dir(), secret)
     }
 
-    fn with_memory(bytes_max: usize, folder: &Path, secret: Option<[u8; 32]>) -> Self {
+    fn with_memory(memory_bytes_max: usize, folder: &Path, secret: Option<[u8; 32]>) -> Self {
         let key = secret.map(|secret| {
             let key = UnboundKey::new(&CHACHA20_POLY1305, &secret);
             LessSafeKey::new(key.expect("keys of ChaCha20 have 32 bytes"))
         });
-        let file = SpooledTempFile::new_in(bytes_max, folder);
-        Spool { file, folder: folder.to_owned(), rest: Vec::new(), pieces: 0, key }
+        let file = SpooledTempFile::new_in(memory_bytes_max, folder);
+        Spool { file, folder: folder.to_owned(), tail: Vec::new(), chunk_count: 0, key }
     }
 
     /// Appends `text`.
     pub fn push(&mut self, text: impl AsRef<[u8]>) -> Result<()> {
         let mut text = text.as_ref();
         while !text.is_empty() {
-            let (fitting, left) = text.split_at(text.len().min(PIECE_BYTES - self.rest.len()));
-            self.rest.extend_from_slice(fitting);
-            text = left;
-            if self.rest.len() == PIECE_BYTES {
-                let written = self.write_piece();
+            let (fitting, remaining) = text.split_at(text.len().min(CHUNK_BYTES - self.tail.len()));
+            self.tail.extend_from_slice(fitting);
+            text = remaining;
+            if self.tail.len() == CHUNK_BYTES {
+                let written = self.write_chunk();
                 written.map_err(|error| Error::storage("write results", &self.folder, error))?;
             }
         }
         Ok(())
     }
 
-    /// Moves `rest` into the file.
-    fn write_piece(&mut self) -> io::Result<()> {
-        let number = self.pieces;
-        self.pieces += 1;
+    /// Moves `tail` into the file.
+    fn write_chunk(&mut self) -> io::Result<()> {
+        let number = self.chunk_count;
+        self.chunk_count += 1;
         if let Some(key) = &self.key {
-            let sealed = key.seal_in_place_append_tag(nonce(number), Aad::empty(), &mut self.rest);
+            let sealed = key.seal_in_place_append_tag(nonce(number), Aad::empty(), &mut self.tail);
             sealed.map_err(|_| io::Error::other("a piece cannot be encrypted"))?;
         }
-        self.file.write_all(&self.rest)?;
-        self.rest.clear();
+        self.file.write_all(&self.tail)?;
+        self.tail.clear();
         Ok(())
     }
 
     /// Reads the next chunk, which has this number.
-    fn read_piece(&mut self, number: u64) -> io::Result<Vec<u8>> {
+    fn read_chunk(&mut self, number: u64) -> io::Result<Vec<u8>> {
         let tag_bytes = self.key.as_ref().map_or(0, |key| key.algorithm().tag_len());
-        let mut piece = Vec::new();
-        Read::take(&mut self.file, (PIECE_BYTES + tag_bytes) as u64).read_to_end(&mut piece)?;
+        let mut chunk = Vec::new();
+        Read::take(&mut self.file, (CHUNK_BYTES + tag_bytes) as u64).read_to_end(&mut chunk)?;
         if let Some(key) = &self.key {
-            let opened = key.open_in_place(nonce(number), Aad::empty(), &mut piece);
+            let opened = key.open_in_place(nonce(number), Aad::empty(), &mut chunk);
             let length = opened.map_err(|_| io::Error::other("the file is damaged"))?.len();
-            piece.truncate(length);
+            chunk.truncate(length);
         }
-        Ok(piece)
+        Ok(chunk)
     }
 
     /// Returns the whole text in chunks.
-    pub fn into_pieces(mut self) -> Result<impl Iterator<Item = Result<Vec<u8>>>> {
-        self.end().map_err(|error| Error::storage("write results", &self.folder, error))?;
-        Ok((0..self.pieces).map(move |number| {
-            let piece = self.read_piece(number);
-            piece.map_err(|error| Error::storage("read results", &self.folder, error))
+    pub fn into_chunks(mut self) -> Result<impl Iterator<Item = Result<Vec<u8>>>> {
+        self.finish_writing()
+            .map_err(|error| Error::storage("write results", &self.folder, error))?;
+        Ok((0..self.chunk_count).map(move |number| {
+            let chunk = self.read_chunk(number);
+            chunk.map_err(|error| Error::storage("read results", &self.folder, error))
         }))
     }
 
     /// Prepares the complete text for reading.
-    fn end(&mut self) -> io::Result<()> {
-        if !self.rest.is_empty() {
-            self.write_piece()?;
+    fn finish_writing(&mut self) -> io::Result<()> {
+        if !self.tail.is_empty() {
+            self.write_chunk()?;
         }
-        self.rest = Vec::new();
+        self.tail = Vec::new();
         self.release_memory()?;
         self.file.rewind()
     }
 
     /// Moves a text that will be streamed into its file. Otherwise the memory of many slow clients would add up.
     fn release_memory(&mut self) -> io::Result<()> {
-        if self.file.stream_position()? > TEXT_BYTES_MAX as u64
+        if self.file.stream_position()? > BUFFERED_BYTES_MAX as u64
             && let Err(error) = self.file.roll()
         {
             // The text remains in memory then.
@@ -128,9 +130,9 @@ impl Spool {
     }
 }
 
-fn nonce(piece: u64) -> Nonce {
+fn nonce(chunk: u64) -> Nonce {
     let mut bytes = [0; NONCE_LEN];
-    bytes[..8].copy_from_slice(&piece.to_le_bytes());
+    bytes[..8].copy_from_slice(&chunk.to_le_bytes());
     Nonce::assume_unique_for_key(bytes)
 }
 
@@ -142,34 +144,34 @@ mod tests {
     fn a_text_is_read_back_from_memory_and_from_a_file() {
         let folder = tempfile::tempdir().unwrap();
         let secret = Some([7; 32]);
-        for (bytes_max, secret) in
+        for (memory_bytes_max, secret) in
             [(usize::MAX, None), (100, None), (usize::MAX, secret), (100, secret)]
         {
-            let mut spool = Spool::with_memory(bytes_max, folder.path(), secret);
+            let mut spool = Spool::with_memory(memory_bytes_max, folder.path(), secret);
             let texts: Vec<String> = (0..100_000).map(|number| format!("{number},")).collect();
             texts.iter().for_each(|text| spool.push(text).unwrap());
-            assert_eq!(spool.file.is_rolled(), bytes_max == 100);
-            let pieces: Result<Vec<Vec<u8>>> = spool.into_pieces().unwrap().collect();
-            let pieces = pieces.unwrap();
-            assert!(pieces.len() > 1);
-            assert!(pieces.concat() == texts.concat().into_bytes());
+            assert_eq!(spool.file.is_rolled(), memory_bytes_max == 100);
+            let chunks: Result<Vec<Vec<u8>>> = spool.into_chunks().unwrap().collect();
+            let chunks = chunks.unwrap();
+            assert!(chunks.len() > 1);
+            assert!(chunks.concat() == texts.concat().into_bytes());
         }
     }
 
     #[test]
     fn a_text_that_will_be_streamed_needs_no_memory() {
         let folder = tempfile::tempdir().unwrap();
-        let long = "x".repeat(TEXT_BYTES_MAX + 1);
+        let long = "x".repeat(BUFFERED_BYTES_MAX + 1);
         let missing = folder.path().join("none");
         // Without a folder for the file, the text remains in memory.
         for (path, is_in_file) in [(folder.path(), true), (missing.as_path(), false)] {
             let mut spool = Spool::with_memory(BATCH_BYTES_MAX, path, None);
             spool.push(&long).unwrap();
             assert!(!spool.file.is_rolled());
-            spool.end().unwrap();
+            spool.finish_writing().unwrap();
             assert_eq!(spool.file.is_rolled(), is_in_file);
-            let pieces = (0..spool.pieces).map(|number| spool.read_piece(number).unwrap());
-            assert!(pieces.collect::<Vec<_>>().concat() == long.as_bytes());
+            let chunks = (0..spool.chunk_count).map(|number| spool.read_chunk(number).unwrap());
+            assert!(chunks.collect::<Vec<_>>().concat() == long.as_bytes());
         }
     }
 
@@ -179,9 +181,9 @@ mod tests {
         for secret in [None, Some([7; 32])] {
             let mut spool = Spool::with_memory(0, folder.path(), secret);
             // The text ends exactly with its second chunk.
-            spool.push("personal".repeat(PIECE_BYTES / 4)).unwrap();
-            spool.end().unwrap();
-            assert!(spool.file.is_rolled() && spool.pieces == 2);
+            spool.push("personal".repeat(CHUNK_BYTES / 4)).unwrap();
+            spool.finish_writing().unwrap();
+            assert!(spool.file.is_rolled() && spool.chunk_count == 2);
             let mut stored = Vec::new();
             spool.file.read_to_end(&mut stored).unwrap();
             assert_eq!(stored.windows(8).any(|it| it == b"personal"), secret.is_none());

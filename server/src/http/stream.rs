@@ -11,52 +11,55 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio_stream::{Stream, StreamExt};
 
-use super::answer::{JSON, NDJSON, typed};
-use super::call::Call;
-use super::route::Answer;
+use super::call::HttpCall;
+use super::response::{JSON, NDJSON, with_media_type};
+use super::route::HttpResult;
 use crate::app::App;
-use crate::requests::stream::Pieces;
+use crate::requests::stream::ChunkSender;
 
 /// Lines are collected up to this size before they are sent.
-pub const PIECE_BYTES: usize = 32 << 10;
+pub const CHUNK_BYTES: usize = 32 << 10;
 /// A JSON text of this size is streamed. A shorter one is complete before the response begins, so that the client gets
 /// a problem document if an item cannot be read.
-pub const TEXT_BYTES_MAX: usize = 4 << 20;
+pub const BUFFERED_BYTES_MAX: usize = 4 << 20;
 
 /// Streams the lines that `open` returns. An error of `open` itself becomes a normal error response.
-pub async fn lines<I>(call: &Call, open: impl FnOnce(&App) -> Result<I> + Send + 'static) -> Answer
+pub async fn lines<I>(
+    call: &HttpCall,
+    open: impl FnOnce(&App) -> Result<I> + Send + 'static,
+) -> HttpResult
 where
     I: Iterator<Item = Result<String>>,
 {
-    let (begun, has_begun) = oneshot::channel();
-    let produce = move |app: &App, pieces: &Pieces<Bytes>| match open(app) {
+    let (start_signal, start_receiver) = oneshot::channel();
+    let produce = move |app: &App, chunks: &ChunkSender<Bytes>| match open(app) {
         Err(error) => {
-            drop(begun.send(Err(error)));
+            drop(start_signal.send(Err(error)));
             Ok(())
         }
-        Ok(lines) if begun.send(Ok(())).is_ok() => send(lines, b"\n", pieces),
+        Ok(lines) if start_signal.send(Ok(())).is_ok() => send(lines, b"\n", chunks),
         Ok(_) => Ok(()),
     };
-    let pieces = call.app.stream(produce).await?;
-    has_begun.await.map_err(|_| call.app.ended_early())??;
-    Ok(typed(NDJSON, body(pieces)))
+    let chunks = call.app.stream(produce).await?;
+    start_receiver.await.map_err(|_| call.app.record_panic())??;
+    Ok(with_media_type(NDJSON, body(chunks)))
 }
 
 /// Sends one JSON text, whose parts `open` returns in order. A long list is never in memory as a whole, because its
 /// items are read while the client receives those before them. If too many streams are open, a long list is refused,
 /// but the results of operations that were executed wait.
 pub async fn json<T, I>(
-    call: &Call,
+    call: &HttpCall,
     open: impl FnOnce(&App) -> Result<I> + Send + 'static,
-) -> Answer
+) -> HttpResult
 where
     T: AsRef<[u8]>,
     I: Iterator<Item = Result<T>> + Send + 'static,
 {
-    let begin = move |app: &App| {
+    let buffer_start = move |app: &App| {
         let mut parts = open(app)?;
         let mut text = Vec::new();
-        while text.len() < TEXT_BYTES_MAX {
+        while text.len() < BUFFERED_BYTES_MAX {
             match parts.next() {
                 Some(part) => text.extend_from_slice(part?.as_ref()),
                 None => return Ok((text, None)),
@@ -64,22 +67,22 @@ where
         }
         Ok((text, Some(parts)))
     };
-    let (text, rest) = call.run(begin).await?;
-    let Some(rest) = rest else { return Ok(typed(JSON, text)) };
-    let place = match call.is_safe {
-        true => call.app.place_for_stream()?,
-        false => call.app.next_place_for_stream().await?,
+    let (text, rest) = call.run(buffer_start).await?;
+    let Some(rest) = rest else { return Ok(with_media_type(JSON, text)) };
+    let permit = match call.is_safe {
+        true => call.app.try_stream_permit()?,
+        false => call.app.acquire_stream_permit().await?,
     };
-    let produce = move |_: &App, pieces: &Pieces<Bytes>| {
-        pieces.put(text.into())?;
-        send(rest, b"", pieces)
+    let produce = move |_: &App, sender: &ChunkSender<Bytes>| {
+        sender.blocking_send(text.into())?;
+        send(rest, b"", sender)
     };
-    Ok(typed(JSON, body(call.app.stream_at(place, true, produce))))
+    Ok(with_media_type(JSON, body(call.app.stream_with_permit(permit, true, produce))))
 }
 
 /// A body that breaks off if a chunk cannot be produced.
-pub fn body(pieces: impl Stream<Item = Result<Bytes>> + Send + 'static) -> Body {
-    let broken_off = |error: Error| {
+pub fn body(chunks: impl Stream<Item = Result<Bytes>> + Send + 'static) -> Body {
+    let to_io_error = |error: Error| {
         match error.code() {
             // The client reads nothing. That is not a fault of the server.
             Code::RateLimited => tracing::debug!(%error, "a response ended early"),
@@ -87,22 +90,22 @@ pub fn body(pieces: impl Stream<Item = Result<Bytes>> + Send + 'static) -> Body 
         }
         io::Error::other(error.to_string())
     };
-    Body::from_stream(pieces.map(move |piece| piece.map_err(broken_off)))
+    Body::from_stream(chunks.map(move |chunk| chunk.map_err(to_io_error)))
 }
 
-/// Sends `texts`, with `end` after each.
+/// Sends `texts`, with `terminator` after each.
 fn send<T: AsRef<[u8]>>(
     texts: impl Iterator<Item = Result<T>>,
-    end: &[u8],
-    pieces: &Pieces<Bytes>,
+    terminator: &[u8],
+    sender: &ChunkSender<Bytes>,
 ) -> Result<()> {
-    let mut piece = Vec::with_capacity(PIECE_BYTES);
+    let mut chunk = Vec::with_capacity(CHUNK_BYTES);
     for text in texts {
-        piece.extend_from_slice(text?.as_ref());
-        piece.extend_from_slice(end);
-        if piece.len() >= PIECE_BYTES {
-            pieces.put(std::mem::take(&mut piece).into())?;
+        chunk.extend_from_slice(text?.as_ref());
+        chunk.extend_from_slice(terminator);
+        if chunk.len() >= CHUNK_BYTES {
+            sender.blocking_send(std::mem::take(&mut chunk).into())?;
         }
     }
-    if piece.is_empty() { Ok(()) } else { pieces.put(piece.into()) }
+    if chunk.is_empty() { Ok(()) } else { sender.blocking_send(chunk.into()) }
 }

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::attesting::Attesting;
-use crate::beat;
+use super::attestation::AttestationJobs;
 use crate::config::Config;
+use crate::tick;
 
 /// How often the settings are read, and new checkpoints are looked for.
-pub const LOOK: Duration = Duration::from_secs(1);
+pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A job with one version of its settings. When they change, the driver drops it and starts another one.
-pub trait Job: Sized + Send {
+pub trait AttestationJob: Sized + Send {
     /// Its section of the configuration. The default turns the job off.
     type Settings: Clone + Default + PartialEq + Send;
 
@@ -21,44 +21,44 @@ pub trait Job: Sized + Send {
 
     /// Starts the job, and clears the status of earlier settings. Returns `None` if the job is turned off or cannot
     /// run.
-    fn start(group: &Attesting, settings: &Self::Settings) -> Option<Self>;
+    fn start(group: &AttestationJobs, settings: &Self::Settings) -> Option<Self>;
 
     /// The time until its next tick.
-    fn until_next_turn(&self) -> Duration {
-        beat::until_next(LOOK)
+    fn until_next_tick(&self) -> Duration {
+        tick::until_next(POLL_INTERVAL)
     }
 
     /// Begins a tick, on every node. Returns false to skip the rest of it.
-    fn prepare(&mut self, _group: &Attesting) -> bool {
+    fn prepare(&mut self, _group: &AttestationJobs) -> bool {
         true
     }
 
     /// Runs on the leader, and sends the checkpoints that are due to the external service.
-    fn ask(&mut self, group: &Attesting) -> impl Future<Output = ()> + Send;
+    fn tick_as_leader(&mut self, group: &AttestationJobs) -> impl Future<Output = ()> + Send;
 
     /// Runs on a follower. Only the leader sends requests and reports failures, so this node must clear its old ones.
-    fn stand_by(&mut self, group: &Attesting);
+    fn tick_as_follower(&mut self, group: &AttestationJobs);
 }
 
 /// Runs a job for `group` until the future is dropped.
-pub async fn drive<J: Job>(group: &Attesting) {
+pub async fn drive<J: AttestationJob>(group: &AttestationJobs) {
     let mut settings = J::Settings::default();
     let mut job = None::<J>;
     loop {
-        let wait = job.as_ref().map_or_else(|| beat::until_next(LOOK), J::until_next_turn);
+        let wait = job.as_ref().map_or_else(|| tick::until_next(POLL_INTERVAL), J::until_next_tick);
         sleep(wait).await;
-        let newest = J::settings(&group.config.load()).clone();
-        if newest != settings {
-            job = J::start(group, &newest);
-            settings = newest;
+        let new_settings = J::settings(&group.config.load()).clone();
+        if new_settings != settings {
+            job = J::start(group, &new_settings);
+            settings = new_settings;
         }
         let Some(job) = &mut job else { continue };
         if !job.prepare(group) {
             continue;
         }
-        match group.leads() {
-            true => job.ask(group).await,
-            false => job.stand_by(group),
+        match group.is_leader() {
+            true => job.tick_as_leader(group).await,
+            false => job.tick_as_follower(group),
         }
     }
 }

@@ -6,13 +6,13 @@
 //! group. `anomalies` detects unusual activity. `protections` gives each node the settings of the jobs that its
 //! database requires.
 
-pub(crate) mod attesting;
+pub(crate) mod anomalies;
+pub(crate) mod attestation;
 pub mod backups;
+pub(crate) mod cdc;
 pub(crate) mod cosigning;
 mod driver;
-pub(crate) mod following;
 pub(crate) mod protections;
 pub(crate) mod publishing;
-pub(crate) mod standing;
+pub(crate) mod status;
 pub(crate) mod timestamping;
-pub(crate) mod unusual;

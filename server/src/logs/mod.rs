@@ -12,34 +12,34 @@ use tracing_subscriber::{EnvFilter, Layer, Registry};
 
 use crate::config::{LogFormat, LogSettings};
 
-type Filtered = Layered<reload::Layer<EnvFilter, Registry>, Registry>;
-type Lines = Box<dyn Layer<Filtered> + Send + Sync>;
+type FilteredRegistry = Layered<reload::Layer<EnvFilter, Registry>, Registry>;
+type OutputLayer = Box<dyn Layer<FilteredRegistry> + Send + Sync>;
 
 /// The log of this process.
-pub struct Logs {
+pub struct LogHandle {
     filter: Handle<EnvFilter, Registry>,
     #[cfg(feature = "otel")]
-    _traces: Option<traces::Traces>,
+    _traces: Option<traces::TraceExporter>,
 }
 
-impl Logs {
+impl LogHandle {
     /// Starts logging. Call it once per process, inside the server's runtime.
-    pub fn start(settings: &LogSettings) -> Result<Logs> {
+    pub fn start(settings: &LogSettings) -> Result<LogHandle> {
         let (filter, handle) = reload::Layer::new(settings.filter()?);
-        let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
-        let lines = match settings.format {
-            LogFormat::Text => lines.with_target(false).boxed(),
-            LogFormat::Json => lines.json().flatten_event(true).boxed(),
+        let output = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+        let output = match settings.format {
+            LogFormat::Text => output.with_target(false).boxed(),
+            LogFormat::Json => output.json().flatten_event(true).boxed(),
         };
         #[cfg_attr(not(feature = "otel"), expect(unused_mut, reason = "lines alone"))]
-        let mut layers: Vec<Lines> = vec![lines];
+        let mut layers: Vec<OutputLayer> = vec![output];
         #[cfg(feature = "otel")]
         let traces = match settings.traces.is_empty() {
             true => None,
-            false => Some(traces::Traces::start(&settings.traces)?),
+            false => Some(traces::TraceExporter::start(&settings.traces)?),
         };
         #[cfg(feature = "otel")]
-        layers.extend(traces.as_ref().map(traces::Traces::layer));
+        layers.extend(traces.as_ref().map(traces::TraceExporter::layer));
         tracing_subscriber::registry()
             .with(filter)
             .with(layers)
@@ -48,10 +48,10 @@ impl Logs {
         // Log panics too, in the format of the log.
         std::panic::set_hook(Box::new(|panic| {
             let place = panic.location().map(ToString::to_string);
-            let what = panic.payload_as_str().unwrap_or("without a message");
-            tracing::error!(place, "a defect: {what}");
+            let message = panic.payload_as_str().unwrap_or("without a message");
+            tracing::error!(place, "a defect: {message}");
         }));
-        Ok(Logs {
+        Ok(LogHandle {
             filter: handle,
             #[cfg(feature = "otel")]
             _traces: traces,

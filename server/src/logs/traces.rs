@@ -19,16 +19,16 @@ use tracing_subscriber::registry::LookupSpan;
 pub fn continue_trace(span: &Span, headers: &HeaderMap) {
     span.record("otel.kind", "server");
     if headers.contains_key("traceparent") {
-        let caller = TraceContextPropagator::new().extract(&Headers(headers));
+        let caller = TraceContextPropagator::new().extract(&HeaderExtractor(headers));
         // Fails only if no subscriber records this span.
         let _ = span.set_parent(caller);
     }
 }
 
 /// Headers, as OpenTelemetry reads them.
-struct Headers<'a>(&'a HeaderMap);
+struct HeaderExtractor<'a>(&'a HeaderMap);
 
-impl Extractor for Headers<'_> {
+impl Extractor for HeaderExtractor<'_> {
     fn get(&self, key: &str) -> Option<&str> {
         self.0.get(key)?.to_str().ok()
     }
@@ -39,17 +39,17 @@ impl Extractor for Headers<'_> {
 }
 
 /// Sends the remaining spans when it is dropped.
-pub struct Traces(SdkTracerProvider);
+pub struct TraceExporter(SdkTracerProvider);
 
-impl Traces {
+impl TraceExporter {
     /// Sends to the collector at `endpoint`. The caller must be inside a tokio runtime, which runs the connection.
-    pub fn start(endpoint: &str) -> Result<Traces> {
+    pub fn start(endpoint: &str) -> Result<TraceExporter> {
         let refuse = |error| Error::invalid(format!("log.traces {endpoint:?}: {error}"));
         let exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint);
         let exporter = exporter.build().map_err(refuse)?;
         let resource = Resource::builder().with_service_name("blockdb").build();
         let provider = SdkTracerProvider::builder().with_resource(resource);
-        Ok(Traces(provider.with_batch_exporter(exporter).build()))
+        Ok(TraceExporter(provider.with_batch_exporter(exporter).build()))
     }
 
     /// The layer that takes the spans.
@@ -61,7 +61,7 @@ impl Traces {
     }
 }
 
-impl Drop for Traces {
+impl Drop for TraceExporter {
     fn drop(&mut self) {
         if let Err(error) = self.0.shutdown() {
             tracing::warn!(%error, "the last traces were not sent");
@@ -86,9 +86,9 @@ mod tests {
 
     /// Hands spans to a test.
     #[derive(Debug)]
-    struct Kept(Sender<SpanData>);
+    struct ChannelExporter(Sender<SpanData>);
 
-    impl opentelemetry_sdk::trace::SpanExporter for Kept {
+    impl opentelemetry_sdk::trace::SpanExporter for ChannelExporter {
         async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
             batch.into_iter().for_each(|span| self.0.send(span).unwrap());
             Ok(())
@@ -98,8 +98,9 @@ mod tests {
     #[test]
     fn a_request_continues_the_trace_of_its_caller() {
         let (sender, spans) = mpsc::channel();
-        let provider = SdkTracerProvider::builder().with_simple_exporter(Kept(sender)).build();
-        let traces = Traces(provider);
+        let provider =
+            SdkTracerProvider::builder().with_simple_exporter(ChannelExporter(sender)).build();
+        let traces = TraceExporter(provider);
         let subscriber = tracing_subscriber::registry().with(traces.layer());
         let mut headers = HeaderMap::new();
         let parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
@@ -122,7 +123,7 @@ mod tests {
         let endpoint = format!("http://{}", collector.local_addr().unwrap());
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let _entered = runtime.enter();
-        let traces = Traces::start(&endpoint).unwrap();
+        let traces = TraceExporter::start(&endpoint).unwrap();
         let subscriber = tracing_subscriber::registry().with(traces.layer());
         tracing::subscriber::with_default(subscriber, || {
             tracing::info_span!("request").in_scope(|| {});

@@ -15,20 +15,20 @@ use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer};
 
-use crate::node::cluster::{self, Admin, Cluster};
-use crate::node::groups::Groups;
+use crate::context::{ServerContext, ServerPhase};
+use crate::node::cluster::{self, ClusterAdminService, ClusterNode};
+use crate::node::groups::GroupManager;
 use crate::requests::console;
-use crate::requests::front::{self, Protocol, Routes, refuse};
-use crate::requests::identity::{self, Identity, Meant};
-use crate::running::{Phase, Running};
+use crate::requests::database_id::{self, AddressedDatabase, ServedDatabaseId};
+use crate::requests::middleware::{self, Protocol, RequestRouter, error_response};
 use crate::{grpc, health, http};
 
 /// How long a node that stops waits for the leader's response to a forwarded request.
-const LEADER_WITHIN: Duration = Duration::from_secs(1);
+const FORWARD_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The routes of a server.
 #[derive(Debug)]
-pub struct Routing {
+pub struct ServerRouter {
     dispatcher: Arc<Dispatcher>,
     /// Passes requests to `dispatcher`, and completes the responses with their length and the headers for CORS. gRPC
     /// needs neither.
@@ -38,126 +38,129 @@ pub struct Routing {
 /// All services of a server.
 #[derive(Debug)]
 struct Dispatcher {
-    running: Arc<Running>,
-    groups: Option<Arc<Groups>>,
-    identity: Identity,
-    grpc: grpc::Services,
+    server: Arc<ServerContext>,
+    groups: Option<Arc<GroupManager>>,
+    identity: ServedDatabaseId,
+    grpc: grpc::GrpcServices,
     http: Router,
 }
 
-impl Routing {
+impl ServerRouter {
     /// The routes of `running`. A node of a cluster has `groups`.
-    pub fn new(running: &Arc<Running>, groups: Option<Arc<Groups>>) -> Self {
-        let dispatcher = Arc::new(Dispatcher::new(running.clone(), groups));
-        let shared = dispatcher.clone();
+    pub fn new(server: &Arc<ServerContext>, groups: Option<Arc<GroupManager>>) -> Self {
+        let dispatcher = Arc::new(Dispatcher::new(server.clone(), groups));
+        let http_dispatcher = dispatcher.clone();
         let router = Router::new().fallback(move |request: Request<Body>| {
-            let dispatcher = shared.clone();
+            let dispatcher = http_dispatcher.clone();
             async move {
                 let is_head = request.method() == Method::HEAD;
-                let running = &dispatcher.running;
+                let server = &dispatcher.server;
                 let needs_length =
-                    http::needs_length(&request, || running.tls.clients.load().is_some());
-                let response = dispatcher.answer(request, Protocol::Http).await;
+                    http::needs_length(&request, || server.tls.clients.load().is_some());
+                let response = dispatcher.dispatch(request, Protocol::Http).await;
                 match is_head {
                     true => with_unknown_length(response),
-                    false if needs_length => http::with_length(&running.app, response).await,
+                    false if needs_length => http::with_length(&server.app, response).await,
                     false => response,
                 }
             }
         });
-        let origins = &running.config.load_full().server.origins;
-        let http = if origins.is_empty() { router } else { router.layer(pages(origins)) };
-        Routing { dispatcher, http }
+        let origins = &server.config.load_full().server.origins;
+        let http = if origins.is_empty() { router } else { router.layer(cors_layer(origins)) };
+        ServerRouter { dispatcher, http }
     }
 }
 
-impl Routes for Routing {
+impl RequestRouter for ServerRouter {
     fn route(&self, request: Request<Body>, protocol: Protocol) -> BoxFuture<'_, Response<Body>> {
         match protocol {
-            Protocol::Grpc => Box::pin(self.dispatcher.answer(request, protocol)),
-            Protocol::Http => Routes::route(&self.http, request, protocol),
+            Protocol::Grpc => Box::pin(self.dispatcher.dispatch(request, protocol)),
+            Protocol::Http => RequestRouter::route(&self.http, request, protocol),
         }
     }
 }
 
 impl Dispatcher {
-    fn new(running: Arc<Running>, groups: Option<Arc<Groups>>) -> Self {
-        let app = &running.app;
-        let node = running.cluster.clone().zip(groups.clone());
-        let admin = node.map(|(cluster, groups)| Admin(cluster, groups));
-        let others = grpc::routes(app.clone(), &running.grpc_health, admin);
-        let grpc = grpc::Services::new(app.clone(), others);
-        let http = http::router(app.clone()).merge(health::routes::router(running.clone()));
+    fn new(server: Arc<ServerContext>, groups: Option<Arc<GroupManager>>) -> Self {
+        let app = &server.app;
+        let node = server.cluster.clone().zip(groups.clone());
+        let admin = node.map(|(cluster, groups)| ClusterAdminService(cluster, groups));
+        let other_services = grpc::routes(app.clone(), &server.grpc_health, admin);
+        let grpc = grpc::GrpcServices::new(app.clone(), other_services);
+        let http = http::router(app.clone()).merge(health::routes::router(server.clone()));
         let http = http.merge(health::groups::router(app.clone(), groups.clone()));
-        let identity = Identity::of(running.database());
-        Dispatcher { running, groups, identity, grpc, http }
+        let identity = ServedDatabaseId::new(server.database());
+        Dispatcher { server, groups, identity, grpc, http }
     }
 
-    async fn answer(&self, mut request: Request<Body>, protocol: Protocol) -> Response<Body> {
+    async fn dispatch(&self, mut request: Request<Body>, protocol: Protocol) -> Response<Body> {
         http::trim_slash(request.uri_mut());
         let redirection = console::redirection(&request);
-        if let Some(response) = redirection.filter(|_| self.running.app.access.is_required()) {
+        if let Some(response) = redirection.filter(|_| self.server.app.access.is_required()) {
             return response;
         }
-        let meant = match self.identity.check(&request, protocol) {
-            Ok(meant) => meant,
+        let addressee = match self.identity.check(&request, protocol) {
+            Ok(addressee) => addressee,
             Err(refusal) => return refusal,
         };
-        let mut response = match self.running.cluster.as_ref().zip(self.groups.as_ref()) {
-            None => self.answer_here(request, protocol, meant).await,
+        let mut response = match self.server.cluster.as_ref().zip(self.groups.as_ref()) {
+            None => self.dispatch_locally(request, protocol, addressee).await,
             // This future is large, and each request of a single server would copy it.
             Some((cluster, groups)) => {
-                Box::pin(self.answer_as_node(cluster, groups, request, protocol, meant)).await
+                Box::pin(self.dispatch_in_cluster(cluster, groups, request, protocol, addressee))
+                    .await
             }
         };
-        let streams_max = self.running.config.load().limits.streams_max;
-        identity::tell_limit(meant, streams_max, &mut response);
+        let streams_max = self.server.config.load().limits.streams_max;
+        database_id::add_stream_limit(addressee, streams_max, &mut response);
         response
     }
 
     /// Answers on this node, or lets another one answer.
-    async fn answer_as_node(
+    async fn dispatch_in_cluster(
         &self,
-        cluster: &Cluster,
-        groups: &Groups,
+        cluster: &ClusterNode,
+        groups: &GroupManager,
         request: Request<Body>,
         protocol: Protocol,
-        meant: Meant,
+        addressee: AddressedDatabase,
     ) -> Response<Body> {
-        let has_tokens = self.running.app.access.is_required();
-        let answer = |request: Request<Body>| self.answer_here(request, protocol, meant);
-        let served = cluster::serve(cluster, groups, protocol, has_tokens, request, answer);
+        let has_tokens = self.server.app.access.is_required();
+        let handle_locally =
+            |request: Request<Body>| self.dispatch_locally(request, protocol, addressee);
+        let served = cluster::serve(cluster, groups, protocol, has_tokens, request, handle_locally);
         tokio::select! {
             // A request that is answered at once does not register for the end of the server.
             biased;
             response = served => response,
-            error = stopping(&self.running, groups) => refuse(protocol, &error),
+            error = wait_for_shutdown(&self.server, groups) => error_response(protocol, &error),
         }
     }
 
-    async fn answer_here(
+    async fn dispatch_locally(
         &self,
         mut request: Request<Body>,
         protocol: Protocol,
-        meant: Meant,
+        addressee: AddressedDatabase,
     ) -> Response<Body> {
-        let app = &self.running.app;
+        let app = &self.server.app;
         if let Err(error) = app.access.admit(&mut request).await {
-            return refuse(protocol, &error);
+            return error_response(protocol, &error);
         }
-        front::admit(app, request.extensions());
+        middleware::bind_caller(app, request.extensions());
         // Some paths need no token, but the id of the database does.
-        let gets_id = meant == Meant::Any && app.access.has_admitted(&request);
+        let reveals_id =
+            addressee == AddressedDatabase::Any && app.access.is_authenticated(&request);
         let service = self.service_of(&request, protocol);
         let mut response = service.route(request, protocol).await;
-        if gets_id {
-            self.identity.tell(&mut response);
+        if reveals_id {
+            self.identity.add_header(&mut response);
         }
         response
     }
 
     #[cfg_attr(not(feature = "otlp"), expect(unused_variables))]
-    fn service_of(&self, request: &Request<Body>, protocol: Protocol) -> &dyn Routes {
+    fn service_of(&self, request: &Request<Body>, protocol: Protocol) -> &dyn RequestRouter {
         #[cfg(feature = "otlp")]
         if crate::requests::otlp::signal_at(request.uri().path()).is_some() {
             return &self.http;
@@ -171,10 +174,10 @@ impl Dispatcher {
 
 /// Waits until the server is shutting down, and the grace period for a forwarded request has passed. The leader may
 /// take much longer, because the request may wait for a lock.
-async fn stopping(running: &Running, groups: &Groups) -> Error {
-    running.reached(Phase::Ending).await;
-    sleep(LEADER_WITHIN).await;
-    if running.database().leads() || groups.exist() {
+async fn wait_for_shutdown(server: &ServerContext, groups: &GroupManager) -> Error {
+    server.wait_for_phase(ServerPhase::Draining).await;
+    sleep(FORWARD_GRACE_PERIOD).await;
+    if server.database().is_leader() || groups.has_groups() {
         // The request may run here, and ends with the others.
         std::future::pending::<()>().await;
     }
@@ -189,10 +192,10 @@ fn with_unknown_length(response: Response<Body>) -> Response<Body> {
 }
 
 /// Lets web pages of `origins` read responses (CORS).
-fn pages(origins: &[String]) -> CorsLayer {
+fn cors_layer(origins: &[String]) -> CorsLayer {
     CorsLayer::new()
         .allow_origin(AllowOrigin::list(origins.iter().filter_map(|origin| origin.parse().ok())))
         .allow_headers(AllowHeaders::mirror_request())
         .allow_methods(AllowMethods::mirror_request())
-        .expose_headers([ETAG, LOCATION, crate::http::WARNINGS])
+        .expose_headers([ETAG, LOCATION, crate::http::WARNINGS_HEADER])
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use blockdb::hosting::Database;
 use blockdb::hosting::backups::BackupSchedule;
-use blockdb::hosting::node::peers::Wanted;
+use blockdb::hosting::node::peers::RestartRequest;
 use blockdb::hosting::node::recovering::MissingEntries;
 use blockdb::{Code, Db, Error, Result, Tuning};
 use tokio::net::TcpListener;
@@ -14,33 +14,33 @@ use tokio::time::timeout;
 
 use crate::app::App;
 use crate::config::{AuthSettings, Config};
-use crate::health::monitor::{self, Monitor};
-use crate::jobs::{backups, following, protections, unusual};
-use crate::node::cluster::Cluster;
-use crate::node::groups::Groups;
-use crate::process::routing::Routing;
-use crate::requests::access::Access;
+use crate::context::{ServerContext, ServerPhase, ms};
+use crate::health::monitor::{self, HealthMonitor};
+use crate::jobs::{anomalies, backups, cdc, protections};
+use crate::node::cluster::ClusterNode;
+use crate::node::groups::GroupManager;
+use crate::process::routing::ServerRouter;
+use crate::requests::access::Authenticator;
 use crate::requests::call_streams::CallStreams;
-use crate::requests::front::Front;
-use crate::running::{Phase, Running, ms};
+use crate::requests::middleware::Middleware;
 use crate::tasks::{Task, blocking, spawn};
 use crate::transport::connections;
-use crate::transport::socket::Listener;
-use crate::transport::tls::Tls;
+use crate::transport::socket::ServerListener;
+use crate::transport::tls::TlsConfigs;
 
 /// How long the start waits for the first check of the protections.
-const PROTECTIONS_WITHIN: Duration = Duration::from_secs(10);
+const PROTECTION_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A running server.
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
-    running: Arc<Running>,
+    context: Arc<ServerContext>,
     connections: Task<()>,
     /// Background tasks that run as long as the server.
-    watching: [Task<()>; 7],
+    background_tasks: [Task<()>; 7],
     /// The further groups of a node of a cluster.
-    groups: Option<Arc<Groups>>,
+    groups: Option<Arc<GroupManager>>,
 }
 
 impl Server {
@@ -61,14 +61,15 @@ impl Server {
         config: Config,
     ) -> Result<Result<Server, MissingEntries>> {
         // Set up TLS and authentication, which the port for nodes needs too.
-        let tls = Arc::new(Tls::new(&config.tls)?);
+        let tls = Arc::new(TlsConfigs::new(&config.tls)?);
         let required = protections::demands_tokens(db.database(), &config)?;
         if required && !config.auth.required {
             tracing::warn!(
                 "the database requires tokens, so clients need one although auth.required is not set"
             );
         }
-        let access = Arc::new(Access::new(&db, &AuthSettings { required, ..config.auth.clone() })?);
+        let access =
+            Arc::new(Authenticator::new(&db, &AuthSettings { required, ..config.auth.clone() })?);
         // A node rejoins its cluster before it opens the port for clients.
         let is_node = db.database().is_replica();
         let listen =
@@ -77,7 +78,7 @@ impl Server {
             true => {
                 let database = db.database().clone();
                 let access = access.clone();
-                let starting = Cluster::start(database, tls.clone(), access, &config);
+                let starting = ClusterNode::start(database, tls.clone(), access, &config);
                 match starting.await? {
                     Ok(cluster) => Some(Arc::new(cluster)),
                     Err(missing) => return close(db).await.map(|()| Err(missing)),
@@ -100,43 +101,44 @@ impl Server {
         // Create the shared state, and start the further groups.
         let contact = cluster.as_ref().map(|cluster| cluster.contact().clone());
         let app = App::with_access(db, access, contact, &config.limits);
-        let running = Arc::new(Running::new(app, config, tls, cluster));
-        let start_groups = |cluster| Groups::start(cluster, &running);
-        let groups = running.cluster.clone().map(start_groups).transpose()?;
-        let schedule: Arc<dyn BackupSchedule> = running.app.backups.clone();
-        running.database().backups().set_schedule(&schedule);
+        let context = Arc::new(ServerContext::new(app, config, tls, cluster));
+        let start_groups = |cluster| GroupManager::start(cluster, &context);
+        let groups = context.cluster.clone().map(start_groups).transpose()?;
+        let schedule: Arc<dyn BackupSchedule> = context.app.backups.clone();
+        context.database().backups().set_schedule(&schedule);
         // Bootstrap the first administrator. A node does this in the background, because it has to
         // lead first.
-        if running.app.access.is_required() {
-            warn_of_open_folder(running.database());
-            let creating = running.app.access.clone().ensure_administrator();
-            if running.cluster.is_some() { drop(spawn(creating)) } else { creating.await }
+        if context.app.access.is_required() {
+            warn_of_open_folder(context.database());
+            let creating = context.app.access.clone().ensure_administrator();
+            if context.cluster.is_some() { drop(spawn(creating)) } else { creating.await }
         }
         // A mounted folder can hang, and the next round completes this one.
-        if timeout(PROTECTIONS_WITHIN, protections::round(&running)).await.is_err() {
+        if timeout(PROTECTION_CHECK_TIMEOUT, protections::run_round(&context)).await.is_err() {
             tracing::warn!(
                 "the required protections are not checked yet; a disk or a mounted folder is slow"
             );
         }
         // Run the first health checks, and start the background jobs.
-        let mut monitor = Monitor::default();
-        monitor.round(&running).await;
-        let further = groups.clone();
-        let whole = move || further.as_ref().and_then(|groups| groups.whole_database());
-        let watching = [
-            spawn(monitor.run(running.clone())),
-            spawn(monitor::end_abandoned(running.clone())),
-            spawn(running.attesting.clone().run()),
-            spawn(backups::run(running.clone())),
-            spawn(following::run(running.clone(), whole)),
-            spawn(protections::run(running.clone())),
-            spawn(unusual::run(running.clone())),
+        let mut monitor = HealthMonitor::default();
+        monitor.run_round(&context).await;
+        let cdc_groups = groups.clone();
+        let all_groups_db = move || cdc_groups.as_ref().and_then(|groups| groups.cluster_db());
+        let background_tasks = [
+            spawn(monitor.run(context.clone())),
+            spawn(monitor::roll_back_abandoned(context.clone())),
+            spawn(context.attestation_jobs.clone().run()),
+            spawn(backups::run(context.clone())),
+            spawn(cdc::run(context.clone(), all_groups_db)),
+            spawn(protections::run(context.clone())),
+            spawn(anomalies::run(context.clone())),
         ];
         // Accept clients only now, when all parts are running.
-        let front = Front::new(Routing::new(&running, groups.clone()), running.clone());
-        let front = Arc::new(CallStreams::new(front));
-        let connections = spawn(connections::accept(Listener::Network(listener), front));
-        Ok(Ok(Server { address, running, connections, watching, groups }))
+        let middleware =
+            Middleware::new(ServerRouter::new(&context, groups.clone()), context.clone());
+        let middleware = Arc::new(CallStreams::new(middleware));
+        let connections = spawn(connections::accept(ServerListener::Network(listener), middleware));
+        Ok(Ok(Server { address, context, connections, background_tasks, groups }))
     }
 
     /// The address on which the server listens.
@@ -145,15 +147,15 @@ impl Server {
     }
 
     /// The state that all parts of the server share.
-    pub fn running(&self) -> &Arc<Running> {
-        &self.running
+    pub fn context(&self) -> &Arc<ServerContext> {
+        &self.context
     }
 
     /// Reads certificates and the keys of the identity provider again. After an error the earlier ones stay in use.
     pub fn renew_certificates(&self) {
-        let config = self.running.config.load_full();
-        let before = self.running.tls.failure();
-        match self.running.tls.renew(&config.tls) {
+        let config = self.context.config.load_full();
+        let before = self.context.tls.failure();
+        match self.context.tls.renew(&config.tls) {
             Ok(false) => {}
             Ok(true) => tracing::info!("new certificates are in use"),
             // The alert stays raised, so the log does not repeat it.
@@ -162,7 +164,7 @@ impl Server {
                 tracing::error!(%error, "invalid certificates; the earlier ones stay in use")
             }
         }
-        if let Err(error) = self.running.app.access.reconfigure(&config.auth) {
+        if let Err(error) = self.context.app.access.reconfigure(&config.auth) {
             tracing::error!(%error, "invalid keys; the earlier keys of the identity provider stay in use");
         }
     }
@@ -170,21 +172,22 @@ impl Server {
     /// Applies the settings that can change at run time. Returns those that need a restart. `invalid_argument` if
     /// `config` names files that cannot be used; then nothing changes.
     pub fn reconfigure(&self, config: Config) -> Result<Vec<String>> {
-        let before = self.running.protections.own_settings();
-        self.running.tls.renew(&config.tls)?;
-        self.running.app.access.reconfigure(&config.auth)?;
+        let before = self.context.protections.local_settings();
+        self.context.tls.renew(&config.tls)?;
+        self.context.app.access.reconfigure(&config.auth)?;
         let memory_mb = config.server.memory_mb;
-        self.running.app.set_limits(&config.limits);
+        self.context.app.set_limits(&config.limits);
         let cache_bytes = Tuning::for_memory(u64::from(memory_mb) << 20).cache_bytes();
         if memory_mb != before.server.memory_mb {
-            self.running.database().set_cache_bytes(cache_bytes);
+            self.context.database().set_cache_bytes(cache_bytes);
         }
-        let differing = before.differing(&config);
-        let waiting = differing.into_iter().filter(|setting| setting.changes != "live");
-        let waiting = waiting.map(|setting| format!("{}.{}", setting.section, setting.name));
-        let waiting = waiting.collect();
-        protections::set_own_settings(&self.running, config)?;
-        Ok(waiting)
+        let changed = before.changed_settings(&config);
+        let needs_restart = changed.into_iter().filter(|setting| setting.changes != "live");
+        let needs_restart =
+            needs_restart.map(|setting| format!("{}.{}", setting.section, setting.name));
+        let needs_restart = needs_restart.collect();
+        protections::set_local_settings(&self.context, config)?;
+        Ok(needs_restart)
     }
 
     /// Creates a further administrator in the background, if the server is a node of a cluster.
@@ -195,42 +198,42 @@ impl Server {
     }
 
     /// Waits for a request of another node that needs a restart.
-    pub async fn wanted(&self) -> Wanted {
-        match &self.running.cluster {
-            Some(cluster) => cluster.wanted().await,
+    pub async fn wait_for_restart_request(&self) -> RestartRequest {
+        match &self.context.cluster {
+            Some(cluster) => cluster.restart_request().await,
             None => std::future::pending().await,
         }
     }
 
     /// Waits for a failure after which the engine accepts no more writes. The process must exit then.
-    pub async fn broken(&self) -> Error {
-        monitor::broken(&self.running).await
+    pub async fn wait_for_failure(&self) -> Error {
+        monitor::wait_for_failure(&self.context).await
     }
 
     /// Stops the server: it closes the port and all feeds, waits up to `server.shutdown_ms` for running calls, and
     /// closes the database.
     pub async fn stop(mut self) -> Result<()> {
-        self.running.enter(Phase::Ending);
-        self.running.database().end_waits();
+        self.context.enter_phase(ServerPhase::Draining);
+        self.context.database().cancel_waits();
         self.groups.iter().for_each(|groups| groups.end_waits());
-        self.running.app.backups.stop();
-        let patience = ms(self.running.config.load().server.shutdown_ms);
-        if timeout(patience, &mut self.connections).await.is_err() {
+        self.context.app.backups.stop();
+        let grace_period = ms(self.context.config.load().server.shutdown_ms);
+        if timeout(grace_period, &mut self.connections).await.is_err() {
             tracing::warn!("calls did not end in time; closing their connections");
-            self.running.enter(Phase::Over);
+            self.context.enter_phase(ServerPhase::Closing);
             let _ = (&mut self.connections).await;
         }
-        self.watching.iter().for_each(Task::abort);
-        self.running.app.access.clone().note_repeated(true).await;
-        unusual::finish(self.running.clone()).await;
+        self.background_tasks.iter().for_each(Task::abort);
+        self.context.app.access.clone().audit_repeated_refusals(true).await;
+        anomalies::finish(self.context.clone()).await;
         if let Some(groups) = &self.groups {
             groups.stop().await;
         }
-        if let Some(cluster) = &self.running.cluster {
+        if let Some(cluster) = &self.context.cluster {
             cluster.sign_logs().await;
             cluster.stop().await;
         }
-        close(self.running.app.db.clone()).await
+        close(self.context.app.db.clone()).await
     }
 }
 

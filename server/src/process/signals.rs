@@ -11,9 +11,9 @@ use tokio::{sync::Notify, time::Instant};
 
 /// What a signal asks the process to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asked {
+pub enum SignalAction {
     /// Shut down.
-    End,
+    Shutdown,
     /// Read the configuration again.
     #[cfg_attr(not(unix), expect(dead_code, reason = "only Unix has a signal for this"))]
     Reload,
@@ -43,12 +43,12 @@ impl Signals {
     }
 
     /// Waits for the next signal.
-    pub async fn next(&mut self) -> Asked {
+    pub async fn next(&mut self) -> SignalAction {
         let [terminate, interrupt] = &mut self.end;
         tokio::select! {
-            _ = terminate.recv() => Asked::End,
-            _ = interrupt.recv() => Asked::End,
-            _ = self.reload.recv() => Asked::Reload,
+            _ = terminate.recv() => SignalAction::Shutdown,
+            _ = interrupt.recv() => SignalAction::Shutdown,
+            _ = self.reload.recv() => SignalAction::Reload,
         }
     }
 }
@@ -93,7 +93,7 @@ impl Signals {
     }
 
     /// Waits for the next signal.
-    pub async fn next(&mut self) -> Asked {
+    pub async fn next(&mut self) -> SignalAction {
         let ends_calls = self.ends_calls;
         let second = async {
             match ends_calls {
@@ -109,6 +109,6 @@ impl Signals {
             () = STOPPED.notified() => None,
             () = second => None,
         };
-        Asked::End
+        SignalAction::Shutdown
     }
 }

@@ -8,11 +8,11 @@ use blockdb_audit::witness::{Witness, WitnessOptions};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::on_runtime;
-use super::signals::{Asked, Signals};
+use super::signals::{SignalAction, Signals};
 use crate::config::LogSettings;
 
 /// How often the file with the logs is checked for changes.
-const LOOK_AT_FILE: Duration = Duration::from_secs(3);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Runs a witness until a signal ends the process.
 pub fn run(options: &WitnessOptions) -> Result<()> {
@@ -21,15 +21,15 @@ pub fn run(options: &WitnessOptions) -> Result<()> {
         let mut witness = Witness::start(options, &Host::real()).await?;
         let name = witness.verifiers()[0].name().to_owned();
         tracing::info!(name, address = %witness.address(), "the witness is ready");
-        let mut look = interval(LOOK_AT_FILE);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut reload_timer = interval(RELOAD_INTERVAL);
+        reload_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                asked = signals.next() => match asked {
-                    Asked::End => return Ok(()),
-                    Asked::Reload => witness.reload(),
+                signal = signals.next() => match signal {
+                    SignalAction::Shutdown => return Ok(()),
+                    SignalAction::Reload => witness.reload(),
                 },
-                _ = look.tick() => witness.reload(),
+                _ = reload_timer.tick() => witness.reload(),
             }
         }
     })

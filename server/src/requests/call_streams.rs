@@ -1,5 +1,5 @@
 //! The server's side of call streams, whose protocol is in `blockdb::api::remote::call_stream`. Each message of a
-//! stream passes [`Front`] as a request of its own. So opening a stream needs no checks, and gives no rights.
+//! stream passes [`Middleware`] as a request of its own. So opening a stream needs no checks, and gives no rights.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,37 +22,41 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::config::proxies::FORWARDED_FOR;
+use crate::context::{ServerContext, ServerPhase, ms};
 use crate::requests::forwarded::FORWARDED;
-use crate::requests::front::{Front, SERVICE};
-use crate::running::{Phase, Running, ms};
-use crate::transport::connections::{Activity, Busy, Handler};
+use crate::requests::middleware::{GRPC_SERVICE_PREFIX, Middleware};
+use crate::transport::connections::{ConnectionActivity, InFlightRequest, RequestHandler};
 
 /// The unary methods that programs call in quick succession.
-const METHODS: [&str; 6] = ["Get", "GetEach", "Insert", "InsertEach", "Put", "FindPage"];
+const STREAMABLE_METHODS: [&str; 6] = ["Get", "GetEach", "Insert", "InsertEach", "Put", "FindPage"];
 
 /// Serves call streams, and passes all other requests on.
 #[derive(Debug)]
 pub struct CallStreams {
-    front: Arc<Front>,
+    middleware: Arc<Middleware>,
 }
 
-impl Handler for CallStreams {
+impl RequestHandler for CallStreams {
     type Body = Body;
 
-    fn running(&self) -> &Arc<Running> {
-        self.front.running()
+    fn context(&self) -> &Arc<ServerContext> {
+        self.middleware.context()
     }
 
-    async fn answer(&self, mut request: Request<Body>, busy: Busy) -> Response<Body> {
-        let opens = request.headers_mut().remove(&HEADER).is_some_and(|value| value == OPEN);
+    async fn handle(
+        &self,
+        mut request: Request<Body>,
+        in_flight: InFlightRequest,
+    ) -> Response<Body> {
+        let wants_stream = request.headers_mut().remove(&HEADER).is_some_and(|value| value == OPEN);
         let is_offered = self.is_offered(&request);
-        if opens && is_offered {
-            return self.accept(request, &busy);
+        if wants_stream && is_offered {
+            return self.accept(request, &in_flight);
         }
-        if opens {
+        if wants_stream {
             return Status::unimplemented("this request cannot open a call stream").into_http();
         }
-        let mut response = self.front.answer(request, busy).await;
+        let mut response = self.middleware.handle(request, in_flight).await;
         if is_offered {
             response.headers_mut().insert(&HEADER, OFFER.clone());
         }
@@ -61,37 +65,41 @@ impl Handler for CallStreams {
 }
 
 impl CallStreams {
-    /// Lets `front` answer all calls.
-    pub fn new(front: Front) -> Self {
-        CallStreams { front: Arc::new(front) }
+    /// Lets `middleware` answer all calls.
+    pub fn new(middleware: Middleware) -> Self {
+        CallStreams { middleware: Arc::new(middleware) }
     }
 
     fn is_offered(&self, request: &Request<Body>) -> bool {
-        let method = request.uri().path().strip_prefix(SERVICE);
-        if request.version() != Version::HTTP_2 || !method.is_some_and(|it| METHODS.contains(&it)) {
+        let method = request.uri().path().strip_prefix(GRPC_SERVICE_PREFIX);
+        if request.version() != Version::HTTP_2
+            || !method.is_some_and(|it| STREAMABLE_METHODS.contains(&it))
+        {
             return false;
         }
         // A client does not count its idle streams among the requests of a connection.
-        let streams_needed = REQUESTS_MAX + METHODS.len() as u32;
-        let has_room = self.running().config.load().limits.streams_max >= streams_needed;
+        let streams_needed = REQUESTS_MAX + STREAMABLE_METHODS.len() as u32;
+        let has_capacity = self.context().config.load().limits.streams_max >= streams_needed;
         // A proxy has to see each call, and a node of an earlier version would pass the offer on as its own.
         let headers = request.headers();
-        has_room && !headers.contains_key(FORWARDED) && !headers.contains_key(FORWARDED_FOR)
+        has_capacity && !headers.contains_key(FORWARDED) && !headers.contains_key(FORWARDED_FOR)
     }
 
     /// Returns the response whose body executes the calls. If the client resets the stream, this body is dropped, and
     /// with it the call in progress.
-    fn accept(&self, request: Request<Body>, busy: &Busy) -> Response<Body> {
+    fn accept(&self, request: Request<Body>, in_flight: &InFlightRequest) -> Response<Body> {
         let (head, body) = request.into_parts();
         // Between two calls the connection is idle. The stream must end before the connection is closed for this
         // reason.
-        let lifetime = LIFETIME.min(ms(self.running().config.load().limits.idle_ms) / 2);
+        let lifetime = LIFETIME.min(ms(self.context().config.load().limits.idle_ms) / 2);
         let calls = Box::new(ServedStream {
-            front: self.front.clone(),
+            middleware: self.middleware.clone(),
             head,
             requests: MessageReader::new(body, REQUEST_BYTES_MAX),
-            connection: busy.activity().clone(),
-            end: timeout(lifetime, self.running().reached(Phase::Ending)).map(drop).boxed(),
+            connection: in_flight.activity().clone(),
+            closing: timeout(lifetime, self.context().wait_for_phase(ServerPhase::Draining))
+                .map(drop)
+                .boxed(),
         });
         let frames = stream::unfold(Some(calls), |calls| async move {
             let mut calls = calls?;
@@ -108,13 +116,13 @@ impl CallStreams {
 
 /// One open stream.
 struct ServedStream {
-    front: Arc<Front>,
+    middleware: Arc<Middleware>,
     /// The path, the headers and the client's address, which all calls have.
     head: Parts,
     requests: MessageReader<Body>,
-    connection: Arc<Activity>,
+    connection: Arc<ConnectionActivity>,
     /// Completes when no further call may begin.
-    end: BoxFuture<'static, ()>,
+    closing: BoxFuture<'static, ()>,
 }
 
 impl ServedStream {
@@ -122,7 +130,7 @@ impl ServedStream {
     async fn next_frame(&mut self) -> Result<Frame<Bytes>, axum::Error> {
         let received = tokio::select! {
             biased;
-            () = &mut self.end => return trailers(&Status::ok("")),
+            () = &mut self.closing => return trailers(&Status::ok("")),
             received = self.requests.receive() => received,
         };
         let message = match received {
@@ -131,7 +139,7 @@ impl ServedStream {
             Err(error) => return trailers(&Status::invalid_argument(error.to_string())),
         };
         let request = Request::from_parts(self.head.clone(), Body::from(message));
-        let response = self.front.answer(request, self.connection.begin()).await;
+        let response = self.middleware.handle(request, self.connection.begin_request()).await;
         encode_response(response).await.map(Frame::data)
     }
 }

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use blockdb::api::catalogue::{On, needs};
+use blockdb::api::catalogue::{OperationTarget, needs};
 use blockdb::hosting::access::Tenant;
 use blockdb::hosting::supervision;
 use blockdb::{BackupReport, Code, Error, Result};
@@ -11,16 +11,16 @@ use futures_util::future::Either;
 use tokio::runtime::Handle;
 
 use crate::app::App;
-use crate::requests::agreed::{Written, noted};
-use crate::requests::front::deadline;
-use crate::requests::sharing::{Permit, Running, Share, Use};
-use crate::tasks::{Erased, Task, erase, restore, spawn_blocking};
+use crate::requests::admission::{AdmissionPermit, CallSupervisor, CallerPermits, PermitKind};
+use crate::requests::last_write::{LastWrite, track_blocking_writes};
+use crate::requests::middleware::deadline;
+use crate::tasks::{AnyResult, Task, erase_type, restore, spawn_blocking};
 
 /// A call without its type, so that the code around it is compiled once and not for each operation.
-type Act = Box<dyn FnOnce(&App) -> Result<Erased> + Send>;
+type BoxedCall = Box<dyn FnOnce(&App) -> Result<AnyResult> + Send>;
 
-fn boxed<T: Send + 'static>(act: impl FnOnce(&App) -> Result<T> + Send + 'static) -> Act {
-    Box::new(|app| act(app).map(erase))
+fn boxed<T: Send + 'static>(work: impl FnOnce(&App) -> Result<T> + Send + 'static) -> BoxedCall {
+    Box::new(|app| work(app).map(erase_type))
 }
 
 impl App {
@@ -30,8 +30,8 @@ impl App {
     }
 
     /// The permits that the caller can get.
-    pub fn share(&self) -> Share {
-        self.shares.load().of(self.tenant())
+    pub fn caller_permits(&self) -> CallerPermits {
+        self.permit_pools.load().for_tenant(self.tenant())
     }
 
     /// Runs `work` on a blocking thread. Fails with `rate_limited` if too many calls are waiting. If the client
@@ -39,55 +39,61 @@ impl App {
     /// writes run to their end.
     pub async fn call<T: Send + 'static>(
         &self,
-        act: impl FnOnce(&App) -> Result<T> + Send + 'static,
+        work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.call_boxed(boxed(act)).await.map(restore)
+        self.call_boxed(boxed(work)).await.map(restore)
     }
 
-    async fn call_boxed(&self, act: Act) -> Result<Erased> {
-        let (share, place) = self.places_in_queue(1)?;
-        let permit = share.take(Use::Call).await?;
-        self.finish(self.begin(share, place, Some(permit), true, act)).await
+    async fn call_boxed(&self, work: BoxedCall) -> Result<AnyResult> {
+        let (permits, slot) = self.reserve_queue_slots(1)?;
+        let permit = permits.acquire(PermitKind::Call).await?;
+        self.join_call(self.spawn_call(permits, slot, Some(permit), true, work)).await
     }
 
     /// Runs the operation of an administrator. It does not wait for calls of other clients.
-    pub async fn administer<T: Send + 'static>(
+    pub async fn call_as_admin<T: Send + 'static>(
         &self,
-        act: impl FnOnce(&App) -> Result<T> + Send + 'static,
+        work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.administer_boxed(boxed(act)).await.map(restore)
+        self.call_as_admin_boxed(boxed(work)).await.map(restore)
     }
 
-    async fn administer_boxed(&self, act: Act) -> Result<Erased> {
+    async fn call_as_admin_boxed(&self, work: BoxedCall) -> Result<AnyResult> {
         if self.tenant().is_some() {
-            return self.call_boxed(act).await;
+            return self.call_boxed(work).await;
         }
-        let shares = self.shares.load_full();
-        let place = shares.administer().await?;
-        self.finish(self.begin(shares.of(None), place, None, true, act)).await
+        let pools = self.permit_pools.load_full();
+        let slot = pools.acquire_admin().await?;
+        self.join_call(self.spawn_call(pools.for_tenant(None), slot, None, true, work)).await
     }
 
     /// Starts `work` on a blocking thread. `slot` is held until its end. `permit` is returned earlier if the call
     /// waits or takes long.
-    pub fn begin<T: Send + 'static>(
+    pub fn spawn_call<T: Send + 'static>(
         &self,
-        share: Share,
-        place: Permit,
-        permit: Option<Permit>,
-        ends_with_client: bool,
-        act: impl FnOnce(&App) -> Result<T> + Send + 'static,
+        permits: CallerPermits,
+        slot: AdmissionPermit,
+        permit: Option<AdmissionPermit>,
+        cancel_on_disconnect: bool,
+        work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Task<Result<T>> {
         let app = self.clone();
-        let left_ms = deadline::left_ms();
-        let written = Written::of_task();
+        let remaining_ms = deadline::remaining_ms();
+        let last_write = LastWrite::current();
         spawn_blocking(move || {
-            let _held = place;
-            let act = || app.transactions.inside(app.inside.as_deref(), || act(&app));
-            let running = Running::new(share, app.presence.clone(), ends_with_client);
-            let act = || noted(written.as_ref(), || supervision::within(left_ms, act));
-            running.supervise(permit, act).map_err(|error| match error.code() {
+            let _permit = slot;
+            let work = || {
+                app.transactions.run_nested(app.enclosing_transactions.as_deref(), || work(&app))
+            };
+            let supervisor = CallSupervisor::new(permits, app.client.clone(), cancel_on_disconnect);
+            let work = || {
+                track_blocking_writes(last_write.as_ref(), || {
+                    supervision::with_limit(remaining_ms, work)
+                })
+            };
+            supervisor.supervise(permit, work).map_err(|error| match error.code() {
                 // The replica has moved to another node, where clients can continue.
-                Code::Closed if app.engine.status().is_part => {
+                Code::Closed if app.engine.status().is_secondary_group => {
                     Error::new(Code::Unavailable, error.detail())
                 }
                 _ => error,
@@ -95,95 +101,103 @@ impl App {
         })
     }
 
-    async fn finish<T: 'static>(&self, running: Task<Result<T>>) -> Result<T> {
-        running.await.map_err(|_| self.ended_early())?
+    async fn join_call<T: 'static>(&self, task: Task<Result<T>>) -> Result<T> {
+        task.await.map_err(|_| self.record_panic())?
     }
 
     /// Takes permits of the queue for the database, for `count` operations. Fails with `rate_limited` if the queue is
     /// full.
-    pub fn places_in_queue(&self, count: u32) -> Result<(Share, Permit)> {
-        let share = self.share();
-        let place = share.try_take(Use::Queue, count as usize).ok_or_else(|| {
+    pub fn reserve_queue_slots(&self, count: u32) -> Result<(CallerPermits, AdmissionPermit)> {
+        let permits = self.caller_permits();
+        let slot = permits.try_acquire(PermitKind::Queue, count as usize).ok_or_else(|| {
             let detail = "too many calls wait for the database; try again in a moment";
             Error::new(Code::RateLimited, detail)
         })?;
-        Ok((share, place))
+        Ok((permits, slot))
     }
 
     /// Reads a few records of `collection` with `work` on the current thread, because switching threads would cost
     /// more than the read. Uses [`App::call`] instead if too many calls are running, if the read needs the disk, or if
     /// it is recorded in the audit log.
-    pub async fn look<T: Send + 'static>(
+    pub async fn point_read<T: Send + 'static>(
         &self,
         collection: &str,
-        act: impl Fn(&App) -> Result<T> + Send + 'static,
+        work: impl Fn(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        if let Some(found) = self.try_look(collection, &act) { found } else { self.call(act).await }
+        if let Some(result) = self.try_read_inline(collection, &work) {
+            result
+        } else {
+            self.call(work).await
+        }
     }
 
-    /// Like [`App::look`], but returns `None` if `work` needs another thread.
-    pub fn try_look<T>(&self, name: &str, act: impl Fn(&App) -> Result<T>) -> Option<Result<T>> {
-        if !self.reads_quietly(name) {
+    /// Like [`App::point_read`], but returns `None` if `work` needs another thread.
+    pub fn try_read_inline<T>(
+        &self,
+        name: &str,
+        work: impl Fn(&App) -> Result<T>,
+    ) -> Option<Result<T>> {
+        if !self.is_read_unaudited(name) {
             return None;
         }
-        let shares = self.shares.load();
+        let pools = self.permit_pools.load();
         let _permit = match self.tenant() {
-            None => Either::Left(shares.try_run()?),
-            tenant => Either::Right(shares.of(tenant).try_take(Use::Call, 1)?),
+            None => Either::Left(pools.try_acquire_call()?),
+            tenant => Either::Right(pools.for_tenant(tenant).try_acquire(PermitKind::Call, 1)?),
         };
-        supervision::attempt(|| act(self))
+        supervision::attempt(|| work(self))
     }
 
     /// Runs `work`, which reads a feed. It waits for a permit however many calls are waiting, because the number of
     /// feeds is limited.
     pub async fn read_feed<T: Send + 'static>(
         &self,
-        act: impl FnOnce(&App) -> Result<T> + Send + 'static,
+        work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let share = self.share();
-        let permit = share.take(Use::Call).await?;
+        let permits = self.caller_permits();
+        let permit = permits.acquire(PermitKind::Call).await?;
         // With a slot in the queue, a long read returns its permit like other calls.
-        let (place, permit) = match share.try_take(Use::Queue, 1) {
-            Some(place) => (place, Some(permit)),
+        let (slot, permit) = match permits.try_acquire(PermitKind::Queue, 1) {
+            Some(slot) => (slot, Some(permit)),
             None => (permit, None),
         };
-        self.finish(self.begin(share, place, permit, true, act)).await
+        self.join_call(self.spawn_call(permits, slot, permit, true, work)).await
     }
 
     /// Ends a transaction. This takes no permit, because it must not queue behind calls that wait for the locks it
     /// releases.
-    pub async fn release<T: Send + 'static>(
+    pub async fn call_unqueued<T: Send + 'static>(
         &self,
-        act: impl FnOnce(&App) -> Result<T> + Send + 'static,
+        work: impl FnOnce(&App) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let app = self.clone();
-        let written = Written::of_task();
-        let act = move || noted(written.as_ref(), || act(&app));
-        let done = spawn_blocking(act).await;
-        done.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic()))
+        let last_write = LastWrite::current();
+        let work = move || track_blocking_writes(last_write.as_ref(), || work(&app));
+        let result = spawn_blocking(work).await;
+        result.unwrap_or_else(|join_error| std::panic::resume_unwind(join_error.into_panic()))
     }
 
     /// Runs `work`, which takes long without reading or writing records, such as parsing a large body.
-    pub async fn compute<T: Send + 'static>(&self, act: impl FnOnce() -> T + Send + 'static) -> T {
-        let turn = self.share().take_turn(true).await;
+    pub async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let cpu_permit = self.caller_permits().acquire_cpu(true).await;
         let compute = move || {
-            let _held = turn;
-            act()
+            let _permit = cpu_permit;
+            work()
         };
         match spawn_blocking(compute).await {
-            Ok(done) => done,
-            Err(ended) => std::panic::resume_unwind(ended.into_panic()),
+            Ok(result) => result,
+            Err(join_error) => std::panic::resume_unwind(join_error.into_panic()),
         }
     }
 
     /// Waits for `message` of the client on a blocking thread. Fails if the caller loses its rights meanwhile.
-    pub fn hear<T>(&self, message: impl Future<Output = T>) -> Result<T> {
-        supervision::rest();
+    pub fn wait_for_client<T>(&self, message: impl Future<Output = T>) -> Result<T> {
+        supervision::release_cpu();
         Handle::current().block_on(async {
-            let Some(presence) = &self.presence else { return Ok(message.await) };
+            let Some(client) = &self.client else { return Ok(message.await) };
             tokio::select! {
                 biased;
-                error = presence.ended(false) => Err(error),
+                error = client.wait_for_cancellation(false) => Err(error),
                 message = message => Ok(message),
             }
         })
@@ -195,50 +209,50 @@ impl App {
     pub async fn backup(&self, folder: String) -> Result<BackupReport> {
         self.backups.await_settings().await;
         // A backup with the usual rule would delete states that `backup.keep_daily` and the others include.
-        if folder.is_empty() || self.backups.uses(Path::new(&folder)) {
-            return self.backup_to_place().await;
+        if folder.is_empty() || self.backups.writes_to(Path::new(&folder)) {
+            return self.backup_to_destination().await;
         }
         if !Path::new(&folder).is_absolute() {
             return Err(Error::invalid(format!(
                 "the folder of a backup must be an absolute path on the server, found {folder:?}"
             )));
         }
-        let (share, place) = self.places_in_queue(1)?;
+        let (permits, slot) = self.reserve_queue_slots(1)?;
         let back_up = move |app: &App| app.db.backup(&folder);
-        self.finish(self.begin(share, place, None, false, back_up)).await
+        self.join_call(self.spawn_call(permits, slot, None, false, back_up)).await
     }
 
-    async fn backup_to_place(&self) -> Result<BackupReport> {
+    async fn backup_to_destination(&self) -> Result<BackupReport> {
         let back_up = |app: &App| {
             // A refusal is written to the audit log, so it needs a thread that may wait.
             if let Some(caller) = &app.caller {
-                caller.guard.check("backup", needs(On::Database, "backup"), None)?;
+                caller.guard.check("backup", needs(OperationTarget::Database, "backup"), None)?;
             }
-            let place = app.backups.place()?;
+            let destination = app.backups.destination()?;
             let run = || Handle::current().block_on(app.backups.run(&app.engine));
             match &app.caller {
-                Some(caller) => caller.guard.recorded("backup", Some(&place), run),
+                Some(caller) => caller.guard.run_audited("backup", Some(&destination), run),
                 None => run(),
             }
         };
-        let (share, queued) = self.places_in_queue(1)?;
-        self.finish(self.begin(share, queued, None, false, back_up)).await
+        let (permits, slot) = self.reserve_queue_slots(1)?;
+        self.join_call(self.spawn_call(permits, slot, None, false, back_up)).await
     }
 
     /// Takes a permit for a stream that occupies a thread. Fails with `rate_limited` if all are taken.
-    pub fn place_for_stream(&self) -> Result<Permit> {
-        let share = self.share();
-        share.try_take(Use::Stream, 1).ok_or_else(|| {
-            let streams = share.count(Use::Stream);
+    pub fn try_stream_permit(&self) -> Result<AdmissionPermit> {
+        let permits = self.caller_permits();
+        permits.try_acquire(PermitKind::Stream, 1).ok_or_else(|| {
+            let streams = permits.capacity(PermitKind::Stream);
             let detail = format!("{streams} streams are open; try again later, or request pages");
             Error::new(Code::RateLimited, detail)
         })
     }
 
-    /// Like [`App::place_for_stream`], but waits if all permits are taken. For results of operations that were carried
+    /// Like [`App::try_stream_permit`], but waits if all permits are taken. For results of operations that were carried
     /// out: after an error, the client could send the operations again.
-    pub async fn next_place_for_stream(&self) -> Result<Permit> {
-        self.share().take(Use::Stream).await
+    pub async fn acquire_stream_permit(&self) -> Result<AdmissionPermit> {
+        self.caller_permits().acquire(PermitKind::Stream).await
     }
 }
 
@@ -254,16 +268,16 @@ mod tests {
 
     use super::*;
     use crate::config::BackupSettings;
-    use crate::requests::front::Presence;
+    use crate::requests::middleware::RequestClient;
 
     /// An app that runs one call at a time, its folder, and the same app for a request of this client.
-    fn app(client: &Arc<Presence>) -> (App, tempfile::TempDir, App) {
+    fn app(client: &Arc<RequestClient>) -> (App, tempfile::TempDir, App) {
         let dir = tempfile::tempdir().unwrap();
         let app = App::new(Db::open(dir.path().join("data")).unwrap(), 1, 4);
         let mut extensions = Extensions::new();
         extensions.insert(client.clone());
-        let of_client = app.of(&extensions).unwrap();
-        (app, dir, of_client)
+        let client_app = app.for_request(&extensions).unwrap();
+        (app, dir, client_app)
     }
 
     /// A read that never finds anything.
@@ -275,27 +289,27 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_long_read_leaves_its_permit_to_short_calls_and_ends_with_its_client() {
-        let client = Arc::new(Presence::default());
-        let (app, _dir, of_client) = app(&client);
-        let reading = tokio::spawn(async move { of_client.call(read_for_ever).await });
+        let client = Arc::new(RequestClient::default());
+        let (app, _dir, client_app) = app(&client);
+        let reading = tokio::spawn(async move { client_app.call(read_for_ever).await });
         for _ in 0..3 {
             assert_eq!(timeout(wait::TIMEOUT, app.call(|_| Ok(7))).await.unwrap().unwrap(), 7);
         }
         assert!(!reading.is_finished());
-        client.leave();
-        let ended = timeout(wait::TIMEOUT, reading).await.unwrap().unwrap();
-        assert_eq!(ended.unwrap_err().code(), Code::Unavailable);
+        client.mark_gone();
+        let result = timeout(wait::TIMEOUT, reading).await.unwrap().unwrap();
+        assert_eq!(result.unwrap_err().code(), Code::Unavailable);
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn administration_does_not_wait_for_calls_of_others() {
         let (app, _dir, other) = app(&Arc::default());
-        let (go_on, held) = channel::<()>();
+        let (resume, blocker) = channel::<()>();
         // The call waits for something without telling the engine.
-        let busy = tokio::spawn(async move { other.call(move |_| Ok(held.recv())).await });
-        wait::until("the other call runs", || app.shares.load().try_run().is_none());
-        assert_eq!(timeout(wait::TIMEOUT, app.administer(|_| Ok(7))).await.unwrap().unwrap(), 7);
-        drop(go_on);
+        let busy = tokio::spawn(async move { other.call(move |_| Ok(blocker.recv())).await });
+        wait::until("the other call runs", || app.permit_pools.load().try_acquire_call().is_none());
+        assert_eq!(timeout(wait::TIMEOUT, app.call_as_admin(|_| Ok(7))).await.unwrap().unwrap(), 7);
+        drop(resume);
         assert!(busy.await.unwrap().unwrap().is_err());
     }
 
@@ -303,9 +317,9 @@ mod tests {
     async fn a_backup_into_the_folder_of_scheduled_ones_keeps_states_by_their_rule() {
         let (app, dir, _) = app(&Arc::default());
         let folder = dir.path().join("backup");
-        let place = folder.to_str().unwrap().to_owned();
+        let destination = folder.to_str().unwrap().to_owned();
         let settings = BackupSettings {
-            place: place.clone(),
+            place: destination.clone(),
             schedule: "6h".to_owned(),
             keep_last: 1,
             keep_daily: 0,
@@ -315,9 +329,9 @@ mod tests {
         };
         app.backups.configure(&settings, 1);
         for _ in 0..2 {
-            app.backup(place.clone()).await.unwrap();
+            app.backup(destination.clone()).await.unwrap();
         }
-        assert_eq!(app.engine.backups().times(&folder).unwrap().len(), 1);
+        assert_eq!(app.engine.backups().state_times(&folder).unwrap().len(), 1);
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -328,9 +342,11 @@ mod tests {
             supervision::begin_conversion(1 << 20)?;
             Ok(std::thread::current().id() == here)
         };
-        assert!(!app.look("events", read).await.unwrap());
+        assert!(!app.point_read("events", read).await.unwrap());
         assert!(
-            app.look("events", move |_| Ok(std::thread::current().id() == here)).await.unwrap()
+            app.point_read("events", move |_| Ok(std::thread::current().id() == here))
+                .await
+                .unwrap()
         );
     }
 }

@@ -5,11 +5,11 @@ use axum::http::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, LOCATION};
 use axum::http::{Method, Request, Response, StatusCode};
 use axum::response::IntoResponse;
 
-const HOME: &str = "/console";
+const CONSOLE_PATH: &str = "/console";
 
 /// Whether `path` belongs to the files of the console.
 pub fn is_page(path: &str) -> bool {
-    let rest = path.strip_prefix(HOME).filter(|_| cfg!(feature = "console"));
+    let rest = path.strip_prefix(CONSOLE_PATH).filter(|_| cfg!(feature = "console"));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
@@ -21,6 +21,6 @@ pub fn redirection(request: &Request<Body>) -> Option<Response<Body>> {
         && (request.method(), request.uri().path()) == (&Method::GET, "/")
         && accepted.is_some_and(|media| media.contains("text/html"))
         && !headers.contains_key(AUTHORIZATION);
-    let headers = [(LOCATION, HOME), (CACHE_CONTROL, "no-store")];
+    let headers = [(LOCATION, CONSOLE_PATH), (CACHE_CONTROL, "no-store")];
     is_browser.then(|| (StatusCode::SEE_OTHER, headers).into_response())
 }

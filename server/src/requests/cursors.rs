@@ -6,12 +6,12 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use blockdb::{Error, Result};
 
 /// The cursor for the items after `name`.
-pub fn of(name: &str) -> String {
+pub fn encode(name: &str) -> String {
     URL_SAFE_NO_PAD.encode(name)
 }
 
 /// Reads the name of the last item from its cursor.
-pub fn read(cursor: &str) -> Result<String> {
+pub fn decode(cursor: &str) -> Result<String> {
     let name = URL_SAFE_NO_PAD.decode(cursor).ok().and_then(|name| String::from_utf8(name).ok());
     name.ok_or_else(|| Error::invalid("invalid cursor; repeat the request without one"))
 }

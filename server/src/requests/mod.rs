@@ -7,22 +7,22 @@
 //! items of a stream. `call_streams` unpacks the calls that share a stream.
 
 pub mod access;
-pub(crate) mod agreed;
+pub(crate) mod admission;
 pub(crate) mod call_streams;
 pub(crate) mod calls;
-pub mod commits;
+pub(crate) mod cancelled_writes;
+pub mod commit_notifier;
 pub(crate) mod console;
 pub(crate) mod cursors;
+pub(crate) mod database_id;
 pub(crate) mod forwarded;
-pub(crate) mod front;
-pub(crate) mod given_up;
-pub(crate) mod identity;
 pub(crate) mod import;
-pub(crate) mod inserts;
+pub(crate) mod insert_queue;
+pub(crate) mod last_write;
+pub(crate) mod middleware;
 #[cfg(feature = "otlp")]
 pub(crate) mod otlp;
 pub(crate) mod problem;
-pub(crate) mod sharing;
 pub mod stream;
 pub(crate) mod traffic;
 pub mod transactions;

@@ -2,7 +2,7 @@
 //! OTLP.
 //!
 //! An exporter drops its records after every status that OTLP does not list as retryable. Any part of the server can
-//! refuse a request, so [`Export::finish`] converts the final response (OTLP specification, "Failures" and
+//! refuse a request, so [`OtlpExport::convert_refusal`] converts the final response (OTLP specification, "Failures" and
 //! "Throttling").
 
 use std::time::Duration;
@@ -17,12 +17,12 @@ use blockdb_otlp::{Encoding, Signal};
 use tonic::Status;
 use tonic_types::StatusExt;
 
-use crate::requests::access::Access;
-use crate::requests::front::{Call, Protocol};
-use crate::requests::problem::PROBLEM;
+use crate::requests::access::Authenticator;
+use crate::requests::middleware::{Protocol, RequestClass};
+use crate::requests::problem::PROBLEM_JSON;
 
 /// The header that names the collection for the records.
-pub const COLLECTION: &str = "blockdb-collection";
+pub const COLLECTION_HEADER: &str = "blockdb-collection";
 /// The paths of HTTP and gRPC with their signals. Metrics have none, because they are refused.
 pub const PATHS: [(&str, Option<Signal>); 6] = [
     ("/v1/logs", Some(Signal::Logs)),
@@ -43,7 +43,7 @@ const PROBLEM_BYTES_MAX: usize = 1 << 20;
 
 /// A request of an exporter.
 #[derive(Clone, Copy, Debug)]
-pub struct Export {
+pub struct OtlpExport {
     /// The kind of its records. `None` for metrics.
     pub signal: Option<Signal>,
     /// Its protocol.
@@ -52,26 +52,28 @@ pub struct Export {
     pub encoding: Option<Encoding>,
 }
 
-impl Export {
+impl OtlpExport {
     /// Returns `None` if the path of `request` does not belong to OTLP.
-    pub fn of(request: &Request<Body>) -> Option<Export> {
+    pub fn from_request(request: &Request<Body>) -> Option<OtlpExport> {
         let path = request.uri().path();
         let signal = signal_at(path)?;
-        let protocol = Call::of(request.method(), path, request.headers()).protocol;
+        let protocol = RequestClass::classify(request.method(), path, request.headers()).protocol;
         let media = request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let encoding = match (protocol, media) {
             (Protocol::Grpc, Some("application/grpc" | "application/grpc+proto")) => {
                 Some(Encoding::Protobuf)
             }
-            (_, media) => media.and_then(Encoding::of),
+            (_, media) => media.and_then(Encoding::from_content_type),
         };
-        Some(Export { signal, protocol, encoding })
+        Some(OtlpExport { signal, protocol, encoding })
     }
 
     /// Converts `response` if it is a refusal. A response that the leader of a cluster has converted stays the same.
-    pub async fn finish(self, mut response: Response<Body>) -> Response<Body> {
+    pub async fn convert_refusal(self, mut response: Response<Body>) -> Response<Body> {
         match self.protocol {
-            Protocol::Http => finish_http(self.encoding.unwrap_or(Encoding::Json), response).await,
+            Protocol::Http => {
+                convert_http_refusal(self.encoding.unwrap_or(Encoding::Json), response).await
+            }
             Protocol::Grpc => {
                 if let Some(status) =
                     Status::from_header_map(response.headers()).filter(is_of_server)
@@ -93,18 +95,18 @@ pub fn signal_at(path: &str) -> Option<Option<Signal>> {
 }
 
 /// The collection for a request that is not admitted yet. `None` if it has no logs or spans.
-pub fn destination(access: &Access, request: &Request<Body>) -> Option<String> {
+pub fn destination(access: &Authenticator, request: &Request<Body>) -> Option<String> {
     let signal = signal_at(request.uri().path())??;
     Some(collection_of(signal, request.headers(), access.tenant_of(request.headers()).as_deref()))
 }
 
 /// The collection for a request: the one in its header, or the usual one for `signal` with the prefix of the tenant.
 pub fn collection_of(signal: Signal, headers: &HeaderMap, tenant: Option<&Tenant>) -> String {
-    match headers.get(COLLECTION) {
+    match headers.get(COLLECTION_HEADER) {
         Some(name) => String::from_utf8_lossy(name.as_bytes()).into_owned(),
         None => {
-            let prefix = tenant.and_then(|tenant| tenant.on.prefix()).unwrap_or_default();
-            format!("{prefix}{}", signal.collection())
+            let prefix = tenant.and_then(|tenant| tenant.pattern.prefix()).unwrap_or_default();
+            format!("{prefix}{}", signal.default_collection())
         }
     }
 }
@@ -127,24 +129,24 @@ fn for_exporter(error: Error) -> Error {
 }
 
 fn grpc_status(error: &Error) -> Status {
-    let usual = status_of(error);
-    let mut details = usual.get_error_details();
+    let plain_status = status_of(error);
+    let mut details = plain_status.get_error_details();
     if error.retryable() {
         details.set_retry_info(Some(RETRY_DELAY));
     }
     // Exporters would repeat a request after these two codes. Without `RetryInfo`, they do not after their
     // replacements.
-    let code = match usual.code() {
+    let code = match plain_status.code() {
         tonic::Code::OutOfRange => tonic::Code::ResourceExhausted,
         tonic::Code::DataLoss => tonic::Code::Internal,
         code => code,
     };
-    Status::with_error_details(code, usual.message(), details)
+    Status::with_error_details(code, plain_status.message(), details)
 }
 
 /// Replaces a problem document by a `google.rpc.Status`.
-async fn finish_http(encoding: Encoding, response: Response<Body>) -> Response<Body> {
-    if response.headers().get(CONTENT_TYPE).is_none_or(|media| media != PROBLEM) {
+async fn convert_http_refusal(encoding: Encoding, response: Response<Body>) -> Response<Body> {
+    if response.headers().get(CONTENT_TYPE).is_none_or(|media| media != PROBLEM_JSON) {
         return response;
     }
     let (mut parts, body) = response.into_parts();
@@ -164,16 +166,16 @@ async fn finish_http(encoding: Encoding, response: Response<Body>) -> Response<B
         };
         parts.headers.insert(RETRY_AFTER, RETRY_DELAY.as_secs().into());
     }
-    parts.headers.insert(CONTENT_TYPE, HeaderValue::from_static(encoding.media()));
+    parts.headers.insert(CONTENT_TYPE, HeaderValue::from_static(encoding.media_type()));
     parts.headers.remove(CONTENT_LENGTH);
-    let body = encoding.failure(grpc_status(&error).code().into(), error.detail());
+    let body = encoding.failure_body(grpc_status(&error).code().into(), error.detail());
     Response::from_parts(parts, body.into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::requests::front::refuse;
+    use crate::requests::middleware::error_response;
 
     /// Whether an exporter repeats a request after this response, by the tables of the specification.
     fn is_repeated(protocol: Protocol, response: &Response<Body>) -> bool {
@@ -192,20 +194,35 @@ mod tests {
     #[tokio::test]
     async fn exporters_repeat_a_request_exactly_after_passing_trouble() {
         for protocol in [Protocol::Http, Protocol::Grpc] {
-            let export =
-                Export { signal: Some(Signal::Logs), protocol, encoding: Some(Encoding::Protobuf) };
+            let export = OtlpExport {
+                signal: Some(Signal::Logs),
+                protocol,
+                encoding: Some(Encoding::Protobuf),
+            };
             for code in Code::ALL.iter().copied() {
-                let is_passing =
+                let is_transient =
                     code.retryable() || code.http_status() == 0 || code == Code::StorageFailed;
-                let of_leader = export.finish(refuse(protocol, &Error::new(code, "why"))).await;
-                assert_eq!(is_repeated(protocol, &of_leader), is_passing, "{protocol:?} {code}");
-                let forwarded = export.finish(of_leader).await;
-                assert_eq!(is_repeated(protocol, &forwarded), is_passing, "{protocol:?} {code}");
+                let leader_response = export
+                    .convert_refusal(error_response(protocol, &Error::new(code, "why")))
+                    .await;
+                assert_eq!(
+                    is_repeated(protocol, &leader_response),
+                    is_transient,
+                    "{protocol:?} {code}"
+                );
+                let forwarded = export.convert_refusal(leader_response).await;
+                assert_eq!(is_repeated(protocol, &forwarded), is_transient, "{protocol:?} {code}");
             }
-            let cut = crate::requests::problem::body_incomplete("reset");
-            let imitation = Error::invalid(cut.detail());
-            assert!(is_repeated(protocol, &export.finish(refuse(protocol, &cut)).await));
-            assert!(!is_repeated(protocol, &export.finish(refuse(protocol, &imitation)).await));
+            let truncated = crate::requests::problem::body_incomplete("reset");
+            let imitation = Error::invalid(truncated.detail());
+            assert!(is_repeated(
+                protocol,
+                &export.convert_refusal(error_response(protocol, &truncated)).await
+            ));
+            assert!(!is_repeated(
+                protocol,
+                &export.convert_refusal(error_response(protocol, &imitation)).await
+            ));
         }
     }
 }

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 /// The media type of a problem document.
-pub const PROBLEM: &str = "application/problem+json";
+pub const PROBLEM_JSON: &str = "application/problem+json";
 /// The media type of server-sent events. Their last event can contain a problem document.
-pub const EVENTS: &str = "text/event-stream";
+pub const EVENT_STREAM: &str = "text/event-stream";
 
 /// An error and its status.
 #[derive(Debug)]
@@ -27,8 +27,8 @@ impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         // Codes without a status concern handles of a database, which clients do not have. For a client the database
         // is unavailable.
-        let known = StatusCode::from_u16(error.code().http_status());
-        match known {
+        let mapped_status = StatusCode::from_u16(error.code().http_status());
+        match mapped_status {
             // The draft about Idempotency-Key demands this status.
             Ok(_) if is_name_taken(&error) => {
                 Problem { status: StatusCode::UNPROCESSABLE_ENTITY, error }
@@ -47,7 +47,7 @@ impl Problem {
 
     /// The problem of a refused write. `unsupported` then means that the settings of a collection do not allow the
     /// write. So the status is 409, because 501 would blame the server.
-    pub fn of_write(self) -> Self {
+    pub fn for_write(self) -> Self {
         match self.error.code() {
             Code::Unsupported => Problem { status: StatusCode::CONFLICT, ..self },
             _ => self,
@@ -55,7 +55,7 @@ impl Problem {
     }
 
     /// Adds how many records an import had inserted when this problem ended it.
-    pub fn ending_bulk(self, stop: Option<BulkStop>) -> Self {
+    pub fn with_bulk_stop(self, stop: Option<BulkStop>) -> Self {
         let Some(stop) = stop else { return self };
         Problem { error: self.error.ending_bulk(BulkStop { item: None, ..stop }), ..self }
     }
@@ -107,15 +107,15 @@ pub fn title(code: Code) -> String {
 
 /// In the extensions of a response with the error `not_leader`, so that a node of a cluster can try another one.
 #[derive(Clone, Debug)]
-pub struct Refusal(pub Arc<Error>);
+pub struct NotLeaderError(pub Arc<Error>);
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let media = HeaderValue::from_static(PROBLEM);
+        let media = HeaderValue::from_static(PROBLEM_JSON);
         let body = self.to_json().to_string();
         let mut response = (self.status, [(CONTENT_TYPE, media)], body).into_response();
         if self.error.code() == Code::NotLeader {
-            response.extensions_mut().insert(Refusal(Arc::new(self.error.again())));
+            response.extensions_mut().insert(NotLeaderError(Arc::new(self.error.again())));
         }
         if self.error.retryable() {
             // After a conflict with another transaction, the client can try again at once.

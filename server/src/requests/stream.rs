@@ -20,44 +20,44 @@ use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::app::App;
-use crate::requests::front::limits;
-use crate::requests::sharing::Permit;
-use crate::running::ms;
+use crate::context::ms;
+use crate::requests::admission::AdmissionPermit;
+use crate::requests::middleware::limits;
 use crate::tasks::Task;
 
 /// Chunks that are buffered for the client.
-const PIECES_AHEAD: usize = 4;
+const BUFFERED_CHUNKS: usize = 4;
 
 /// The sending end of a stream.
 #[derive(Debug)]
-pub struct Pieces<T> {
+pub struct ChunkSender<T> {
     /// The bounded buffer for the client. It is closed when the client disconnects.
     sender: mpsc::Sender<T>,
     /// How long the client may read nothing.
-    idle_max: Duration,
+    idle_timeout: Duration,
     /// Set when a chunk was not sent. No later chunk is sent then, because the client would not notice the gap.
     has_gap: AtomicBool,
 }
 
-impl<T: Send + 'static> Pieces<T> {
-    /// Creates a stream for the current request, which buffers up to `ahead_max` chunks for the client.
-    pub fn channel(ahead_max: usize) -> (Pieces<T>, mpsc::Receiver<T>) {
-        let (sender, receiver) = mpsc::channel(ahead_max);
-        let idle_max = ms(limits::current().idle_ms);
-        (Pieces { sender, idle_max, has_gap: AtomicBool::new(false) }, receiver)
+impl<T: Send + 'static> ChunkSender<T> {
+    /// Creates a stream for the current request, which buffers up to `capacity` chunks for the client.
+    pub fn channel(capacity: usize) -> (ChunkSender<T>, mpsc::Receiver<T>) {
+        let (sender, receiver) = mpsc::channel(capacity);
+        let idle_timeout = ms(limits::current().idle_ms);
+        (ChunkSender { sender, idle_timeout, has_gap: AtomicBool::new(false) }, receiver)
     }
 
     /// Sends a chunk, and waits while the buffer is full. Fails if the client has disconnected, and with
     /// `rate_limited` if it reads nothing. The producer must return this error.
-    pub async fn send(&self, piece: T) -> Result<()> {
+    pub async fn send(&self, chunk: T) -> Result<()> {
         if self.has_gap.load(Ordering::Relaxed) {
-            return Err(self.unread());
+            return Err(self.slow_client_error());
         }
-        let sent = self.sender.send_timeout(piece, self.idle_max).await;
+        let sent = self.sender.send_timeout(chunk, self.idle_timeout).await;
         sent.map_err(|error| {
             self.has_gap.store(true, Ordering::Relaxed);
             match error {
-                SendTimeoutError::Timeout(_) => self.unread(),
+                SendTimeoutError::Timeout(_) => self.slow_client_error(),
                 // This ends the producer. No client is left to receive it.
                 SendTimeoutError::Closed(_) => {
                     Error::new(Code::Unavailable, "the client has disconnected")
@@ -66,21 +66,21 @@ impl<T: Send + 'static> Pieces<T> {
         })
     }
 
-    /// [`Pieces::send`] for threads for blocking work.
-    pub fn put(&self, piece: T) -> Result<()> {
+    /// [`ChunkSender::send`] for threads for blocking work.
+    pub fn blocking_send(&self, chunk: T) -> Result<()> {
         if self.sender.capacity() == 0 {
-            supervision::rest();
+            supervision::release_cpu();
         }
-        Handle::current().block_on(self.send(piece))
+        Handle::current().block_on(self.send(chunk))
     }
 
-    /// Waits until the buffer has room, however slowly the client reads, as long as `is_wanted` returns true.
-    pub fn wait_for_room(&self, is_wanted: impl Fn() -> bool) {
-        while self.sender.capacity() == 0 && !self.is_closed() && is_wanted() {
-            supervision::rest();
-            let room = tokio::time::timeout(self.idle_max, self.sender.reserve());
-            // After a timeout, the loop decides again. `put` reports a client that has disconnected.
-            drop(Handle::current().block_on(room));
+    /// Waits until the buffer has room, however slowly the client reads, as long as `should_wait` returns true.
+    pub fn wait_for_capacity(&self, should_wait: impl Fn() -> bool) {
+        while self.sender.capacity() == 0 && !self.is_closed() && should_wait() {
+            supervision::release_cpu();
+            let reservation = tokio::time::timeout(self.idle_timeout, self.sender.reserve());
+            // After a timeout, the loop decides again. `blocking_send` reports a client that has disconnected.
+            drop(Handle::current().block_on(reservation));
         }
     }
 
@@ -89,8 +89,8 @@ impl<T: Send + 'static> Pieces<T> {
         self.sender.is_closed()
     }
 
-    fn unread(&self) -> Error {
-        let idle_ms = self.idle_max.as_millis();
+    fn slow_client_error(&self) -> Error {
+        let idle_ms = self.idle_timeout.as_millis();
         let detail = format!(
             "the client read nothing for {idle_ms} ms; continue after the last record, or repeat the call"
         );
@@ -98,15 +98,15 @@ impl<T: Send + 'static> Pieces<T> {
     }
 }
 
-/// Returns the chunks that `producing` sends to `receiver`, and then its error, if it fails or panics.
-pub fn with_outcome<T: Send + 'static>(
+/// Returns the chunks that `producer` sends to `receiver`, and then its error, if it fails or panics.
+pub fn with_producer_error<T: Send + 'static>(
     app: &App,
     receiver: mpsc::Receiver<T>,
-    producing: Task<Result<()>>,
+    producer: Task<Result<()>>,
 ) -> BoxStream<'static, Result<T>> {
     let app = app.clone();
     let failure = async move {
-        let outcome = producing.await.unwrap_or_else(|_| Err(app.ended_early()));
+        let outcome = producer.await.unwrap_or_else(|_| Err(app.record_panic()));
         outcome.err().map(Err::<T, Error>)
     };
     let failure = stream::once(failure).filter_map(future::ready);
@@ -118,23 +118,24 @@ impl App {
     /// is the last item. `rate_limited` if too many streams are open.
     pub async fn stream<T: Send + 'static>(
         &self,
-        produce: impl FnOnce(&App, &Pieces<T>) -> Result<()> + Send + 'static,
+        produce: impl FnOnce(&App, &ChunkSender<T>) -> Result<()> + Send + 'static,
     ) -> Result<BoxStream<'static, Result<T>>> {
-        Ok(self.stream_at(self.place_for_stream()?, true, produce))
+        Ok(self.stream_with_permit(self.try_stream_permit()?, true, produce))
     }
 
-    /// [`App::stream`] with a permit that the caller has taken. Without `ends_with_client`, `produce` runs to its end
+    /// [`App::stream`] with a permit that the caller has taken. Without `cancel_on_disconnect`, `produce` runs to its end
     /// if the client disconnects.
-    pub fn stream_at<T: Send + 'static>(
+    pub fn stream_with_permit<T: Send + 'static>(
         &self,
-        place: Permit,
-        ends_with_client: bool,
-        produce: impl FnOnce(&App, &Pieces<T>) -> Result<()> + Send + 'static,
+        permit: AdmissionPermit,
+        cancel_on_disconnect: bool,
+        produce: impl FnOnce(&App, &ChunkSender<T>) -> Result<()> + Send + 'static,
     ) -> BoxStream<'static, Result<T>> {
-        let (pieces, receiver) = Pieces::channel(PIECES_AHEAD);
-        let produce = move |app: &App| produce(app, &pieces);
-        let producing = self.begin(self.share(), place, None, ends_with_client, produce);
-        with_outcome(self, receiver, producing)
+        let (sender, receiver) = ChunkSender::channel(BUFFERED_CHUNKS);
+        let produce = move |app: &App| produce(app, &sender);
+        let producer =
+            self.spawn_call(self.caller_permits(), permit, None, cancel_on_disconnect, produce);
+        with_producer_error(self, receiver, producer)
     }
 }
 
@@ -148,26 +149,26 @@ mod tests {
     async fn a_stream_whose_producer_panics_ends_with_an_error() {
         let folder = tempfile::tempdir().unwrap();
         let app = App::new(Db::open(folder.path()).unwrap(), 1, 1);
-        let produce = |_: &App, pieces: &Pieces<u8>| -> Result<()> {
-            pieces.put(7)?;
+        let produce = |_: &App, chunks: &ChunkSender<u8>| -> Result<()> {
+            chunks.blocking_send(7)?;
             panic!("on purpose")
         };
-        let mut pieces = app.stream(produce).await.unwrap();
-        assert_eq!(pieces.next().await.unwrap().unwrap(), 7);
-        assert_eq!(pieces.next().await.unwrap().unwrap_err().code(), Code::Internal);
-        assert!(pieces.next().await.is_none());
+        let mut chunks = app.stream(produce).await.unwrap();
+        assert_eq!(chunks.next().await.unwrap().unwrap(), 7);
+        assert_eq!(chunks.next().await.unwrap().unwrap_err().code(), Code::Internal);
+        assert!(chunks.next().await.is_none());
         assert_eq!(app.panics.load(Ordering::Relaxed), 1);
     }
 
     #[tokio::test]
     async fn no_piece_is_sent_after_a_gap() {
-        let (mut pieces, mut receiver) = Pieces::channel(1);
-        pieces.idle_max = Duration::from_millis(1);
-        pieces.send(1).await.unwrap();
-        assert_eq!(pieces.send(2).await.unwrap_err().code(), Code::RateLimited);
+        let (mut sender, mut receiver) = ChunkSender::channel(1);
+        sender.idle_timeout = Duration::from_millis(1);
+        sender.send(1).await.unwrap();
+        assert_eq!(sender.send(2).await.unwrap_err().code(), Code::RateLimited);
         assert_eq!(receiver.recv().await, Some(1));
-        assert_eq!(pieces.send(3).await.unwrap_err().code(), Code::RateLimited);
-        drop(pieces);
+        assert_eq!(sender.send(3).await.unwrap_err().code(), Code::RateLimited);
+        drop(sender);
         assert_eq!(receiver.recv().await, None);
     }
 }

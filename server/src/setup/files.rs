@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{Readers, RealVfs, Replacement, Vfs, list_found};
+use blockdb::hosting::system::{FileReaders, FileReplacement, RealVfs, Vfs, list_if_exists};
 use blockdb::{Error, Result};
 
 use crate::config::read_file;
@@ -15,16 +15,16 @@ pub fn read(purpose: &str, path: impl AsRef<Path>) -> Result<String> {
 }
 
 /// Who may read the file `path`. Only certificates and verifier keys are public.
-fn readers_of(path: &Path) -> Readers {
+fn readers_of(path: &Path) -> FileReaders {
     let is_certificate = path.extension().is_some_and(|extension| extension == "crt");
     let is_public = is_certificate || path.ends_with("logs.txt") || path.ends_with("auditor.key");
-    if is_public { Readers::All } else { Readers::Owner }
+    if is_public { FileReaders::All } else { FileReaders::Owner }
 }
 
 /// Replaces a file durably, and creates its folder.
 pub fn write(path: &Path, text: &str) -> Result<()> {
     path.parent().into_iter().try_for_each(create_folder)?;
-    Replacement::of(path).readers(readers_of(path)).write(&RealVfs, text.as_bytes())
+    FileReplacement::new(path).readers(readers_of(path)).write(&RealVfs, text.as_bytes())
 }
 
 /// Creates a folder for its owner only, unless it exists. Its path must be absolute.
@@ -38,7 +38,7 @@ pub fn create_folder(path: &Path) -> Result<()> {
 
 /// Copies those files of the folder `from` that `to` lacks.
 pub fn copy_missing(from: &Path, to: &Path) -> Result<()> {
-    for entry in list_found(&RealVfs, from)?.iter().filter(|entry| !entry.is_dir) {
+    for entry in list_if_exists(&RealVfs, from)?.iter().filter(|entry| !entry.is_dir) {
         let target = to.join(&entry.name);
         if !target.exists() {
             write(&target, &read("a copy", from.join(&entry.name))?)?;
@@ -49,10 +49,10 @@ pub fn copy_missing(from: &Path, to: &Path) -> Result<()> {
 
 /// The absolute form of `path`.
 pub fn absolute(path: &Path) -> Result<PathBuf> {
-    let found = std::path::absolute(path)
+    let absolute_path = std::path::absolute(path)
         .map_err(|error| Error::storage("find the absolute path of", path, error))?;
     // This drops a slash at the end.
-    Ok(found.components().collect())
+    Ok(absolute_path.components().collect())
 }
 
 /// `path` as the value of a setting.

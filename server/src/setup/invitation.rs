@@ -10,15 +10,15 @@ use blockdb::hosting::text::hex;
 use blockdb::{Code, Error, Options, Result};
 use serde::{Deserialize, Serialize};
 
-use super::folder::NewFolder;
+use super::new_folder::NewFolder;
 use super::{
     OPERATOR_TOKEN, RecoveryFolder, SETTINGS_FILE, ServerFolder, files, set_certificates,
-    settings_of,
+    settings_text,
 };
 use crate::config::Config;
 use crate::config::protection::Protection;
-use crate::process::first_node::NodeAddresses;
-use crate::transport::tls::authority::{Holder, with_local_names};
+use crate::process::bootstrap::NodeAddresses;
+use crate::transport::tls::authority::{CertificateSubject, with_local_names};
 
 /// The end of the name of an invitation.
 pub const EXTENSION: &str = "invitation";
@@ -27,7 +27,7 @@ const AUTHORITY: &str = "certs/ca.crt";
 const MASTER_KEY: &str = "master.key";
 const JWT_KEY: &str = "certs/identity-provider.pem";
 /// The only files that an invitation can create.
-const FILES: [&str; 8] = [
+const ALLOWED_FILES: [&str; 8] = [
     AUTHORITY,
     "certs/server.crt",
     "certs/server.key",
@@ -38,7 +38,7 @@ const FILES: [&str; 8] = [
     OPERATOR_TOKEN,
 ];
 
-const HEAD: &str = "# An invitation to a cluster of BlockDB, for `blockdb serve FOLDER --join FILE`. It has secret keys: delete it after use.\n";
+const FILE_HEADER: &str = "# An invitation to a cluster of BlockDB, for `blockdb serve FOLDER --join FILE`. It has secret keys: delete it after use.\n";
 
 /// All that a new node needs to join.
 #[derive(Serialize, Deserialize)]
@@ -51,7 +51,7 @@ pub struct Invitation {
     pub addresses: NodeAddresses,
     /// Its settings, without paths.
     settings: String,
-    /// The content of its [`FILES`].
+    /// The content of its [`ALLOWED_FILES`].
     files: BTreeMap<String, String>,
 }
 
@@ -67,8 +67,10 @@ impl Invitation {
     ) -> Result<Invitation> {
         let mut contents = BTreeMap::new();
         let hosts = with_local_names(&[host.to_owned()]);
-        for (name, holder) in [("server", Holder::Server(&hosts)), ("node", Holder::Node)] {
-            let identity = recovery.sign(holder)?;
+        for (name, subject) in
+            [("server", CertificateSubject::Server(&hosts)), ("node", CertificateSubject::Node)]
+        {
+            let identity = recovery.issue_certificate(subject)?;
             contents.insert(format!("certs/{name}.crt"), identity.certificate);
             contents.insert(format!("certs/{name}.key"), identity.key);
         }
@@ -78,39 +80,40 @@ impl Invitation {
 
         // The new node gets the settings of this one, except for those of the database and those of this machine.
         let sections = Protection::ALL.into_iter().filter_map(Protection::section);
-        let mut shared = sections.fold(config.clone(), |config, section| section.clear(&config));
-        shared.server.listen.clone_from(&addresses.client);
-        shared.server.give_up.clear();
-        shared.cluster.prefers_lead = false;
-        shared.cluster.region.clear();
+        let mut node_config =
+            sections.fold(config.clone(), |config, section| section.clear(&config));
+        node_config.server.listen.clone_from(&addresses.client);
+        node_config.server.give_up.clear();
+        node_config.cluster.prefers_lead = false;
+        node_config.cluster.region.clear();
         for (name, path) in [
-            (AUTHORITY, &mut shared.tls.authority),
-            (MASTER_KEY, &mut shared.encryption.master_key),
-            (JWT_KEY, &mut shared.auth.jwt_key),
+            (AUTHORITY, &mut node_config.tls.authority),
+            (MASTER_KEY, &mut node_config.encryption.master_key),
+            (JWT_KEY, &mut node_config.auth.jwt_key),
         ] {
             if !path.is_empty() {
                 contents.insert(name.to_owned(), files::read(name, std::mem::take(path))?);
             }
         }
-        set_certificates(&mut shared, Path::new(""))?;
+        set_certificates(&mut node_config, Path::new(""))?;
         Ok(Invitation {
             cluster: String::new(),
             seeds,
             addresses,
-            settings: settings_of(&shared),
+            settings: settings_text(&node_config),
             files: contents,
         })
     }
 
     /// Writes it to `path`, for the cluster of the node in `dir`.
     pub(super) fn write(mut self, path: &Path, options: &Options, dir: &Path) -> Result<()> {
-        self.cluster = cluster_of(options, dir)?;
+        self.cluster = cluster_id_of(options, dir)?;
         let text = toml::to_string(&self).expect("texts have a form in TOML");
-        files::write(path, &format!("{HEAD}{text}"))
+        files::write(path, &format!("{FILE_HEADER}{text}"))
     }
 
     /// Whether a value of `--join` names an invitation, and not the address of a node.
-    pub fn is_named_by(value: &str) -> bool {
+    pub fn is_invitation_path(value: &str) -> bool {
         let path = Path::new(value);
         path.extension().is_some_and(|extension| extension == EXTENSION) || path.is_file()
     }
@@ -120,10 +123,11 @@ impl Invitation {
         let text = files::read("--join", path)
             .map_err(|error| error.note("a node that has joined needs no --join"))?;
         // The error of the parser can quote a secret.
-        let read = toml::from_str::<Invitation>(&text).ok();
-        let is_complete =
-            |read: &Invitation| FILES[..5].iter().all(|name| read.files.contains_key(*name));
-        read.filter(is_complete).ok_or_else(|| {
+        let parsed = toml::from_str::<Invitation>(&text).ok();
+        let is_complete = |parsed: &Invitation| {
+            ALLOWED_FILES[..5].iter().all(|name| parsed.files.contains_key(*name))
+        };
+        parsed.filter(is_complete).ok_or_else(|| {
             Error::invalid(format!(
                 "{} is not a complete file from `blockdb cluster invite`; copy it again",
                 path.display()
@@ -134,7 +138,7 @@ impl Invitation {
     /// Refuses the node in `dir` if it belongs to another cluster. After a restore, such nodes would continue the
     /// abandoned history.
     pub fn check_node(&self, options: &Options, dir: &Path) -> Result<()> {
-        if cluster_of(options, dir)? == self.cluster {
+        if cluster_id_of(options, dir)? == self.cluster {
             return Ok(());
         }
         let detail = format!(
@@ -151,7 +155,7 @@ impl Invitation {
         let root = &files::absolute(root)?;
         if root.join(SETTINGS_FILE).exists() {
             let trusted =
-                files::read("tls.authority", ServerFolder::at(root)?.settings()?.tls.authority)?;
+                files::read("tls.authority", ServerFolder::open(root)?.settings()?.tls.authority)?;
             if trusted.contains(self.files[AUTHORITY].trim()) {
                 return Ok(());
             }
@@ -176,17 +180,18 @@ impl Invitation {
                 *path = files::setting_for(root.join(name))?;
             }
         }
-        NewFolder::claim(&RealVfs, root)?.finish(|folder| {
-            for (name, text) in self.files.iter().filter(|(name, _)| FILES.contains(&name.as_str()))
+        NewFolder::claim(&RealVfs, root)?.fill_or_roll_back(|folder| {
+            for (name, text) in
+                self.files.iter().filter(|(name, _)| ALLOWED_FILES.contains(&name.as_str()))
             {
                 folder.write(name, text)?;
             }
-            folder.write(SETTINGS_FILE, &settings_of(&config))
+            folder.write(SETTINGS_FILE, &settings_text(&config))
         })
     }
 }
 
-fn cluster_of(options: &Options, dir: &Path) -> Result<String> {
-    let (identity, _) = founding::others(options, dir)?;
-    Ok(hex(&identity.shown()))
+fn cluster_id_of(options: &Options, dir: &Path) -> Result<String> {
+    let (identity, _) = founding::peer_client_addresses(options, dir)?;
+    Ok(hex(&identity.display_id()))
 }

@@ -1,4 +1,4 @@
-//! Makes the folder of a guarded server: `blockdb init`. `inviting.rs` and `invitation.rs` make those of further
+//! Makes the folder of a guarded server: `blockdb init`. `invite.rs` and `invitation.rs` make those of further
 //! nodes, and `replacement.rs` rebuilds one around a restored database.
 //!
 //! | in the folder | content | for |
@@ -13,33 +13,33 @@
 //! The settings are written last, so a server never starts from the folder of an interrupted run.
 
 mod buckets;
-mod existing;
 mod files;
-mod folder;
 mod invitation;
-mod inviting;
+mod invite;
+mod new_folder;
 mod recovery;
 mod replacement;
+mod server_folder;
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::access::{AccessRequest, Answer, NewToken};
+use blockdb::hosting::access::{AccessRequest, AccessResponse, NewToken};
 use blockdb::hosting::system::Host;
 use blockdb::{Code, Db, Error, MasterKey, Options, Result, Timestamp};
 use serde::Serialize;
 
-pub use self::existing::ServerFolder;
-use self::folder::NewFolder;
 pub use self::invitation::Invitation;
-pub use self::inviting::{Invited, invite};
+pub use self::invite::{InviteReport, invite};
+use self::new_folder::NewFolder;
 pub use self::recovery::RecoveryFolder;
-pub use self::replacement::Replacement;
+pub use self::replacement::ServerReplacement;
+pub use self::server_folder::ServerFolder;
 use crate::config::Config;
-pub use crate::config::places::DATABASE;
-use crate::config::places::{LOCAL_BACKUPS, SETTINGS_FILE, is_next_to};
+pub use crate::config::paths::DATA_FOLDER;
+use crate::config::paths::{LOCAL_BACKUPS_WARNING, SETTINGS_FILE, is_on_same_device};
 use crate::jobs::protections::require_from_start;
 use crate::transport::tls::authority::{
-    Authority, CERTIFICATE_DAYS, Holder, check_hosts, with_local_names,
+    CERTIFICATE_DAYS, CertificateAuthority, CertificateSubject, check_hosts, with_local_names,
 };
 
 /// The name, the role and the file of each token.
@@ -50,10 +50,10 @@ const TOKENS: [(&str, &str, &str); 4] = [
     ("auditor", "auditor", "auditor/auditor.token"),
 ];
 /// Where a database stores its signing keys.
-const KEYS: &str = "data/global_metadata/keys";
+const KEYS_FOLDER: &str = "data/global_metadata/keys";
 const OPERATOR_TOKEN: &str = "tokens/operator.token";
 const WRITER_TOKEN: &str = "tokens/app.token";
-const PORT: u16 = 7420;
+const DEFAULT_PORT: u16 = 7420;
 
 const SETTINGS_HEAD: &str = "\
 # The settings that differ from the defaults. `blockdb serve FOLDER --print-config` describes all of them.
@@ -62,7 +62,7 @@ const SETTINGS_HEAD: &str = "\
 
 /// What the operator chooses for a new server.
 #[derive(Clone, Debug, Default)]
-pub struct Choices {
+pub struct InitOptions {
     /// The names and addresses under which other machines reach it. Without any, it serves only its own machine.
     pub hosts: Vec<String>,
     /// The folder or bucket for backups. By default a folder next to the database.
@@ -75,7 +75,7 @@ pub struct Choices {
 
 /// The new server.
 #[derive(Debug, Serialize)]
-pub struct Prepared {
+pub struct InitReport {
     /// Its address for clients.
     pub url: String,
     /// The folder of its database.
@@ -87,67 +87,71 @@ pub struct Prepared {
 }
 
 /// Fills `dir`, which must be empty or missing. After an error it is as before. `options` open the new database.
-pub fn prepare(dir: &Path, choices: &Choices, options: Options) -> Result<Prepared> {
+pub fn init(dir: &Path, init_options: &InitOptions, options: Options) -> Result<InitReport> {
     let root = files::absolute(dir)?;
-    let config = config_for(&root, choices)?;
+    let config = config_for(&root, init_options)?;
     let host = Host::real();
     let folder = NewFolder::claim(&*host.vfs, &root)?;
     let now = Timestamp::from_micros(host.clock.wall_us());
-    folder.finish(|folder| {
-        write_certificates(folder, choices, now)?;
-        write_database(folder, choices, &config, options)?;
-        for (name, chosen) in [("backup", &choices.backup), ("checkpoints", &choices.publish)] {
-            chosen.as_ref().map_or_else(|| folder.create_folder(name), |_| Ok(()))?;
+    folder.fill_or_roll_back(|folder| {
+        write_certificates(folder, init_options, now)?;
+        write_database(folder, init_options, &config, options)?;
+        for (name, choice) in
+            [("backup", &init_options.backup), ("checkpoints", &init_options.publish)]
+        {
+            choice.as_ref().map_or_else(|| folder.create_folder(name), |_| Ok(()))?;
         }
-        for (from, to) in [(KEYS, "keys"), ("tokens", "tokens"), ("auditor", "auditor")] {
+        for (from, to) in [(KEYS_FOLDER, "keys"), ("tokens", "tokens"), ("auditor", "auditor")] {
             files::copy_missing(&folder.path(from), &folder.path("recovery").join(to))?;
         }
-        folder.write(&format!("recovery/{SETTINGS_FILE}"), &settings_of(&config))?;
-        folder.write(SETTINGS_FILE, &settings_of(&config))
+        folder.write(&format!("recovery/{SETTINGS_FILE}"), &settings_text(&config))?;
+        folder.write(SETTINGS_FILE, &settings_text(&config))
     })?;
-    let name = choices.hosts.first().map_or("localhost", String::as_str);
+    let name = init_options.hosts.first().map_or("localhost", String::as_str);
     let name = if name.contains(':') { format!("[{name}]") } else { name.to_owned() };
-    Ok(Prepared {
-        url: format!("https://{name}:{PORT}"),
-        db: dir.join(DATABASE),
+    Ok(InitReport {
+        url: format!("https://{name}:{DEFAULT_PORT}"),
+        db: dir.join(DATA_FOLDER),
         config: dir.join(SETTINGS_FILE),
         local_risks: local_risks(dir, &config),
     })
 }
 
 /// The checked settings. Their paths are absolute, so that the server can start in any directory.
-fn config_for(root: &Path, choices: &Choices) -> Result<Config> {
-    let place = |chosen: &str| match std::path::absolute(chosen) {
-        _ if chosen.contains("://") => Ok(chosen.to_owned()),
-        Ok(path) if !path.starts_with(root.join(DATABASE)) => files::setting_for(path),
-        Ok(_) => Err(Error::invalid(format!("{chosen} is within the database; name another"))),
-        Err(error) => Err(Error::invalid(format!("invalid folder {chosen:?}: {error}"))),
+fn config_for(root: &Path, init_options: &InitOptions) -> Result<Config> {
+    let destination = |choice: &str| match std::path::absolute(choice) {
+        _ if choice.contains("://") => Ok(choice.to_owned()),
+        Ok(path) if !path.starts_with(root.join(DATA_FOLDER)) => files::setting_for(path),
+        Ok(_) => Err(Error::invalid(format!("{choice} is within the database; name another"))),
+        Err(error) => Err(Error::invalid(format!("invalid folder {choice:?}: {error}"))),
     };
-    check_hosts(&choices.hosts)?;
-    let mut config = guarded_config(root)?;
-    if choices.hosts.iter().any(|host| !with_local_names(&[]).contains(host)) {
-        let has_ipv6 = choices.hosts.iter().any(|host| host.contains(':'));
-        config.server.listen = format!("{}:{PORT}", if has_ipv6 { "[::]" } else { "0.0.0.0" });
+    check_hosts(&init_options.hosts)?;
+    let mut config = secure_config(root)?;
+    if init_options.hosts.iter().any(|host| !with_local_names(&[]).contains(host)) {
+        let has_ipv6 = init_options.hosts.iter().any(|host| host.contains(':'));
+        config.server.listen =
+            format!("{}:{DEFAULT_PORT}", if has_ipv6 { "[::]" } else { "0.0.0.0" });
     }
-    config.witness.witnesses.clone_from(&choices.witnesses);
-    if let Some(chosen) = &choices.publish {
-        config.publish.place = place(chosen)?;
+    config.witness.witnesses.clone_from(&init_options.witnesses);
+    if let Some(choice) = &init_options.publish {
+        config.publish.place = destination(choice)?;
     }
-    if let Some(chosen) = &choices.backup {
-        config.backup.place = place(chosen)?;
+    if let Some(choice) = &init_options.backup {
+        config.backup.place = destination(choice)?;
     }
     if config.backup.place == config.publish.place {
-        let place = &config.backup.place;
-        let detail = format!("backups and checkpoints would share {place}; name two destinations");
+        let destination = &config.backup.place;
+        let detail =
+            format!("backups and checkpoints would share {destination}; name two destinations");
         return Err(Error::invalid(detail));
     }
     config.check()?;
-    buckets::describe_and_test(&mut config)?;
+    buckets::configure_and_probe(&mut config)?;
     Ok(config)
 }
 
 /// The settings of a server that has all its parts in `root`.
-fn guarded_config(root: &Path) -> Result<Config> {
+fn secure_config(root: &Path) -> Result<Config> {
     let mut config = Config::default();
     set_certificates(&mut config, root)?;
     config.encryption.master_key = files::setting_for(root.join("master.key"))?;
@@ -168,31 +172,37 @@ fn set_certificates(config: &mut Config, root: &Path) -> Result<()> {
 }
 
 /// The configuration file. It has no defaults, so that those of later versions apply.
-fn settings_of(config: &Config) -> String {
-    format!("{SETTINGS_HEAD}\n{}", config.to_toml(Config::default().differing(config)))
+fn settings_text(config: &Config) -> String {
+    format!("{SETTINGS_HEAD}\n{}", config.to_toml(Config::default().changed_settings(config)))
 }
 
-fn write_certificates(folder: &NewFolder<'_>, choices: &Choices, now: Timestamp) -> Result<()> {
-    let (authority, own) = Authority::generate(now)?;
-    let hosts = with_local_names(&choices.hosts);
+fn write_certificates(
+    folder: &NewFolder<'_>,
+    init_options: &InitOptions,
+    now: Timestamp,
+) -> Result<()> {
+    let (authority, ca_identity) = CertificateAuthority::generate(now)?;
+    let hosts = with_local_names(&init_options.hosts);
     // With the second certificate, the server can become the first node of a cluster.
-    for (name, holder) in [("server", Holder::Server(&hosts)), ("node", Holder::Node)] {
-        let identity = authority.sign(holder, now, CERTIFICATE_DAYS)?;
+    for (name, subject) in
+        [("server", CertificateSubject::Server(&hosts)), ("node", CertificateSubject::Node)]
+    {
+        let identity = authority.sign(subject, now, CERTIFICATE_DAYS)?;
         folder.write(&format!("certs/{name}.key"), &identity.key)?;
         folder.write(&format!("certs/{name}.crt"), &identity.certificate)?;
     }
     // A restore on a new machine takes the names of the server from this copy.
     folder
         .write("recovery/server.crt", &files::read("a copy", folder.path("certs/server.crt"))?)?;
-    folder.write("recovery/ca.key", &own.key)?;
+    folder.write("recovery/ca.key", &ca_identity.key)?;
     let copies = ["certs/ca.crt", "recovery/ca.crt", "auditor/ca.crt"];
-    copies.iter().try_for_each(|name| folder.write(name, &own.certificate))
+    copies.iter().try_for_each(|name| folder.write(name, &ca_identity.certificate))
 }
 
 /// Creates the encrypted database, and writes its keys and tokens.
 fn write_database(
     folder: &NewFolder<'_>,
-    choices: &Choices,
+    init_options: &InitOptions,
     config: &Config,
     options: Options,
 ) -> Result<()> {
@@ -200,21 +210,25 @@ fn write_database(
     for name in ["master.key", "recovery/master.key"] {
         folder.write(name, &format!("{}\n", *master_key))?;
     }
-    folder.create_folder(DATABASE)?;
+    folder.create_folder(DATA_FOLDER)?;
     let options = options.master_key(MasterKey::file(folder.path("master.key")));
-    let db = options.create(true).open(folder.path(DATABASE))?;
-    let written = write_access(folder, choices, &db)
+    let db = options.create(true).open(folder.path(DATA_FOLDER))?;
+    let written = write_tokens_and_keys(folder, init_options, &db)
         .and_then(|()| require_from_start(db.database(), folder.root(), config));
     // The database must be closed before a failure removes its files.
     written.and(db.close())
 }
 
-fn write_access(folder: &NewFolder<'_>, choices: &Choices, db: &Db) -> Result<()> {
+fn write_tokens_and_keys(
+    folder: &NewFolder<'_>,
+    init_options: &InitOptions,
+    db: &Db,
+) -> Result<()> {
     for (name, role, file) in TOKENS {
         let name = name.to_owned();
         let roles = vec![role.to_owned()];
         let request = AccessRequest::CreateToken(NewToken { name, roles, ..NewToken::default() });
-        let Answer::Issued(issued) = db.manage_access(&request)? else {
+        let AccessResponse::Issued(issued) = db.manage_access(&request)? else {
             return Err(Error::new(Code::Internal, "the database has issued no token"));
         };
         folder.write(file, &format!("{}\n", issued.token))?;
@@ -222,13 +236,13 @@ fn write_access(folder: &NewFolder<'_>, choices: &Choices, db: &Db) -> Result<()
     // Checkpoints of the reserved collections would lock out earlier checkers, and auditors of a part of the database.
     let keys = format!("{}\n", db.verifier_key()?.trim_end());
     folder.write("logs.txt", &keys)?;
-    folder.write("auditor/auditor.key", &auditors_file(&keys, choices))
+    folder.write("auditor/auditor.key", &auditors_file(&keys, init_options))
 }
 
 /// The file requires the witnesses, but lacks their keys: an operator could hand out the key of a witness of their
 /// own. So every check refuses it until the auditor has appended the keys from their owners.
-fn auditors_file(keys: &str, choices: &Choices) -> String {
-    match choices.witnesses.len() {
+fn auditors_file(keys: &str, init_options: &InitOptions) -> String {
+    match init_options.witnesses.len() {
         0 => keys.to_owned(),
         count => format!(
             "{keys}witnesses {count}\n# Append the keys of the witnesses. Get them from their owners, and not from the operator.\n"
@@ -242,10 +256,10 @@ fn local_risks(dir: &Path, config: &Config) -> Vec<String> {
         "recovery: {} has the only spare copies of the keys. Move it to another machine, because no backup can be restored without it",
         recovery.display()
     )];
-    if is_next_to(&config.backup.place, dir) {
-        risks.push(LOCAL_BACKUPS.to_owned());
+    if is_on_same_device(&config.backup.place, dir) {
+        risks.push(LOCAL_BACKUPS_WARNING.to_owned());
     }
-    if is_next_to(&config.publish.place, dir) {
+    if is_on_same_device(&config.publish.place, dir) {
         let risk = "checkpoints: the administrator of this machine can replace their copies. Set publish.place to a bucket with object lock";
         risks.push(risk.to_owned());
     }

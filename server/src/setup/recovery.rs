@@ -8,7 +8,9 @@ use blockdb::{Code, Error, MasterKey, Result, Timestamp};
 
 use super::{SETTINGS_FILE, files};
 use crate::config::{Config, Sources};
-use crate::transport::tls::authority::{Authority, CERTIFICATE_DAYS, Holder, Identity};
+use crate::transport::tls::authority::{
+    CERTIFICATE_DAYS, CertificateAndKey, CertificateAuthority, CertificateSubject,
+};
 
 /// A recovery folder, wherever its operator has moved it.
 #[derive(Clone, Debug)]
@@ -18,7 +20,7 @@ pub struct RecoveryFolder {
 
 impl RecoveryFolder {
     /// The folder `root`. Returns `not_found` if it has no keys.
-    pub fn at(root: &Path) -> Result<RecoveryFolder> {
+    pub fn open(root: &Path) -> Result<RecoveryFolder> {
         if ["master.key", "ca.key"].iter().any(|name| root.join(name).is_file()) {
             return Ok(RecoveryFolder { root: root.to_owned() });
         }
@@ -37,7 +39,7 @@ impl RecoveryFolder {
     /// Its copy of the settings. An earlier `init` has put none there.
     pub fn settings(&self) -> Result<Option<Config>> {
         let file = Some(self.path(SETTINGS_FILE)).filter(|file| file.exists());
-        file.is_some().then(|| Sources { file, ..Sources::default() }.read()).transpose()
+        file.is_some().then(|| Sources { file, ..Sources::default() }.load_unchecked()).transpose()
     }
 
     /// The path of one of its files.
@@ -52,7 +54,7 @@ impl RecoveryFolder {
     /// Refuses this folder if the server with the settings `config` trusts another authority.
     pub(super) fn check_authority(&self, config: &Config) -> Result<()> {
         let trusted = &config.tls.authority;
-        if self.authority()?.is_in(trusted, &files::read("tls.authority", trusted)?)? {
+        if self.authority()?.is_trusted_by(trusted, &files::read("tls.authority", trusted)?)? {
             return Ok(());
         }
         Err(Error::invalid(format!(
@@ -62,25 +64,29 @@ impl RecoveryFolder {
     }
 
     /// Creates a key, and a certificate for it.
-    pub(super) fn sign(&self, holder: Holder<'_>) -> Result<Identity> {
-        self.authority()?.sign(holder, now(), CERTIFICATE_DAYS)
+    pub(super) fn issue_certificate(
+        &self,
+        subject: CertificateSubject<'_>,
+    ) -> Result<CertificateAndKey> {
+        self.authority()?.sign(subject, now(), CERTIFICATE_DAYS)
     }
 
     /// Writes a new certificate to `certificate`, and its key to `key`.
     pub(super) fn write_certificate(
         &self,
-        holder: Holder<'_>,
+        subject: CertificateSubject<'_>,
         certificate: &str,
         key: &str,
     ) -> Result<()> {
-        let identity = self.sign(holder)?;
+        let identity = self.issue_certificate(subject)?;
         files::write(Path::new(key), &identity.key)?;
         files::write(Path::new(certificate), &identity.certificate)
     }
 
-    fn authority(&self) -> Result<Authority> {
-        let identity = Identity { certificate: self.read("ca.crt")?, key: self.read("ca.key")? };
-        Authority::load(&self.path("ca.crt").to_string_lossy(), &identity, now())
+    fn authority(&self) -> Result<CertificateAuthority> {
+        let identity =
+            CertificateAndKey { certificate: self.read("ca.crt")?, key: self.read("ca.key")? };
+        CertificateAuthority::load(&self.path("ca.crt").to_string_lossy(), &identity, now())
     }
 }
 

@@ -7,20 +7,21 @@ use std::path::{Path, PathBuf};
 use blockdb::{Code, Db, Error, Options, Result, Timestamp};
 use blockdb_storage::successor;
 
-use super::existing::has_database;
+use super::server_folder::has_database;
 use super::{
-    DATABASE, KEYS, RecoveryFolder, SETTINGS_FILE, ServerFolder, files, guarded_config, settings_of,
+    DATA_FOLDER, KEYS_FOLDER, RecoveryFolder, SETTINGS_FILE, ServerFolder, files, secure_config,
+    settings_text,
 };
 use crate::config::Config;
-use crate::config::places::{folder_of_certificates, is_next_to};
+use crate::config::paths::{is_on_same_device, server_folder_from_config};
 use crate::config::protection::Protection;
 use crate::jobs::protections::{move_paths, required_by};
-use crate::transport::tls::authority::{Holder, with_local_names};
+use crate::transport::tls::authority::{CertificateSubject, with_local_names};
 use crate::transport::tls::names_of;
 
 /// The folder of a server whose database is being restored.
 #[derive(Debug)]
-pub struct Replacement {
+pub struct ServerReplacement {
     root: PathBuf,
     recovery: RecoveryFolder,
     config: Config,
@@ -28,30 +29,37 @@ pub struct Replacement {
     /// database.
     has_settings: bool,
     /// The time of the restored state, if `--at` with this time gives the same state.
-    restored: Option<String>,
+    restored_time: Option<String>,
     /// The instructions for the steps that the operator still has to take.
-    steps: Vec<String>,
+    manual_steps: Vec<String>,
 }
 
-impl Replacement {
+impl ServerReplacement {
     /// Prepares the restore into the server's folder `root`, which may be missing.
-    pub fn begin(root: &Path, recovery: RecoveryFolder) -> Result<Replacement> {
-        if let Some(found) =
-            [root.to_owned(), root.join(DATABASE)].iter().find(|dir| has_database(dir))
+    pub fn begin(root: &Path, recovery: RecoveryFolder) -> Result<ServerReplacement> {
+        if let Some(existing) =
+            [root.to_owned(), root.join(DATA_FOLDER)].iter().find(|dir| has_database(dir))
         {
             let detail = format!(
                 "{} still has a database; stop its server, and move this folder away",
-                found.display()
+                existing.display()
             );
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
         let root = files::absolute(root)?;
         let has_settings = root.join(SETTINGS_FILE).exists();
         let config = match has_settings {
-            true => ServerFolder::at(&root)?.settings()?,
+            true => ServerFolder::open(&root)?.settings()?,
             false => settings_in(&recovery, &root)?,
         };
-        Ok(Replacement { root, recovery, config, has_settings, restored: None, steps: Vec::new() })
+        Ok(ServerReplacement {
+            root,
+            recovery,
+            config,
+            has_settings,
+            restored_time: None,
+            manual_steps: Vec::new(),
+        })
     }
 
     /// The settings of the server.
@@ -60,46 +68,47 @@ impl Replacement {
     }
 
     /// Creates the folder for the new database, and returns it.
-    pub fn database(&self) -> Result<PathBuf> {
-        let dir = self.root.join(DATABASE);
+    pub fn create_database_folder(&self) -> Result<PathBuf> {
+        let dir = self.root.join(DATA_FOLDER);
         files::create_folder(&self.root).and_then(|()| files::create_folder(&dir))?;
         Ok(dir)
     }
 
     /// Records that the whole database was restored to `time`, so that a later restore can name this state.
-    pub fn note_restored(&mut self, time: &str) {
-        self.restored = Some(time.to_owned());
+    pub fn set_restored_time(&mut self, time: &str) {
+        self.restored_time = Some(time.to_owned());
     }
 
     /// Completes the folder around the restored database, which `options` open. `full_backup` is its backup, if all of
     /// that was restored. Returns the steps that the operator still has to take.
-    pub fn finish(mut self, options: &Options, whole: Option<&Path>) -> Result<Vec<String>> {
-        files::copy_missing(&self.recovery.path("keys"), &self.root.join(KEYS))?;
-        let db = options.clone().create(false).open(self.root.join(DATABASE));
+    pub fn finish(mut self, options: &Options, full_backup: Option<&Path>) -> Result<Vec<String>> {
+        files::copy_missing(&self.recovery.path("keys"), &self.root.join(KEYS_FOLDER))?;
+        let db = options.clone().create(false).open(self.root.join(DATA_FOLDER));
         let db = db
             .map_err(|error| error.note("check that the recovery folder belongs to this backup"))?;
-        let taken = self.take_over(&db, whole);
-        taken.and(db.close())?;
+        let adopted = self.adopt_protections(&db, full_backup);
+        adopted.and(db.close())?;
         self.add_missing_files()?;
 
         // The settings come last, so that no server starts from an incomplete folder.
         match self.has_settings {
-            true => ServerFolder::at(&self.root)?.append_settings(&self.config)?,
-            false => files::write(&self.root.join(SETTINGS_FILE), &settings_of(&self.config))?,
+            true => ServerFolder::open(&self.root)?.append_settings(&self.config)?,
+            false => files::write(&self.root.join(SETTINGS_FILE), &settings_text(&self.config))?,
         }
-        Ok(self.steps)
+        Ok(self.manual_steps)
     }
 
     /// Gives the settings all protections of the original.
-    fn take_over(&mut self, db: &Db, whole: Option<&Path>) -> Result<()> {
+    fn adopt_protections(&mut self, db: &Db, full_backup: Option<&Path>) -> Result<()> {
         let required = required_by(db.database())?;
         for protection in Protection::ALL {
             let Some((section, requirement)) = protection.section().zip(required.get(protection))
             else {
                 continue;
             };
-            let has_own = self.has_settings && section.values_in(&self.config).is_some();
-            if has_own
+            let is_configured =
+                self.has_settings && section.values_if_enabled(&self.config).is_some();
+            if is_configured
                 || requirement.settings.is_empty()
                 || self.config.server.give_up.contains(&protection)
             {
@@ -112,26 +121,26 @@ impl Replacement {
                 section.fill(&self.config, &requirement.settings_for(self.root.to_str()))?;
         }
 
-        let number = db.database().lineage();
+        let lineage = db.database().lineage();
         let now = Timestamp::from_micros(db.database().wall_us());
         // The destination may be lost too, and must not keep the server from starting.
-        if let Err(error) = self.continue_backups(&format!("restore-{number}"), whole, now) {
-            self.steps.push(format!(
+        if let Err(error) = self.continue_backups(&format!("restore-{lineage}"), full_backup, now) {
+            self.manual_steps.push(format!(
                 "The destination of the backups cannot be used, so set a new backup.place: {error}"
             ));
         }
         if let Some(id) = db.database().keys().load_missing()? {
-            self.steps.push(format!(
+            self.manual_steps.push(format!(
                 "Nothing is signed yet, because the recovery folder lacks the signing key {id:08x}. Put its files into {}. If it \
                  is lost, and an earlier key is not revoked, run `blockdb --db {} key rotate --lost` before the server starts.",
-                self.root.join(KEYS).display(),
+                self.root.join(KEYS_FOLDER).display(),
                 self.root.display()
             ));
         }
         if let Some(pair) = db.key_pairs()?.first() {
-            self.steps.push(format!(
+            self.manual_steps.push(format!(
                 "Witnesses, monitors and auditors who have seen later records refuse the restored logs. Tell their owners what was \
-                 lost. An owner who accepts the loss adds this line to the witness's logs.txt, or to the file of verifier keys:\n  accept {}/*~{number}",
+                 lost. An owner who accepts the loss adds this line to the witness's logs.txt, or to the file of verifier keys:\n  accept {}/*~{lineage}",
                 pair.log.name()
             ));
             let logs = self.root.join("logs.txt");
@@ -141,49 +150,54 @@ impl Replacement {
         }
         if required.protections.values().any(|requirement| requirement.site.is_cluster) {
             let step = "This is a single server. Stop the other nodes of the original, and move their folders away. Then add them again with `blockdb cluster invite`.";
-            self.steps.push(step.to_owned());
+            self.manual_steps.push(step.to_owned());
         }
         Ok(())
     }
 
     /// A backup has one history. Unless all of it was restored, it stays as it is, and gets a link to a new one.
-    fn continue_backups(&mut self, name: &str, whole: Option<&Path>, now: Timestamp) -> Result<()> {
+    fn continue_backups(
+        &mut self,
+        name: &str,
+        full_backup: Option<&Path>,
+        now: Timestamp,
+    ) -> Result<()> {
         let backup = &mut self.config.backup;
         if backup.place.is_empty() {
             return Ok(());
         }
-        let access = backup.place_options();
-        backup.place = successor::last(&backup.place, &access)?;
+        let store_options = backup.place_options();
+        backup.place = successor::last_destination(&backup.place, &store_options)?;
         let old = backup.place.trim_end_matches('/').to_owned();
-        let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
-        if whole.is_some_and(|restored| real(restored) == real(Path::new(&old))) {
+        let canonical = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        if full_backup.is_some_and(|restored| canonical(restored) == canonical(Path::new(&old))) {
             backup.take_over = name.to_owned();
             return Ok(());
         }
-        if !successor::has_backup(&old, &access)? {
-            self.steps.push(format!("New backups go to {old}."));
+        if !successor::has_backup(&old, &store_options)? {
+            self.manual_steps.push(format!("New backups go to {old}."));
             return Ok(());
         }
 
-        let new = place_after(&old, name);
+        let new = next_destination(&old, name);
         if Path::new(&new).is_absolute() {
             files::create_folder(Path::new(&new))?;
         }
-        successor::link(&old, &new, now, self.restored.clone(), &access)?;
-        self.steps.push(format!(
+        successor::link(&old, &new, now, self.restored_time.clone(), &store_options)?;
+        self.manual_steps.push(format!(
             "New backups go to {new}, because {old} may have records that were not restored. A later restore finds the new backup \
              from the old address. Erasures reach only the new one, so empty the earlier ones when you no longer need them, \
              except for their file `continued`."
         ));
         backup.place = new;
         if !backup.copy.is_empty() {
-            backup.copy = place_after(&backup.copy, name);
+            backup.copy = next_destination(&backup.copy, name);
         }
         Ok(())
     }
 
     fn add_missing_files(&mut self) -> Result<()> {
-        let Replacement { root, recovery, config, steps, .. } = self;
+        let ServerReplacement { root, recovery, config, manual_steps, .. } = self;
         let is_missing = |path: &str| !path.is_empty() && !Path::new(path).exists();
         let tls = &config.tls;
         for (name, path) in
@@ -199,8 +213,12 @@ impl Replacement {
                 hosts = names_of("server.crt", recovery.read("server.crt")?.as_bytes())?;
             }
             let hosts = with_local_names(&hosts);
-            recovery.write_certificate(Holder::Server(&hosts), &tls.certificate, &tls.key)?;
-            steps.push(format!(
+            recovery.write_certificate(
+                CertificateSubject::Server(&hosts),
+                &tls.certificate,
+                &tls.key,
+            )?;
+            manual_steps.push(format!(
                 "The new certificate is for {}. If clients use another name, run `blockdb certs {} --renew --authority {} --host NAME`.",
                 hosts[0],
                 root.display(),
@@ -208,7 +226,11 @@ impl Replacement {
             ));
         }
         if is_missing(&tls.node_certificate) {
-            recovery.write_certificate(Holder::Node, &tls.node_certificate, &tls.node_key)?;
+            recovery.write_certificate(
+                CertificateSubject::Node,
+                &tls.node_certificate,
+                &tls.node_key,
+            )?;
         }
         if !self.has_settings {
             for name in ["tokens", "auditor"] {
@@ -221,8 +243,8 @@ impl Replacement {
 
 /// The settings in the `recovery` folder, for a server in `root`.
 fn settings_in(recovery: &RecoveryFolder, root: &Path) -> Result<Config> {
-    let Some(config) = recovery.settings()? else { return guarded_config(root) };
-    let Some(original) = folder_of_certificates(&config) else { return Ok(config) };
+    let Some(config) = recovery.settings()? else { return secure_config(root) };
+    let Some(original) = server_folder_from_config(&config) else { return Ok(config) };
     let mut table = toml::Table::try_from(&config).expect("every setting has a form in TOML");
     move_paths(&mut table, original, root);
     Ok(table.try_into().expect("only texts have changed"))
@@ -230,14 +252,14 @@ fn settings_in(recovery: &RecoveryFolder, root: &Path) -> Result<Config> {
 
 /// The destination for the backups of the restore `name`: next to the `old` one, or within it if that is a whole
 /// bucket or volume.
-fn place_after(old: &str, name: &str) -> String {
+fn next_destination(old: &str, name: &str) -> String {
     let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     if let Some((start, _)) = old.rsplit_once("restore-").filter(|(_, number)| is_number(number)) {
         return format!("{start}{name}");
     }
     let has_siblings = match old.strip_prefix("s3://") {
         Some(bucket) => bucket.contains('/'),
-        None => Path::new(old).parent().is_some_and(|parent| is_next_to(old, parent)),
+        None => Path::new(old).parent().is_some_and(|parent| is_on_same_device(old, parent)),
     };
     format!("{old}{}{name}", if has_siblings { "-" } else { "/" })
 }
@@ -253,7 +275,7 @@ mod tests {
             ("s3://backups", "s3://backups/restore-7"),
             ("s3://backups/shop-restore-5", "s3://backups/shop-restore-7"),
         ] {
-            assert_eq!(place_after(old, "restore-7"), new);
+            assert_eq!(next_destination(old, "restore-7"), new);
         }
     }
 }

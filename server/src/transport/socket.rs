@@ -17,24 +17,24 @@ use tokio_rustls::server::TlsStream;
 
 /// Accepts connections.
 #[derive(Debug)]
-pub enum Listener {
+pub enum ServerListener {
     /// From the network.
     Network(TcpListener),
     /// From processes of this machine.
     Local(LocalListener),
 }
 
-impl Listener {
+impl ServerListener {
     /// Waits for a connection. Processes of this machine have the address 127.0.0.1.
     pub async fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
         match self {
-            Listener::Network(listener) => {
+            ServerListener::Network(listener) => {
                 let (stream, address) = listener.accept().await?;
                 // Responses are written whole. Waiting for more data (Nagle's algorithm) would only delay them.
                 let _ = stream.set_nodelay(true);
                 Ok((Socket::Plain(stream), address))
             }
-            Listener::Local(listener) => {
+            ServerListener::Local(listener) => {
                 let (stream, _) = listener.accept().await?;
                 #[cfg(unix)]
                 blockdb::hosting::system::register(&stream)?;
@@ -60,8 +60,8 @@ pub enum Socket {
 impl Socket {
     /// Sets whether closing the socket resets the connection and discards unsent bytes.
     #[allow(deprecated, reason = "only a linger time above zero blocks the thread")]
-    pub fn reset_on_close(&self, resets: bool) -> io::Result<()> {
-        let linger = resets.then_some(Duration::ZERO);
+    pub fn reset_on_close(&self, should_reset: bool) -> io::Result<()> {
+        let linger = should_reset.then_some(Duration::ZERO);
         match self {
             Socket::Plain(stream) => stream.set_linger(linger),
             Socket::Encrypted(stream) => stream.get_ref().0.set_linger(linger),
@@ -104,9 +104,9 @@ impl AsyncWrite for Socket {
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        pieces: &[io::IoSlice<'_>],
+        slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        forward!(self, poll_write_vectored, cx, pieces)
+        forward!(self, poll_write_vectored, cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {

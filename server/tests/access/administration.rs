@@ -1,10 +1,11 @@
 //! Calls each administrative operation with each built-in role, over HTTP and over gRPC.
 
 use blockdb::api::catalogue::ADMINISTRATION;
-use blockdb::internals::access::{AccessRequest, BUILT_IN, NewTenant, NewToken};
+use blockdb::internals::access::{AccessRequest, BUILT_IN_ROLES, NewTenant, NewToken};
 use blockdb::{Code, ConnectOptions, Db, Result};
 use blockdb_server::node::cluster::{
-    AddGroupsRequest, Order, Question, ask_as, order, recover_group,
+    AddGroupsRequest, GroupAdminRequest, NodeAdminRequest, recover_group, send_group_request,
+    send_node_request_as,
 };
 use serde_json::{Value, json};
 
@@ -45,8 +46,9 @@ fn administer(served: &Served, db: &Db, token: &str, name: &str) -> Option<Resul
         Err(error) if error.code() == Code::Unsupported => Ok(()),
         answered => answered,
     };
-    let cluster = |question| allowed(ask_as(&served.url, question, &options).map(drop));
-    let groups = |what| allowed(order(&served.url, &what, &options).map(drop));
+    let cluster =
+        |question| allowed(send_node_request_as(&served.url, question, &options).map(drop));
+    let groups = |what| allowed(send_group_request(&served.url, &what, &options).map(drop));
     let name_of_object = "object".to_owned();
     let act = match name {
         "purge_collection" => {
@@ -55,15 +57,15 @@ fn administer(served: &Served, db: &Db, token: &str, name: &str) -> Option<Resul
             return Some(db.drop_collection(&collection, true).map(drop));
         }
         "metrics" | "cluster_health" => return None,
-        "cluster_status" => return Some(cluster(Question::Status)),
-        "transfer_lead" => return Some(cluster(Question::TransferLead(None))),
-        "drain" => return Some(cluster(Question::Drain)),
-        "remove_node" => return Some(cluster(Question::Remove(9))),
-        "cluster_groups" => return Some(groups(Order::Show(None))),
-        "add_groups" => return Some(groups(Order::Add(AddGroupsRequest::default()))),
-        "move_collection" => return Some(groups(Order::Move(name_of_object, Some(1)))),
-        "balance" => return Some(groups(Order::Balance(true))),
-        "spread" => return Some(groups(Order::Spread(true))),
+        "cluster_status" => return Some(cluster(NodeAdminRequest::Status)),
+        "transfer_lead" => return Some(cluster(NodeAdminRequest::TransferLead(None))),
+        "drain" => return Some(cluster(NodeAdminRequest::Drain)),
+        "remove_node" => return Some(cluster(NodeAdminRequest::Remove(9))),
+        "cluster_groups" => return Some(groups(GroupAdminRequest::Show(None))),
+        "add_groups" => return Some(groups(GroupAdminRequest::Add(AddGroupsRequest::default()))),
+        "move_collection" => return Some(groups(GroupAdminRequest::Move(name_of_object, Some(1)))),
+        "balance" => return Some(groups(GroupAdminRequest::Balance(true))),
+        "spread" => return Some(groups(GroupAdminRequest::Spread(true))),
         "recover_group" => {
             let answered = recover_group(&served.url, &Default::default(), &options);
             return Some(allowed(answered.map(drop)));
@@ -97,7 +99,7 @@ fn administration_is_allowed_to_the_roles_that_have_its_permission_and_to_no_oth
     let expected = expected_of(ADMINISTRATORS);
     let is_refused = |code: Code| code == Code::PermissionDenied;
     let mut wrong = Vec::new();
-    for (column, (role, _, _)) in BUILT_IN.iter().enumerate() {
+    for (column, (role, _, _)) in BUILT_IN_ROLES.iter().enumerate() {
         let token = served.token(&format!("the-{role}"), role, "*");
         let db = served.connect(&token).unwrap();
         for operation in ADMINISTRATION {

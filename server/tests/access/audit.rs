@@ -1,6 +1,6 @@
 //! Tests of the audit log: administration needs it, and it counts repeated refusals.
 
-use blockdb::internals::access::{AccessRequest, Answer, NewToken};
+use blockdb::internals::access::{AccessRequest, AccessResponse, NewToken};
 use blockdb::{Db, doc};
 use blockdb_proto::v1;
 
@@ -15,7 +15,7 @@ fn administration_is_refused_while_the_audit_log_cannot_be_written() {
     let reading = served.db.begin(Default::default()).unwrap();
     reading.collection("_audit").scan(..).unwrap().for_each(|event| drop(event.unwrap()));
     let tokens = |db: &Db| match db.manage_access(&AccessRequest::Tokens {}).unwrap() {
-        Answer::Tokens(tokens) => tokens.len(),
+        AccessResponse::Tokens(tokens) => tokens.len(),
         other => panic!("{other:?}"),
     };
     let before = tokens(&served.db);

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::Path;
 
-use blockdb::internals::access::{AccessRequest, Answer, NewToken, Pattern};
+use blockdb::internals::access::{AccessRequest, AccessResponse, NewToken, Pattern};
 use blockdb::{CollectionOptions, ConnectOptions, Db, MasterKey, Options, Result, doc};
 use blockdb_server::Config;
 use serde_json::Value;
@@ -61,7 +61,7 @@ impl Served {
 
     pub fn issue(&self, new: NewToken) -> String {
         match self.db.manage_access(&AccessRequest::CreateToken(new)).unwrap() {
-            Answer::Issued(issued) => issued.token,
+            AccessResponse::Issued(issued) => issued.token,
             other => panic!("{other:?}"),
         }
     }

@@ -6,7 +6,7 @@ use std::io::Read;
 use blockdb::api::catalogue::{OPERATIONS, Operation};
 use blockdb::api::witness::store;
 use blockdb::hosting::collections::ImportProfile;
-use blockdb::internals::access::BUILT_IN;
+use blockdb::internals::access::BUILT_IN_ROLES;
 use blockdb::proof::{Note, VerifierKey, WitnessKey};
 use blockdb::{
     Aggregate, ArchiveOptions, Code, Db, EraseOptions, IndexOptions, OperationList, Result, doc,
@@ -94,7 +94,7 @@ pub fn expected_of(table: &'static str) -> BTreeMap<&'static str, Vec<bool>> {
         let mut words = line.split_whitespace();
         let name = words.next().unwrap();
         let cells: Vec<bool> = words.map(|cell| cell == "+").collect();
-        assert_eq!(cells.len(), BUILT_IN.len(), "{name} needs a result for each role");
+        assert_eq!(cells.len(), BUILT_IN_ROLES.len(), "{name} needs a result for each role");
         (name, cells)
     });
     rows.collect()
@@ -375,7 +375,7 @@ fn every_operation_is_allowed_to_the_roles_that_have_its_permission_and_to_no_ot
     events.make_provable("proven", None).unwrap();
     let expected = expected_of(EXPECTED);
     let mut wrong = Vec::new();
-    for (column, (role, _, _)) in BUILT_IN.iter().enumerate() {
+    for (column, (role, _, _)) in BUILT_IN_ROLES.iter().enumerate() {
         let token = served.token(&format!("the-{role}"), role, "*");
         let db = served.connect(&token).unwrap();
         for operation in OPERATIONS {

@@ -160,7 +160,7 @@ fn a_transaction_frees_its_locks_when_its_token_is_revoked() {
     };
     // The next search for abandoned transactions ends it, although its lease is still valid.
     let first = hold_and_revoke("first");
-    served.app.transactions.end_abandoned();
+    served.app.transactions.roll_back_abandoned();
     assert_eq!(served.app.transactions.count(), 0);
     // The server also searches by itself.
     let second = hold_and_revoke("second");

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use blockdb::internals::access::{AccessRequest, Answer, NewToken};
+use blockdb::internals::access::{AccessRequest, AccessResponse, NewToken};
 use blockdb::{Code, ConnectOptions, Db, Error, Result, doc};
 use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
@@ -97,7 +97,8 @@ fn the_first_start_writes_the_token_of_an_administrator() {
         roles: vec!["writer".to_owned()],
         ..NewToken::default()
     };
-    let Answer::Issued(issued) = admin.manage_access(&AccessRequest::CreateToken(new)).unwrap()
+    let AccessResponse::Issued(issued) =
+        admin.manage_access(&AccessRequest::CreateToken(new)).unwrap()
     else {
         panic!("no token");
     };

@@ -1,7 +1,9 @@
 //! The arguments of a command, taken by name. An argument that no operation takes is a mistake in the scenario.
 
 use blockdb::internals::shard::read::KeyRange;
-use blockdb::{Aggregate, Document, Keyed, LogBound, Object, Place, TransactionOptions, Value};
+use blockdb::{
+    Aggregate, Document, Keyed, LogBound, LogPosition, Object, TransactionOptions, Value,
+};
 
 /// The arguments that are not taken yet.
 pub struct Arguments(Object);
@@ -89,9 +91,9 @@ impl Arguments {
     /// A sequence number, a time, or a log position as text.
     pub fn place(&mut self, name: &str) -> LogBound {
         let place = self.take(name, |value| match value {
-            Value::Timestamp(time) => Some(LogBound::Place(Place::Time(*time))),
+            Value::Timestamp(time) => Some(LogBound::Place(LogPosition::Time(*time))),
             Value::String(word) => Some(LogBound::parse(word).expect("a place")),
-            value => value.as_i64().map(|seq| LogBound::Place(Place::Seq(seq as u64))),
+            value => value.as_i64().map(|seq| LogBound::Place(LogPosition::Seq(seq as u64))),
         });
         place.unwrap_or_default()
     }

@@ -13,7 +13,7 @@ mod serving;
 
 use std::path::{Path, PathBuf};
 
-use blockdb::api::catalogue::{OPERATIONS, On};
+use blockdb::api::catalogue::{OPERATIONS, OperationTarget};
 use blockdb::{ConnectOptions, Db, Options};
 use play::Play;
 use scenario::{Part, Scenario};
@@ -116,10 +116,10 @@ fn scenarios_hold_embedded_in_memory_and_through_a_server() {
 #[test]
 fn every_operation_is_in_a_scenario() {
     let scenarios = scenarios();
-    let of = |on: On| match on {
-        On::Database => "db",
-        On::Collection => "collection",
-        On::Transaction => "transaction",
+    let of = |on: OperationTarget| match on {
+        OperationTarget::Database => "db",
+        OperationTarget::Collection => "collection",
+        OperationTarget::Transaction => "transaction",
     };
     let mut played = std::collections::BTreeSet::new();
     for scenario in &scenarios {

@@ -140,7 +140,7 @@ fn an_interrupted_body_leaves_only_whole_batches() {
     drop(connection);
     // The complete batches are committed. The client has disconnected and gets no result, so follow the feed to learn
     // when.
-    let mut news = events.watch(Some(blockdb::Place::Seq(0))).unwrap();
+    let mut news = events.watch(Some(blockdb::LogPosition::Seq(0))).unwrap();
     for _ in 0..20 {
         news.next().unwrap().unwrap();
     }
@@ -154,7 +154,7 @@ fn lines_that_arrive_slowly_are_stored_before_the_body_ends() {
     let text = lines(3);
     let headers = [NDJSON, ("content-length", &text.len().to_string())];
     let mut connection = server.begin("POST", "/v1/collections/events/records", &headers);
-    let mut news = events.watch(Some(blockdb::Place::Seq(0))).unwrap();
+    let mut news = events.watch(Some(blockdb::LogPosition::Seq(0))).unwrap();
     for line in text.split_inclusive('\n') {
         connection.write_all(line.as_bytes()).unwrap();
         assert!(news.next_within(wait::TIMEOUT).unwrap().is_some());

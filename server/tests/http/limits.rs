@@ -41,7 +41,7 @@ fn over_http_1_an_answer_that_is_not_read_in_time_lacks_its_last_chunk() {
     // The response keeps the limit it started with. The connection gets a longer one; otherwise the server would
     // close the connection before the response ends.
     // A whole reload would also replace the permits of streams, which the test counts.
-    server.server().running().config.store(Arc::new(serving::config()));
+    server.server().context().config.store(Arc::new(serving::config()));
     wait_until_given_up(&server, streams);
     let answer = Answer::read(connection);
     assert_eq!(answer.status, 200);
@@ -79,7 +79,7 @@ fn over_grpc_an_answer_that_is_not_read_in_time_ends_with_an_error() {
     let request =
         blockdb_proto::v1::ScanRequest { collection: "events".into(), ..Default::default() };
     let mut messages = server.block_on(client.scan(request)).unwrap().into_inner();
-    server.server().running().config.store(Arc::new(serving::config()));
+    server.server().context().config.store(Arc::new(serving::config()));
     wait_until_given_up(&server, streams);
     let end = std::iter::repeat_with(|| server.block_on(messages.message()))
         .find(|message| !matches!(message, Ok(Some(_))));

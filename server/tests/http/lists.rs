@@ -1,6 +1,6 @@
 //! Lists in JSON: whole, as older clients expect them, or in pages.
 
-use blockdb::internals::access::{AccessRequest, Answer as Managed, NewToken};
+use blockdb::internals::access::{AccessRequest, AccessResponse as Managed, NewToken};
 use blockdb::{CollectionOptions, doc};
 use serde_json::json;
 

@@ -140,7 +140,7 @@ fn readers_that_disconnect_free_their_slots() {
     events.insert_many((0..256).map(|_| doc! { "text": text.clone() })).unwrap();
     // The test takes all places and leaves one to each reader, so a single place that is not freed fails it.
     let app = &server.app;
-    let mut places: Vec<_> = std::iter::from_fn(|| app.place_for_stream().ok()).collect();
+    let mut places: Vec<_> = std::iter::from_fn(|| app.try_stream_permit().ok()).collect();
     for _ in 0..10 {
         drop(places.pop());
         // The response is far larger than the buffers of a connection, so the stream is still open when its client
@@ -149,9 +149,9 @@ fn readers_that_disconnect_free_their_slots() {
         let mut reader = std::io::BufReader::new(connection);
         let (status, _) = crate::client::read_head(&mut reader);
         assert_eq!(status, 200);
-        assert!(app.place_for_stream().is_err(), "the reader has the last place");
+        assert!(app.try_stream_permit().is_err(), "the reader has the last place");
         drop(reader);
-        places.push(wait::until_ok("the place is free again", || app.place_for_stream()));
+        places.push(wait::until_ok("the place is free again", || app.try_stream_permit()));
     }
 }
 

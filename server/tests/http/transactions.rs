@@ -70,9 +70,9 @@ fn operations_that_were_carried_out_are_not_refused_if_too_many_streams_are_open
     let events = server.db.create_collection("events", Default::default()).unwrap();
     events.insert(("large", doc! { "text": "x".repeat(5 << 20) })).unwrap();
     let app = &server.app;
-    let places: Vec<_> = std::iter::from_fn(|| app.place_for_stream().ok()).collect();
+    let places: Vec<_> = std::iter::from_fn(|| app.try_stream_permit().ok()).collect();
     let free_in_queue = || {
-        let permits: Vec<_> = std::iter::from_fn(|| app.places_in_queue(1).ok()).collect();
+        let permits: Vec<_> = std::iter::from_fn(|| app.reserve_queue_slots(1).ok()).collect();
         permits.len()
     };
     let queue_length = free_in_queue();

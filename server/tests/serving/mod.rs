@@ -69,7 +69,7 @@ impl Served {
         let server = runtime.block_on(Server::start(db.clone(), config)).unwrap();
         Served::at(
             server.address(),
-            server.running().app.clone(),
+            server.context().app.clone(),
             Some(server),
             db.clone(),
             runtime,
@@ -176,7 +176,7 @@ impl Served {
     /// The number of streams and imports that could begin now. Counting takes their permits, so no request may begin
     /// meanwhile.
     pub fn free_streams(&self) -> usize {
-        let permits: Vec<_> = std::iter::from_fn(|| self.app.place_for_stream().ok()).collect();
+        let permits: Vec<_> = std::iter::from_fn(|| self.app.try_stream_permit().ok()).collect();
         permits.len()
     }
 

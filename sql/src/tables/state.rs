@@ -8,7 +8,7 @@
 //!
 //! The names of collections have neither `$` nor `@`.
 
-use blockdb::{Collection, CollectionInfo, Find, Object, Place, Timestamp};
+use blockdb::{Collection, CollectionInfo, Find, Object, LogPosition, Timestamp};
 use datafusion::arrow::array::timezone::Tz;
 use datafusion::arrow::compute::kernels::cast_utils::string_to_datetime;
 
@@ -33,7 +33,7 @@ impl TableName<'_> {
     }
 
     /// The moment after the `@`. A time without an offset is one in `time_zone`.
-    pub fn place(&self, time_zone: &str) -> Outcome<Option<Place>> {
+    pub fn place(&self, time_zone: &str) -> Outcome<Option<LogPosition>> {
         self.moment.map(|text| moment(text, time_zone)).transpose()
     }
 }
@@ -43,7 +43,7 @@ impl TableName<'_> {
 pub struct State {
     pub collection: Collection,
     pub all_revisions: bool,
-    pub end: Place,
+    pub end: LogPosition,
     /// The field that marks the records which the table leaves out.
     ended_field: Option<String>,
 }
@@ -57,12 +57,12 @@ impl State {
         time_zone: &str,
     ) -> Outcome<State> {
         let changed = info.last_changed_at.as_deref().map(Timestamp::parse).transpose()?;
-        let newest = Place::Seq(info.size.saturating_sub(1));
+        let newest = LogPosition::Seq(info.size.saturating_sub(1));
         let end = match name.place(time_zone)? {
             // The warnings of a followed table hold for a read of its time.
             Some(given) if info.settings.is_followed() => given,
             // Records can still be committed before such a time.
-            Some(Place::Time(time)) if changed.is_some_and(|changed| changed <= time) => newest,
+            Some(LogPosition::Time(time)) if changed.is_some_and(|changed| changed <= time) => newest,
             given => given.unwrap_or(newest),
         };
         let ended_field = info.settings.ended_field.clone().filter(|_| !name.all_revisions);
@@ -80,12 +80,12 @@ impl State {
     }
 }
 
-fn moment(text: &str, time_zone: &str) -> Outcome<Place> {
+fn moment(text: &str, time_zone: &str) -> Outcome<LogPosition> {
     if let Ok(seq) = text.parse() {
-        return Ok(Place::Seq(seq));
+        return Ok(LogPosition::Seq(seq));
     }
     if let Some(time) = Timestamp::parse_loosely(text) {
-        return Ok(Place::Time(time));
+        return Ok(LogPosition::Time(time));
     }
     let zone: Tz = time_zone.parse()?;
     let local = string_to_datetime(&zone, text)
@@ -97,5 +97,5 @@ fn moment(text: &str, time_zone: &str) -> Outcome<Place> {
             );
             Failure::new(state::INVALID_PARAMETER, message)
         })?;
-    Ok(Place::Time(Timestamp::from_micros(local.timestamp_micros())))
+    Ok(LogPosition::Time(Timestamp::from_micros(local.timestamp_micros())))
 }

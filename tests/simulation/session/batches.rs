@@ -2,35 +2,36 @@
 
 use blockdb::BulkResult;
 
-use super::Session;
-use super::plan::Plan;
-use crate::simulation::model::{Effect, Receipt};
+use super::SimSession;
+use super::plan::StepPlan;
+use crate::simulation::model::{ModelEffect, WriteAck};
 
 /// The reports so far, and the plan that they must match.
-pub(super) struct Batches<'a> {
-    pub session: &'a mut Session,
-    pub plan: &'a Plan,
+pub(super) struct BatchChecker<'a> {
+    pub session: &'a mut SimSession,
+    pub plan: &'a StepPlan,
     /// The number of reports so far.
-    pub done: usize,
+    pub report_count: usize,
     /// The first difference from the plan.
-    pub fault: Option<String>,
+    pub mismatch: Option<String>,
 }
 
-impl Batches<'_> {
+impl BatchChecker<'_> {
     /// Checks the report of one more batch. `result` is the total so far.
-    pub fn note(&mut self, dealt_with: u64, result: &BulkResult) {
-        let Some(expected) = self.plan.batches.get(self.done) else {
-            self.fault = Some(format!("{dealt_with} items dealt with, more than there are"));
+    pub fn check_progress(&mut self, processed: u64, result: &BulkResult) {
+        let Some(expected) = self.plan.batches.get(self.report_count) else {
+            self.mismatch = Some(format!("{processed} items dealt with, more than there are"));
             return;
         };
-        self.done += 1;
-        let so_far: u64 = self.plan.batches[..self.done].iter().map(|batch| batch.written).sum();
-        let rejected = expected.dealt_with - so_far;
-        if (dealt_with, result.inserted, result.rejected) != (expected.dealt_with, so_far, rejected)
+        self.report_count += 1;
+        let inserted: u64 =
+            self.plan.batches[..self.report_count].iter().map(|batch| batch.written).sum();
+        let rejected = expected.processed - inserted;
+        if (processed, result.inserted, result.rejected) != (expected.processed, inserted, rejected)
         {
-            self.fault = Some(format!(
-                "after {dealt_with} items {result:?}, expected were {} items, {so_far} inserted",
-                expected.dealt_with
+            self.mismatch = Some(format!(
+                "after {processed} items {result:?}, expected were {} items, {inserted} inserted",
+                expected.processed
             ));
             return;
         }
@@ -38,20 +39,20 @@ impl Batches<'_> {
         if effects.is_empty() {
             return;
         }
-        if let (Some(Effect::Append { entries, .. }), Some(last_seq)) =
+        if let (Some(ModelEffect::Append { entries, .. }), Some(last_seq)) =
             (effects.last_mut(), result.last_seq)
         {
             let first_seq = (last_seq + 1).saturating_sub(entries.len() as u64);
             for (entry, seq) in entries.iter_mut().zip(first_seq..) {
-                entry.receipt = Some(Receipt { seq, timestamp: None });
+                entry.ack = Some(WriteAck { seq, timestamp: None });
             }
         }
         let session = &mut *self.session;
         session.history.acknowledge(&effects, session.machine.durability);
         let rest = &self.plan.effects[expected.effects.end..];
         if !rest.is_empty() {
-            session.history.doubts.push(rest.to_vec());
+            session.history.in_doubt.push(rest.to_vec());
         }
-        session.publish();
+        session.publish_history();
     }
 }

@@ -2,46 +2,46 @@
 
 use blockdb::Db;
 
-use super::{Outcome, Session, internal};
+use super::{SimSession, StepOutcome, to_outcome};
 use crate::simulation::master_key;
 
-impl Session {
+impl SimSession {
     /// Closes the database, and opens it again with a master key.
-    pub(super) fn give_key(&mut self, db: Db, master: u8) -> Result<Outcome, String> {
-        self.history.masters = vec![master];
-        self.publish();
+    pub(super) fn reopen_with_key(&mut self, db: Db, master: u8) -> Result<StepOutcome, String> {
+        self.history.master_keys = vec![master];
+        self.publish_history();
         self.reopen(db)
     }
 
     /// Encrypts all files.
-    pub(super) fn encrypt(&mut self, db: &Db) -> Result<Outcome, String> {
+    pub(super) fn encrypt(&mut self, db: &Db) -> Result<StepOutcome, String> {
         let status = match db.database().encryptor().encrypt(&mut |_| {}) {
             Ok(status) => status,
-            Err(error) => return Ok(Outcome::Failed(error)),
+            Err(error) => return Ok(StepOutcome::Failed(error)),
         };
         if !status.is_encrypted || status.files_left > 0 {
             return Err(format!("the encryption ended with {status:?}"));
         }
         self.history.is_encrypted = true;
         self.history.has_earlier_keys = false;
-        Ok(Outcome::Done)
+        Ok(StepOutcome::Done)
     }
 
     /// Changes the master key. Until the response arrives, the earlier or the new one opens the database.
-    pub(super) fn change_key(&mut self, db: &Db, master: u8) -> Outcome {
+    pub(super) fn change_key(&mut self, db: &Db, master: u8) -> StepOutcome {
         // A fault may have ended the encryption before it had any effect. An operator would then repeat it.
         if db.database().encryptor().status().is_ok_and(|status| !status.is_encrypted)
             && let Err(error) = db.database().encryptor().encrypt(&mut |_| {})
         {
-            return Outcome::Failed(error);
+            return StepOutcome::Failed(error);
         }
-        self.history.masters.push(master);
+        self.history.master_keys.push(master);
         self.history.has_earlier_keys = true;
-        self.publish();
+        self.publish_history();
         let changed = db.database().encryptor().rotate_master_key(master_key(master)).map(drop);
         if changed.is_ok() {
-            self.history.masters = vec![master];
+            self.history.master_keys = vec![master];
         }
-        internal(changed)
+        to_outcome(changed)
     }
 }

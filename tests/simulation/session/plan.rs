@@ -6,64 +6,67 @@ use std::ops::Range;
 use blockdb::document::Value;
 use blockdb::{Code, Document, Erased, ErasedRevisions, Error};
 
-use crate::simulation::model::{Effect, Entry, Model, ModelCollection};
-use crate::simulation::script::{Step, TransactionWrite};
+use crate::simulation::model::{DatabaseModel, ModelCollection, ModelEffect, ModelRecord};
+use crate::simulation::script::{ScriptStep, TransactionWrite};
 
 /// The collection that its first write creates.
 const DEFAULT_NAME: &str = "default";
 
 /// The predicted outcome of one step.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct StepPlan {
     /// Its effects, in log order.
-    pub effects: Vec<Effect>,
+    pub effects: Vec<ModelEffect>,
     /// The error code of the refusal. The effects before it remain.
     pub refusal: Option<Code>,
     /// The expected progress reports of an `insert_many`.
-    pub batches: Vec<Batch>,
+    pub batches: Vec<PlannedBatch>,
 }
 
 /// One batch of an `insert_many`.
 #[derive(Debug)]
-pub struct Batch {
+pub struct PlannedBatch {
     /// Items processed after this batch, including earlier batches.
-    pub dealt_with: u64,
+    pub processed: u64,
     /// Records written by this batch.
     pub written: u64,
     /// The effects of the plan that this batch acknowledges.
     pub effects: Range<usize>,
 }
 
-impl Plan {
+impl StepPlan {
     fn refused(code: Code) -> Self {
-        Plan { refusal: Some(code), ..Plan::default() }
+        StepPlan { refusal: Some(code), ..StepPlan::default() }
     }
 
-    fn of_one(effect: Effect) -> Self {
-        Plan { effects: vec![effect], ..Plan::default() }
+    fn with_effect(effect: ModelEffect) -> Self {
+        StepPlan { effects: vec![effect], ..StepPlan::default() }
     }
 
     /// Returns the predicted outcome of `step` on a database in the state `model`.
-    pub fn of(step: &Step, model: &Model) -> Plan {
+    pub fn predict(step: &ScriptStep, model: &DatabaseModel) -> StepPlan {
         match step {
-            Step::Create { name, settings } => match model.collections.contains_key(name) {
-                true => Plan::refused(Code::CollectionExists),
-                false => {
-                    Plan::of_one(Effect::Create { name: name.clone(), settings: settings.clone() })
-                }
+            ScriptStep::Create { name, settings } => match model.collections.contains_key(name) {
+                true => StepPlan::refused(Code::CollectionExists),
+                false => StepPlan::with_effect(ModelEffect::Create {
+                    name: name.clone(),
+                    settings: settings.clone(),
+                }),
             },
-            Step::Configure { name, settings } => configure(name, settings, model),
-            Step::Drop { name, .. } => match model.collections.contains_key(name) {
-                true => Plan::of_one(Effect::Drop { name: name.clone() }),
-                false => Plan::refused(Code::CollectionNotFound),
+            ScriptStep::Configure { name, settings } => configure(name, settings, model),
+            ScriptStep::Drop { name, .. } => match model.collections.contains_key(name) {
+                true => StepPlan::with_effect(ModelEffect::Drop { name: name.clone() }),
+                false => StepPlan::refused(Code::CollectionNotFound),
             },
-            Step::Insert { name, key, body } => {
+            ScriptStep::Insert { name, key, body } => {
                 write(name, model, |plan, collection| insert(plan, name, collection, key, body))
             }
-            Step::Put { name, key, body, expect } => write(name, model, |plan, collection| {
-                put(plan, name, collection, (key, body), *expect);
-            }),
-            Step::InsertMany { name, items, batch, skip } => {
+            ScriptStep::Put { name, key, body, expect } => {
+                write(name, model, |plan, collection| {
+                    put(plan, name, collection, (key, body), *expect);
+                })
+            }
+            ScriptStep::InsertMany { name, items, batch, skip } => {
                 write(name, model, |plan, collection| {
                     for chunk in items.chunks((*batch).max(1)) {
                         if plan.refusal.is_none() {
@@ -72,29 +75,31 @@ impl Plan {
                     }
                 })
             }
-            Step::Transaction { writes, rolls_back } => transaction(writes, *rolls_back, model),
-            Step::Erase { name, keys, revisions, .. } => erase(name, keys, *revisions, model),
-            _ => Plan::default(),
+            ScriptStep::Transaction { writes, rolls_back } => {
+                transaction(writes, *rolls_back, model)
+            }
+            ScriptStep::Erase { name, keys, revisions, .. } => erase(name, keys, *revisions, model),
+            _ => StepPlan::default(),
         }
     }
 
-    /// Compares the result of an erasure with the plan. Unless the documents are removed `later`, no file has them any more.
+    /// Compares the result of an erasure with the plan. Unless the documents are removed `in_background`, no file has them any more.
     pub fn check_erased(
         &self,
-        answer: Result<Erased, Error>,
-        later: bool,
+        result: Result<Erased, Error>,
+        in_background: bool,
     ) -> Result<Result<(), Error>, String> {
-        let erased = match answer {
+        let erased = match result {
             Ok(erased) => erased,
             Err(error) => return Ok(Err(error)),
         };
         let expected = match self.effects.first() {
-            Some(Effect::Erase { records, .. }) => records.len() as u64,
+            Some(ModelEffect::Erase { records, .. }) => records.len() as u64,
             _ => 0,
         };
         let is_right = erased.records == expected
             && erased.seq.is_some() == (expected > 0)
-            && erased.is_removed != later;
+            && erased.is_removed != in_background;
         match is_right {
             true => Ok(Ok(())),
             false => Err(format!("the answer is {erased:?}, expected were {expected} records")),
@@ -102,8 +107,8 @@ impl Plan {
     }
 
     /// Sets the transaction id of the planned records.
-    pub fn come_with(&mut self, id: &str) {
-        if let Some(Effect::Transaction { parts }) = self.effects.last_mut() {
+    pub fn set_transaction_id(&mut self, id: &str) {
+        if let Some(ModelEffect::Transaction { parts }) = self.effects.last_mut() {
             let entries = parts.iter_mut().flat_map(|(_, entries)| entries);
             entries.for_each(|entry| entry.transaction = Some(id.to_owned()));
         }
@@ -112,106 +117,131 @@ impl Plan {
 
 /// Plans each write like a separate call, on top of the earlier ones, and combines the appended records into one
 /// effect. Creating the default collection is not part of the transaction and is never rolled back.
-fn transaction(writes: &[TransactionWrite], rolls_back: bool, model: &Model) -> Plan {
-    let mut plan = Plan::default();
+fn transaction(writes: &[TransactionWrite], rolls_back: bool, model: &DatabaseModel) -> StepPlan {
+    let mut plan = StepPlan::default();
     let mut model = model.clone();
-    let mut parts: Vec<(String, Vec<Entry>)> = Vec::new();
+    let mut parts: Vec<(String, Vec<ModelRecord>)> = Vec::new();
     for write in writes {
-        let one = Plan::of(&alone(write), &model);
-        for effect in one.effects {
+        let write_plan = StepPlan::predict(&as_single_step(write), &model);
+        for effect in write_plan.effects {
             model.apply(&effect);
             match effect {
-                Effect::Append { name, entries } => {
+                ModelEffect::Append { name, entries } => {
                     match parts.iter_mut().find(|(part, _)| *part == name) {
                         Some((_, part)) => part.extend(entries),
                         None => parts.push((name, entries)),
                     }
                 }
-                made => plan.effects.push(made),
+                created => plan.effects.push(created),
             }
         }
-        if one.refusal.is_some() {
-            plan.refusal = one.refusal;
+        if write_plan.refusal.is_some() {
+            plan.refusal = write_plan.refusal;
             return plan;
         }
     }
     if !rolls_back && !parts.is_empty() {
-        plan.effects.push(Effect::Transaction { parts });
+        plan.effects.push(ModelEffect::Transaction { parts });
     }
     plan
 }
 
-fn alone(write: &TransactionWrite) -> Step {
-    let TransactionWrite { name, key, body, put } = write.clone();
-    if put { Step::Put { name, key, body, expect: None } } else { Step::Insert { name, key, body } }
+fn as_single_step(write: &TransactionWrite) -> ScriptStep {
+    let TransactionWrite { name, key, body, is_put } = write.clone();
+    if is_put {
+        ScriptStep::Put { name, key, body, expect: None }
+    } else {
+        ScriptStep::Insert { name, key, body }
+    }
 }
 
 /// Plans a write to `name`. Only the default collection is created if it is missing.
-fn write(name: &str, model: &Model, act: impl FnOnce(&mut Plan, &ModelCollection)) -> Plan {
-    let mut plan = Plan::default();
+fn write(
+    name: &str,
+    model: &DatabaseModel,
+    plan_write: impl FnOnce(&mut StepPlan, &ModelCollection),
+) -> StepPlan {
+    let mut plan = StepPlan::default();
     match model.collections.get(name) {
-        Some(collection) => act(&mut plan, collection),
+        Some(collection) => plan_write(&mut plan, collection),
         None if name == DEFAULT_NAME => {
-            let create = Effect::Create { name: name.to_owned(), settings: Vec::new() };
-            let made = model.with([&create]);
+            let create = ModelEffect::Create { name: name.to_owned(), settings: Vec::new() };
+            let created = model.with_effects([&create]);
             plan.effects.push(create);
-            act(&mut plan, &made.collections[name]);
+            plan_write(&mut plan, &created.collections[name]);
         }
-        None => return Plan::refused(Code::CollectionNotFound),
+        None => return StepPlan::refused(Code::CollectionNotFound),
     }
     plan
 }
 
-fn configure(name: &str, settings: &[(String, Value)], model: &Model) -> Plan {
+fn configure(name: &str, settings: &[(String, Value)], model: &DatabaseModel) -> StepPlan {
     let Some(collection) = model.collections.get(name) else {
-        return Plan::refused(Code::CollectionNotFound);
+        return StepPlan::refused(Code::CollectionNotFound);
     };
-    let effect = Effect::Configure { name: name.to_owned(), settings: settings.to_vec() };
-    let after = model.with([&effect]);
-    if collection.revisions() && !after.collections[name].revisions() {
-        return Plan::refused(Code::Unsupported);
+    let effect = ModelEffect::Configure { name: name.to_owned(), settings: settings.to_vec() };
+    let after = model.with_effects([&effect]);
+    if collection.allows_revisions() && !after.collections[name].allows_revisions() {
+        return StepPlan::refused(Code::Unsupported);
     }
-    if collection.changed_by(settings) { Plan::of_one(effect) } else { Plan::default() }
+    if collection.changed_by(settings) {
+        StepPlan::with_effect(effect)
+    } else {
+        StepPlan::default()
+    }
 }
 
-fn append(name: &str, entries: Vec<Entry>) -> Effect {
-    Effect::Append { name: name.to_owned(), entries }
+fn append(name: &str, entries: Vec<ModelRecord>) -> ModelEffect {
+    ModelEffect::Append { name: name.to_owned(), entries }
 }
 
-fn entry(key: &str, revision: u64, body: &Document) -> Entry {
+fn entry(key: &str, revision: u64, body: &Document) -> ModelRecord {
     let key = key.to_owned();
     let body = body.clone();
-    Entry { key, revision, body, receipt: None, transaction: None, is_erased: false }
+    ModelRecord { key, revision, body, ack: None, transaction: None, is_erased: false }
 }
 
 /// Plans an erasure. Each key must exist, and records that were erased before are left out.
-fn erase(name: &str, keys: &[String], revisions: ErasedRevisions, model: &Model) -> Plan {
+fn erase(
+    name: &str,
+    keys: &[String],
+    revisions: ErasedRevisions,
+    model: &DatabaseModel,
+) -> StepPlan {
     let Some(collection) = model.collections.get(name) else {
-        return Plan::refused(Code::CollectionNotFound);
+        return StepPlan::refused(Code::CollectionNotFound);
     };
     let mut records = Vec::new();
     for key in keys.iter().collect::<BTreeSet<_>>() {
-        let all: Vec<&Entry> = collection.revisions_of(key).collect();
-        let chosen: Vec<&Entry> = match revisions {
+        let all: Vec<&ModelRecord> = collection.revisions_of(key).collect();
+        let selected: Vec<&ModelRecord> = match revisions {
             ErasedRevisions::One(revision) => {
                 all.into_iter().filter(|entry| entry.revision == revision).collect()
             }
-            ErasedRevisions::Only if all.len() > 1 => return Plan::refused(Code::InvalidArgument),
+            ErasedRevisions::Only if all.len() > 1 => {
+                return StepPlan::refused(Code::InvalidArgument);
+            }
             ErasedRevisions::Only | ErasedRevisions::All => all,
         };
-        if chosen.is_empty() {
-            return Plan::refused(Code::NotFound);
+        if selected.is_empty() {
+            return StepPlan::refused(Code::NotFound);
         }
-        let readable = chosen.into_iter().filter(|entry| !entry.is_erased);
+        let readable = selected.into_iter().filter(|entry| !entry.is_erased);
         records.extend(readable.map(|entry| (entry.key.clone(), entry.revision)));
     }
     match records.is_empty() {
-        true => Plan::default(),
-        false => Plan::of_one(Effect::Erase { name: name.to_owned(), records }),
+        true => StepPlan::default(),
+        false => StepPlan::with_effect(ModelEffect::Erase { name: name.to_owned(), records }),
     }
 }
 
-fn insert(plan: &mut Plan, name: &str, collection: &ModelCollection, key: &str, body: &Document) {
+fn insert(
+    plan: &mut StepPlan,
+    name: &str,
+    collection: &ModelCollection,
+    key: &str,
+    body: &Document,
+) {
     match collection.newest(key) {
         Some(_) => plan.refusal = Some(Code::DuplicateKey),
         None => plan.effects.push(append(name, vec![entry(key, 1, body)])),
@@ -219,14 +249,14 @@ fn insert(plan: &mut Plan, name: &str, collection: &ModelCollection, key: &str, 
 }
 
 fn put(
-    plan: &mut Plan,
+    plan: &mut StepPlan,
     name: &str,
     collection: &ModelCollection,
     (key, body): (&str, &Document),
     expect: Option<u64>,
 ) {
     let newest = collection.newest(key).map_or(0, |entry| entry.revision);
-    if !collection.revisions() {
+    if !collection.allows_revisions() {
         plan.refusal = Some(Code::Unsupported);
     } else if expect.is_some_and(|expect| expect != newest) {
         plan.refusal = Some(Code::PreconditionFailed);
@@ -236,7 +266,7 @@ fn put(
 }
 
 fn insert_batch(
-    plan: &mut Plan,
+    plan: &mut StepPlan,
     name: &str,
     collection: &ModelCollection,
     chunk: &[(String, Document)],
@@ -246,7 +276,7 @@ fn insert_batch(
         .effects
         .iter()
         .filter_map(|effect| match effect {
-            Effect::Append { entries, .. } => Some(entries.iter().map(|entry| &entry.key)),
+            ModelEffect::Append { entries, .. } => Some(entries.iter().map(|entry| &entry.key)),
             _ => None,
         })
         .flatten()
@@ -270,6 +300,6 @@ fn insert_batch(
     if written > 0 {
         plan.effects.push(append(name, entries));
     }
-    let dealt_with = plan.batches.last().map_or(0, |batch| batch.dealt_with) + chunk.len() as u64;
-    plan.batches.push(Batch { dealt_with, written, effects: begin..plan.effects.len() });
+    let processed = plan.batches.last().map_or(0, |batch| batch.processed) + chunk.len() as u64;
+    plan.batches.push(PlannedBatch { processed, written, effects: begin..plan.effects.len() });
 }

@@ -1,6 +1,6 @@
 //! A private PostgreSQL for one test, with `wal_level = logical`, on a reserved loopback port.
 //!
-//! The superuser is `postgres`, and it needs no password until a test calls [`Server::authenticate`].
+//! The superuser is `postgres`, and it needs no password until a test calls [`PostgresServer::set_auth_rules`].
 
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -16,9 +16,9 @@ use tempfile::TempDir;
 use crate::{ports, wait};
 
 /// PostgreSQL refuses to run as root. Linux systems have this user and group, without rights.
-const UNPRIVILEGED: u32 = 65534;
+const NOBODY_ID: u32 = 65534;
 /// Becomes the server, and ends it if the test dies: standard input then closes without a line.
-const WATCHED: &str = r#"exec 3<&0; (read -r line <&3 || kill -QUIT $$) & exec "$@" 3<&-"#;
+const WATCHDOG_SCRIPT: &str = r#"exec 3<&0; (read -r line <&3 || kill -QUIT $$) & exec "$@" 3<&-"#;
 /// Without `fsync`, commits still survive the death of all processes of the server.
 const SETTINGS: &str = "wal_level = logical\nlisten_addresses = '127.0.0.1'\nfsync = off\n\
     shared_buffers = 32MB\nmax_connections = 40\ndynamic_shared_memory_type = mmap\n";
@@ -26,26 +26,30 @@ const SETTINGS: &str = "wal_level = logical\nlisten_addresses = '127.0.0.1'\nfsy
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running or stopped server. Dropping it ends the server and deletes its files.
-pub struct Server {
-    programs: PathBuf,
+pub struct PostgresServer {
+    bin_folder: PathBuf,
     folder: TempDir,
     port: u16,
     process: Option<Child>,
 }
 
-impl Server {
+impl PostgresServer {
     /// Starts a server. A test that calls this has the attribute `#[ignore = "needs PostgreSQL"]`.
-    pub fn start() -> Server {
-        Server::start_with(&[])
+    pub fn start() -> PostgresServer {
+        PostgresServer::start_with(&[])
     }
 
     /// The same with more lines for `postgresql.conf`, such as `"wal_level = replica"`.
-    pub fn start_with(settings: &[&str]) -> Server {
-        let programs =
-            programs().expect("PostgreSQL is missing; install it, or set BLOCKDB_POSTGRES_BIN");
-        let mut server =
-            Server { programs, folder: private_folder(), port: ports::reserve(), process: None };
-        let template = template(&server.programs);
+    pub fn start_with(settings: &[&str]) -> PostgresServer {
+        let bin_folder = find_bin_folder()
+            .expect("PostgreSQL is missing; install it, or set BLOCKDB_POSTGRES_BIN");
+        let mut server = PostgresServer {
+            bin_folder,
+            folder: private_folder(),
+            port: ports::reserve(),
+            process: None,
+        };
+        let template = template_folder(&server.bin_folder);
         run(as_owner("cp").arg("-Rp").arg(template).arg(server.data()));
         let sockets = format!("unix_socket_directories = '{}'", server.folder().display());
         server.configure(&[SETTINGS, &sockets]);
@@ -55,10 +59,10 @@ impl Server {
     }
 
     /// Replaces all data by a copy of `primary`, and starts as its standby. From version 17 on, it copies failover slots.
-    pub fn replicate(&mut self, primary: &Server) {
-        self.end("-QUIT");
+    pub fn replicate(&mut self, primary: &PostgresServer) {
+        self.stop_with_signal("-QUIT");
         fs::remove_dir_all(self.data()).unwrap();
-        let mut backup = as_owner(self.programs.join("pg_basebackup"));
+        let mut backup = as_owner(self.bin_folder.join("pg_basebackup"));
         run(backup
             .args(["-NRC", "-cfast", "-Sstandby", "-d", &primary.url(), "-D"])
             .arg(self.data()));
@@ -122,22 +126,22 @@ impl Server {
 
     /// A program of PostgreSQL that connects to this server as the superuser.
     pub fn command(&self, program: &str) -> Command {
-        let mut command = Command::new(self.programs.join(program));
+        let mut command = Command::new(self.bin_folder.join(program));
         command.env_clear().env("HOME", self.folder()).env("PGHOST", self.folder());
         command.env("PGPORT", self.port.to_string()).env("PGCLIENTENCODING", "UTF8");
         command.env("PGUSER", "postgres").env("PGDATABASE", "postgres");
         command
     }
 
-    /// Adds lines to `postgresql.conf`. They apply after [`Server::restart`].
+    /// Adds lines to `postgresql.conf`. They apply after [`PostgresServer::restart`].
     pub fn configure(&self, settings: &[&str]) {
         let path = self.data().join("postgresql.conf");
         let mut file = fs::OpenOptions::new().append(true).open(path).unwrap();
         writeln!(file, "{}", settings.join("\n")).unwrap();
     }
 
-    /// Replaces the rules of `pg_hba.conf` for TCP. They apply after [`Server::restart`].
-    pub fn authenticate(&self, rules: &[&str]) {
+    /// Replaces the rules of `pg_hba.conf` for TCP. They apply after [`PostgresServer::restart`].
+    pub fn set_auth_rules(&self, rules: &[&str]) {
         self.write("pg_hba.conf", format!("local all all trust\n{}\n", rules.join("\n")));
     }
 
@@ -146,21 +150,21 @@ impl Server {
         let path = self.data().join(name);
         fs::write(&path, content).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-        hand_over(&path);
+        chown_to_server(&path);
     }
 
     /// Kills all processes of the server, as a crash does.
     pub fn kill(&mut self) {
-        let Some(id) = self.process.as_ref().map(Child::id) else { return };
+        let Some(pid) = self.process.as_ref().map(Child::id) else { return };
         // A stopped server starts no process, and the ids of its processes stay reserved.
-        signal("-STOP", &[id]);
-        signal("-KILL", &children(id));
-        self.end("-KILL");
+        signal("-STOP", &[pid]);
+        signal("-KILL", &children(pid));
+        self.stop_with_signal("-KILL");
     }
 
     /// Shuts the server down in order, as `pg_ctl stop` does.
     pub fn stop(&mut self) {
-        self.end("-INT");
+        self.stop_with_signal("-INT");
     }
 
     /// Stops the server if it runs, starts it, and waits until it accepts connections.
@@ -176,22 +180,22 @@ impl Server {
         let log = self.folder().join("log");
         let log = fs::OpenOptions::new().create(true).append(true).open(log).unwrap();
         let mut command = as_owner("sh");
-        command.args(["-c", WATCHED, "sh"]).arg(self.programs.join("postgres"));
+        command.args(["-c", WATCHDOG_SCRIPT, "sh"]).arg(self.bin_folder.join("postgres"));
         command.arg("-D").arg(self.data()).args(["-p", &self.port.to_string()]);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
-        let state = self.data().join("postmaster.pid");
+        let pid_file = self.data().join("postmaster.pid");
         let process = self.process.insert(command.spawn().unwrap());
-        let id = process.id();
+        let pid = process.id();
         let is_ready = wait::within(wait::TIMEOUT, || {
             if has_ended(process) {
                 return Ok(false);
             }
-            accepts_connections(&state, id).then_some(true).ok_or(())
+            accepts_connections(&pid_file, pid).then_some(true).ok_or(())
         });
         match is_ready {
             Ok(true) => true,
             Ok(false) => {
-                release(process);
+                stop_watchdog(process);
                 self.process = None;
                 false
             }
@@ -200,7 +204,7 @@ impl Server {
     }
 
     /// Sends the signal `name`, and waits until the server has ended.
-    fn end(&mut self, name: &str) {
+    fn stop_with_signal(&mut self, name: &str) {
         let Some(mut process) = self.process.take() else { return };
         signal(name, &[process.id()]);
         let ended =
@@ -209,7 +213,7 @@ impl Server {
             signal("-QUIT", &[process.id()]);
             wait::until("PostgreSQL has ended", || has_ended(&mut process));
         }
-        release(&mut process);
+        stop_watchdog(&mut process);
     }
 }
 
@@ -219,43 +223,43 @@ fn has_ended(process: &mut Child) -> bool {
 }
 
 /// Whether the file `postmaster.pid` at `path` belongs to the process `id`, and reports that it is ready.
-fn accepts_connections(path: &Path, id: u32) -> bool {
+fn accepts_connections(path: &Path, pid: u32) -> bool {
     let state = fs::read_to_string(path).unwrap_or_default();
     let lines: Vec<&str> = state.lines().map(str::trim).collect();
-    lines.first() == Some(&id.to_string().as_str())
+    lines.first() == Some(&pid.to_string().as_str())
         && matches!(lines.get(7), Some(&("ready" | "standby")))
 }
 
-impl Drop for Server {
+impl Drop for PostgresServer {
     fn drop(&mut self) {
-        self.end("-QUIT");
+        self.stop_with_signal("-QUIT");
     }
 }
 
 /// Ends the shell that watches the test, without a signal to the server.
-fn release(process: &mut Child) {
+fn stop_watchdog(process: &mut Child) {
     // The write fails only if the shell has already ended.
     let _ = process.stdin.take().map(|mut input| input.write_all(b"\n"));
 }
 
-fn signal(name: &str, ids: &[u32]) {
+fn signal(name: &str, pids: &[u32]) {
     let mut kill = Command::new("sh");
-    kill.args(["-c", r#"kill "$@""#, "sh", name]).args(ids.iter().map(u32::to_string));
+    kill.args(["-c", r#"kill "$@""#, "sh", name]).args(pids.iter().map(u32::to_string));
     kill.stderr(Stdio::null()).status().unwrap();
 }
 
 /// Empty without `/proc`. The processes then end when they notice that their parent has died.
 fn children(parent: u32) -> Vec<u32> {
     let child = |entry: fs::DirEntry| {
-        let id = entry.file_name().to_str()?.parse().ok()?;
+        let pid = entry.file_name().to_str()?.parse().ok()?;
         let status = fs::read_to_string(entry.path().join("status")).ok()?;
-        status.contains(&format!("\nPPid:\t{parent}\n")).then_some(id)
+        status.contains(&format!("\nPPid:\t{parent}\n")).then_some(pid)
     };
     fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(child).collect()
 }
 
 /// The folder of PostgreSQL's programs, or `None` if this machine has none.
-pub fn programs() -> Option<PathBuf> {
+pub fn find_bin_folder() -> Option<PathBuf> {
     if let Some(folder) = env::var_os("BLOCKDB_POSTGRES_BIN") {
         return Some(folder.into());
     }
@@ -268,36 +272,36 @@ pub fn programs() -> Option<PathBuf> {
 }
 
 /// A new data folder, which all tests of this user and this version of PostgreSQL copy.
-fn template(programs: &Path) -> PathBuf {
+fn template_folder(bin_folder: &Path) -> PathBuf {
     static CREATING: Mutex<()> = Mutex::new(());
     let _creating = CREATING.lock();
-    let built = fs::metadata(programs.join("postgres")).unwrap();
-    let name = format!("blockdb-postgres-{}-{}-{}", user(), built.len(), built.mtime());
+    let binary = fs::metadata(bin_folder.join("postgres")).unwrap();
+    let name = format!("blockdb-postgres-{}-{}-{}", current_uid(), binary.len(), binary.mtime());
     let template = env::temp_dir().join(name);
     if !template.exists() {
         let folder = private_folder();
         let data = folder.path().join("data");
         let options = ["-Upostgres", "-Atrust", "-EUTF8", "--locale=C", "-N", "--wal-segsize=1"];
-        run(as_owner(programs.join("initdb")).args(options).arg(&data));
+        run(as_owner(bin_folder.join("initdb")).args(options).arg(&data));
         // Another test program may have been faster.
         assert!(fs::rename(data, &template).is_ok() || template.exists());
     }
     template
 }
 
-fn user() -> u32 {
+fn current_uid() -> u32 {
     tempfile::tempfile().unwrap().metadata().unwrap().uid()
 }
 
 fn private_folder() -> TempDir {
     let folder = tempfile::Builder::new().prefix("postgres").tempdir().unwrap();
-    hand_over(folder.path());
+    chown_to_server(folder.path());
     folder
 }
 
-fn hand_over(path: &Path) {
-    if user() == 0 {
-        chown(path, Some(UNPRIVILEGED), Some(UNPRIVILEGED)).unwrap();
+fn chown_to_server(path: &Path) {
+    if current_uid() == 0 {
+        chown(path, Some(NOBODY_ID), Some(NOBODY_ID)).unwrap();
     }
 }
 
@@ -305,16 +309,16 @@ fn hand_over(path: &Path) {
 fn as_owner(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(program);
     command.current_dir("/").env_clear().env("PATH", "/usr/bin:/bin").env("LC_ALL", "C");
-    if user() == 0 {
-        command.uid(UNPRIVILEGED).gid(UNPRIVILEGED);
+    if current_uid() == 0 {
+        command.uid(NOBODY_ID).gid(NOBODY_ID);
     }
     command
 }
 
 fn output(command: &mut Command) -> Result<String, String> {
-    let ran = command.output().map_err(|error| format!("{command:?}: {error}"))?;
+    let result = command.output().map_err(|error| format!("{command:?}: {error}"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_owned();
-    if ran.status.success() { Ok(text(&ran.stdout)) } else { Err(text(&ran.stderr)) }
+    if result.status.success() { Ok(text(&result.stdout)) } else { Err(text(&result.stderr)) }
 }
 
 fn run(command: &mut Command) -> String {

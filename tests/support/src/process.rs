@@ -37,7 +37,7 @@ pub fn signal(child: &Child, signal: Signal) {
 }
 
 /// Asks a process of [`blockdb`] to end: with SIGTERM, or with Ctrl-C on Windows.
-pub fn ask_to_end(child: &Child) {
+pub fn request_shutdown(child: &Child) {
     #[cfg(unix)]
     signal(child, Signal::TERM);
     #[cfg(windows)]

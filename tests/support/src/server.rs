@@ -9,40 +9,44 @@ use std::thread::JoinHandle;
 use crate::{ports, process, wait};
 
 /// A running server. Dropping it kills the process.
-pub struct Server {
+pub struct ServerProcess {
     child: Child,
     /// The URL of the server, with `http://` or `https://`.
     pub url: String,
     /// The log lines until the server accepted requests.
-    pub beginning: String,
+    pub startup_log: String,
     /// The later log lines. The thread `reader` appends to them.
     log: Arc<Mutex<String>>,
     /// The thread that fills `log`. It ends with the process.
     reader: Option<JoinHandle<()>>,
-    /// The number of lines of `log` that [`Server::next_line_with`] has passed.
-    passed_lines: usize,
+    /// The number of lines of `log` that [`ServerProcess::next_line_with`] has passed.
+    consumed_lines: usize,
 }
 
-impl Server {
+impl ServerProcess {
     /// Serves `data` in `folder` on `address`. Returns when the server accepts requests.
-    pub fn start(folder: &Path, address: &str) -> Server {
-        Server::start_with(folder, &["--listen", address])
+    pub fn start(folder: &Path, address: &str) -> ServerProcess {
+        ServerProcess::start_with(folder, &["--listen", address])
     }
 
     /// Serves `data` in `folder`, on a free port unless the arguments set one.
-    pub fn start_with(folder: &Path, arguments: &[&str]) -> Server {
-        Server::start_in(folder, arguments, &[])
+    pub fn start_with(folder: &Path, arguments: &[&str]) -> ServerProcess {
+        ServerProcess::start_with_env(folder, arguments, &[])
     }
 
-    /// [`Server::start_with`] with these variables in the environment.
-    pub fn start_in(folder: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> Server {
+    /// [`ServerProcess::start_with`] with these variables in the environment.
+    pub fn start_with_env(
+        folder: &Path,
+        arguments: &[&str],
+        variables: &[(&str, &str)],
+    ) -> ServerProcess {
         let mut command = process::blockdb();
         command.args(["--db", "data", "serve"]).args(arguments).current_dir(folder);
         command.envs(variables.iter().copied());
         if !arguments.contains(&"--listen") {
             command.args(["--listen", ports::ANY]);
         }
-        let mut server = Server::of(command);
+        let mut server = ServerProcess::from_command(command);
         if arguments.contains(&"--certs") {
             server.url = server.url.replace("http:", "https:");
         }
@@ -50,44 +54,44 @@ impl Server {
     }
 
     /// Runs `command`, which is `blockdb serve` without TLS. Returns when the server accepts requests.
-    pub fn of(mut command: Command) -> Server {
+    pub fn from_command(mut command: Command) -> ServerProcess {
         command.env("BLOCKDB_LOG_FORMAT", "json");
-        Server::with_own_log_format(command)
+        ServerProcess::with_own_log_format(command)
     }
 
-    /// [`Server::of`] for a witness, or for a server whose configuration sets the format of the log.
-    pub fn with_own_log_format(mut command: Command) -> Server {
+    /// [`ServerProcess::from_command`] for a witness, or for a server whose configuration sets the format of the log.
+    pub fn with_own_log_format(mut command: Command) -> ServerProcess {
         command.stderr(Stdio::piped()).stdout(Stdio::null());
-        let mut server = Server::spawn(command);
+        let mut server = ServerProcess::spawn(command);
         let mut log = BufReader::new(server.child.stderr.take().unwrap());
         server.url = loop {
             let mut line = String::new();
             let has_ended = log.read_line(&mut line).unwrap() == 0;
-            assert!(!has_ended, "the server has ended: {}", server.beginning);
-            server.beginning += &line;
+            assert!(!has_ended, "the server has ended: {}", server.startup_log);
+            server.startup_log += &line;
             if let Some(address) = address_in(&line) {
                 break format!("http://{address}");
             }
         };
-        let target = server.log.clone();
+        let shared_log = server.log.clone();
         // Read the log continuously, because a full pipe would block the server.
         server.reader = Some(std::thread::spawn(move || {
             for line in log.lines().map_while(Result::ok) {
-                *target.lock().unwrap() += &(line + "\n");
+                *shared_log.lock().unwrap() += &(line + "\n");
             }
         }));
         server
     }
 
     /// Runs `command` and returns at once, for a server that never accepts requests. Its URL and its log are empty.
-    pub fn spawn(mut command: Command) -> Server {
-        Server {
+    pub fn spawn(mut command: Command) -> ServerProcess {
+        ServerProcess {
             child: command.spawn().unwrap(),
             url: String::new(),
-            beginning: String::new(),
+            startup_log: String::new(),
             log: Arc::default(),
             reader: None,
-            passed_lines: 0,
+            consumed_lines: 0,
         }
     }
 
@@ -101,13 +105,13 @@ impl Server {
         self.log.lock().unwrap().clone()
     }
 
-    /// Waits for a log line that contains `words`. The next call searches the lines after it.
-    pub fn next_line_with(&mut self, words: &str) -> String {
-        wait::until_ok(&format!("the log has {words:?}"), || {
+    /// Waits for a log line that contains `text`. The next call searches the lines after it.
+    pub fn next_line_with(&mut self, text: &str) -> String {
+        wait::until_ok(&format!("the log has {text:?}"), || {
             let log = self.log();
-            for line in log.lines().skip(self.passed_lines) {
-                self.passed_lines += 1;
-                if line.contains(words) {
+            for line in log.lines().skip(self.consumed_lines) {
+                self.consumed_lines += 1;
+                if line.contains(text) {
                     return Ok(line.to_owned());
                 }
             }
@@ -116,7 +120,7 @@ impl Server {
     }
 
     /// Waits until the server ends by itself, and returns its log.
-    pub fn log_at_its_end(mut self) -> String {
+    pub fn log_after_exit(mut self) -> String {
         self.child.wait().unwrap();
         self.reader.take().unwrap().join().unwrap();
         self.log()
@@ -125,7 +129,7 @@ impl Server {
     /// Kills the process with SIGKILL, and returns its log.
     pub fn log_after_kill(mut self) -> String {
         self.child.kill().unwrap();
-        self.log_at_its_end()
+        self.log_after_exit()
     }
 
     /// The resident memory of the process.
@@ -144,7 +148,7 @@ impl Server {
 
     /// Asks the process to end, and waits until it has ended.
     pub fn terminate(mut self) -> ExitStatus {
-        process::ask_to_end(&self.child);
+        process::request_shutdown(&self.child);
         self.child.wait().unwrap()
     }
 
@@ -167,7 +171,7 @@ fn address_in(line: &str) -> Option<String> {
     Some(format!("127.0.0.1:{port}"))
 }
 
-impl Drop for Server {
+impl Drop for ServerProcess {
     fn drop(&mut self) {
         // The process may have ended already.
         let _ = self.child.kill();

@@ -15,13 +15,13 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Many conditions start a process or send a request, and more frequent attempts would delay what they wait for.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// Waits until `is_true` returns true. `what` describes the condition, such as "the follower has caught up".
+/// Waits until `is_true` returns true. `condition` describes the condition, such as "the follower has caught up".
 ///
 /// # Panics
 /// After [`TIMEOUT`].
 #[track_caller]
-pub fn until(what: &str, mut is_true: impl FnMut() -> bool) {
-    until_some(what, || is_true().then_some(()));
+pub fn until(condition: &str, mut is_true: impl FnMut() -> bool) {
+    until_some(condition, || is_true().then_some(()));
 }
 
 /// Waits until `find` returns a value, and returns it.
@@ -29,10 +29,10 @@ pub fn until(what: &str, mut is_true: impl FnMut() -> bool) {
 /// # Panics
 /// After [`TIMEOUT`].
 #[track_caller]
-pub fn until_some<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
+pub fn until_some<T>(condition: &str, mut find: impl FnMut() -> Option<T>) -> T {
     match within(TIMEOUT, || find().ok_or(())) {
         Ok(found) => found,
-        Err(()) => panic!("waited {TIMEOUT:?} in vain until {what}"),
+        Err(()) => panic!("waited {TIMEOUT:?} in vain until {condition}"),
     }
 }
 
@@ -41,10 +41,10 @@ pub fn until_some<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
 /// # Panics
 /// After [`TIMEOUT`], with the last error.
 #[track_caller]
-pub fn until_ok<T, E: Debug>(what: &str, attempt: impl FnMut() -> Result<T, E>) -> T {
+pub fn until_ok<T, E: Debug>(condition: &str, attempt: impl FnMut() -> Result<T, E>) -> T {
     match within(TIMEOUT, attempt) {
         Ok(found) => found,
-        Err(last) => panic!("waited {TIMEOUT:?} in vain until {what}; last result: {last:?}"),
+        Err(last) => panic!("waited {TIMEOUT:?} in vain until {condition}; last result: {last:?}"),
     }
 }
 

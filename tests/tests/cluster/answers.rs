@@ -1,7 +1,7 @@
 //! Provable answers of a replica that has begun with a copy of the leader's ledgers. The copy has no runs.
 
 use blockdb::internals::raft::NodeId;
-use blockdb::internals::raft::consensus::Waiting;
+use blockdb::internals::raft::consensus::RaftRuntime;
 use blockdb::proof::VerifierKeys;
 use blockdb::{AnswerOptions, Collection, ProveFindOptions, check_answer, doc};
 

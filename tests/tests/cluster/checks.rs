@@ -29,7 +29,7 @@ impl World {
             let key = format!("last-{number}");
             let things = self.ready(node).ok_or("it leads")?.collection("things");
             let outcome = things.insert((key.clone(), doc! { "v": number })).map(drop);
-            self.claims.judge(&key, number, &outcome)?;
+            self.claims.record(&key, number, &outcome)?;
             is_written = outcome.is_ok();
         }
         while !self.doubts.is_empty() && self.now_us - healed_us <= 2 * HEALED_MS * 1000 {

@@ -45,7 +45,7 @@ impl World {
             self.doom();
         }
         let outcome = things.insert_once((key.clone(), doc! { "v": number }), &id).map(drop);
-        self.claims.judge(&key, number, &outcome)?;
+        self.claims.record(&key, number, &outcome)?;
         match outcome.map_err(|error| error.code()) {
             Ok(()) => self.count("written"),
             Err(Code::Timeout) => {
@@ -76,7 +76,7 @@ impl World {
             Ok(_) => {
                 let Doubt { key, number, .. } = self.doubts.swap_remove(at);
                 self.count("answered when asked again");
-                self.claims.judge(&key, number, &Ok(()))
+                self.claims.record(&key, number, &Ok(()))
             }
         }
     }
@@ -95,7 +95,7 @@ impl World {
             tx.commit().map(drop)
         };
         let outcome = write();
-        self.claims.judge(&key, number, &outcome)?;
+        self.claims.record(&key, number, &outcome)?;
         if outcome.is_ok() {
             self.count("written together");
         }

@@ -1,8 +1,8 @@
 //! Nodes that lack deleted log entries and copy the ledgers of another node, and requests to copy that are outdated.
 
 use blockdb::doc;
-use blockdb::internals::raft::data::copying;
-use blockdb::internals::raft::data::receiving::ReceivingFolder;
+use blockdb::internals::raft::state_transfer::copy_receiver::ReceivingFolder;
+use blockdb::internals::raft::state_transfer::copy_sender;
 use blockdb::internals::raft::{MissingEntries, NodeId};
 use openraft::async_runtime::WatchReceiver;
 
@@ -36,7 +36,7 @@ impl World {
             pieces.push(piece);
             Ok(())
         };
-        match copying::send(source, node, &mut give) {
+        match copy_sender::send(source, node, &mut give) {
             // The node is no longer the leader. The new leader will request the copy again.
             Err(error) if is_of_group(&error) => return Ok(()),
             sent => sent.map_err(text)?,
@@ -47,8 +47,8 @@ impl World {
         self.runtime.pass(1);
         let metrics = raft.metrics().borrow_watched().clone();
         // Since the leader compared the logs, this one or another may have sent the entries.
-        let is_outdated =
-            metrics.vote > missing.leader || metrics.local_committed >= Some(missing.last);
+        let is_outdated = metrics.vote > missing.leader_vote
+            || metrics.local_committed >= Some(missing.last_purged);
         if !is_outdated && metrics.last_log_index.is_some_and(|last| last > end) {
             // The copy would be refused, because it lacks entries of this node.
             self.network.weather().nodes.insert(node, raft);
@@ -57,7 +57,7 @@ impl World {
         self.crash(node, None);
         let seat = &self.seats[&node];
         let options = options(&seat.disk, &seat.clock, self.now_us);
-        let folder = ReceivingFolder::of_node(FOLDER.as_ref(), &options, Some(&missing));
+        let folder = ReceivingFolder::for_stopped_node(FOLDER.as_ref(), &options, Some(&missing));
         let Some(folder) = folder.map_err(text)? else {
             self.start(node).map_err(|error| format!("node {node} with its data: {error}"))?;
             self.count("outdated request to copy");
@@ -70,11 +70,11 @@ impl World {
         }
         if pieces.len().is_multiple_of(3) {
             // An interrupted copy is started again.
-            folder.begin().and_then(|mut taking| taking.take(&pieces[0])).map_err(text)?;
+            folder.begin().and_then(|mut taking| taking.write_piece(&pieces[0])).map_err(text)?;
         }
         let mut taking = folder.begin().map_err(text)?;
-        pieces.iter().try_for_each(|piece| taking.take(piece)).map_err(text)?;
-        taking.end().map_err(text)?;
+        pieces.iter().try_for_each(|piece| taking.write_piece(piece)).map_err(text)?;
+        taking.finish().map_err(text)?;
         drop(folder);
         self.start(node).map_err(|error| format!("node {node} after a copy: {error}"))?;
         self.count("ledgers copied");
@@ -171,7 +171,7 @@ impl World {
             let number = self.next_number;
             let things = self.ready(leader).ok_or("the leader has stopped")?.collection("things");
             let outcome = things.insert((key.clone(), doc! { "v": number })).map(drop);
-            self.claims.judge(&key, number, &outcome)?;
+            self.claims.record(&key, number, &outcome)?;
             outcome.map_err(text)?;
         }
         let shard = &self.ready(leader).ok_or("the leader has stopped")?.database().shard;

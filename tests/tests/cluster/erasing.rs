@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use blockdb::internals::raft::NodeId;
 use blockdb::{EraseOptions, doc};
-use blockdb_tests::simulation::search;
+use blockdb_tests::simulation::file_search;
 
 use super::{HEALED_MS, NODES, World, is_of_group, text};
 
@@ -77,7 +77,7 @@ impl World {
     }
 
     fn files_with_mark(&self, node: NodeId) -> Vec<PathBuf> {
-        search::files_with(&self.seats[&node].disk, MARK)
+        file_search::files_with(&self.seats[&node].disk, MARK)
     }
 
     /// Checks that each node has the text in files whose paths contain `parts`.

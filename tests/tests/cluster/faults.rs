@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use blockdb::internals::disk::simulated::CrashMode;
 use blockdb::internals::raft::NodeId;
-use blockdb::internals::raft::consensus::Waiting;
+use blockdb::internals::raft::consensus::RaftRuntime;
 use openraft::type_config::TypeConfigExt;
 
 use super::{NODES, World};
@@ -46,12 +46,12 @@ impl World {
     pub(super) fn doom(&mut self) {
         let Some(node) = NODES.into_iter().find(|node| self.leads(*node)) else { return };
         let mode = CrashMode::HONEST[self.dice.below(4) as usize];
-        let seed = self.dice.bits();
+        let seed = self.dice.next_u64();
         let delay = Duration::from_micros(self.dice.below(20_000));
         let network = self.network.clone();
         let fallen = self.fallen.clone();
         let disk = self.seats[&node].disk.clone();
-        self.runtime.handle().run_later(async move {
+        self.runtime.handle().spawn_task(async move {
             Types::sleep(delay).await;
             if network.weather().nodes.remove(&node).is_some() {
                 let left = disk.crash_image(mode, seed);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use blockdb::Result;
 use blockdb::internals::raft::NodeId;
-use blockdb::internals::raft::consensus::Waiting;
+use blockdb::internals::raft::consensus::RaftRuntime;
 
 use super::faults::Trouble;
 use super::pauses::ANSWER_WITHIN;
@@ -27,7 +27,7 @@ impl World {
         let rounds = running.rounds.clone();
         let shard = &running.db.database().shard;
         // The runtime has the clock.
-        let needed = self.runtime.handle().wait(async move { rounds.leased() })?;
+        let needed = self.runtime.handle().wait(async move { rounds.leased_index() })?;
         Some(needed.max(shard.snapshot().applied))
     }
 

@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::internals::raft::membership::joining::{self, NewNode};
-use blockdb::internals::raft::{Member, NodeId};
+use blockdb::internals::raft::membership::add_node::{self, NewNode};
+use blockdb::internals::raft::{MemberAddresses, NodeId};
 use blockdb::{Code, Db};
 use blockdb_tests::runtime::SimRuntime;
-use blockdb_tests::simulation::campaign::{Campaign, Name};
-use blockdb_tests::simulation::mixed;
+use blockdb_tests::simulation::campaign::{Campaign, CaseId};
+use blockdb_tests::simulation::mix_seeds;
 use world::faults::{DELAYS_MS, Direction, Trouble};
 use world::{Seen, World};
 
@@ -51,11 +51,11 @@ const WANTED: [(&str, u64); 22] = [
 fn the_number_of_a_removed_node_is_not_given_again() {
     let folder = tempfile::tempdir().unwrap();
     let db = Db::open(folder.path()).unwrap();
-    let member = Member::new("127.0.0.1:1", "127.0.0.1:2").unwrap();
+    let member = MemberAddresses::new("127.0.0.1:1", "127.0.0.1:2").unwrap();
     let new = NewNode { member, ..NewNode::default() };
     let join = |known: &[NodeId]| {
         let known = known.iter().copied().collect();
-        joining::assign_number(db.database(), &known, &new).unwrap()
+        add_node::assign_node_id(db.database(), &known, &new).unwrap()
     };
     assert_eq!(join(&[1, 2, 3]), 4);
     assert_eq!(join(&[1, 2, 3, 4]), 5);
@@ -146,7 +146,7 @@ fn the_simulated_runtime_passes_the_suite_of_openraft() {
 fn a_seed_always_gives_the_same_walk() {
     let walk = |seed: u64| {
         let begin = if seed % 3 == 2 { World::with_leases } else { World::new };
-        let mut world = begin(mixed(seed, 0)).unwrap();
+        let mut world = begin(mix_seeds(seed, 0)).unwrap();
         let mut states = Vec::new();
         for _ in 0..STEPS {
             world.step().unwrap();
@@ -170,7 +170,7 @@ fn a_seed_always_gives_the_same_walk() {
 #[test]
 fn a_finished_walk_leaves_no_node_in_memory() {
     for seed in 0..6 {
-        let mut world = World::new(mixed(seed, 0)).unwrap();
+        let mut world = World::new(mix_seeds(seed, 0)).unwrap();
         for _ in 0..STEPS {
             world.step().unwrap();
         }
@@ -186,7 +186,7 @@ fn a_finished_walk_leaves_no_node_in_memory() {
 fn a_leader_that_was_cut_off_confirms_no_reads_after_others_have_elected_its_successor() {
     let mut asked = 0;
     for seed in 0..4 {
-        let mut world = World::with_patient_clients(mixed(seed, 0)).unwrap();
+        let mut world = World::with_patient_clients(mix_seeds(seed, 0)).unwrap();
         let read = world.read_after_succession();
         asked += u32::from(read.unwrap_or_else(|what| panic!("walk {seed}: {what}")));
         world.finish().unwrap();
@@ -196,7 +196,7 @@ fn a_leader_that_was_cut_off_confirms_no_reads_after_others_have_elected_its_suc
 
 #[test]
 fn a_round_without_an_end_does_not_block_later_reads() {
-    let mut world = World::with_patient_clients(mixed(0, 0)).unwrap();
+    let mut world = World::with_patient_clients(mix_seeds(0, 0)).unwrap();
     // A round asks silent voters again and again, so only its time limit ends it. The limit is two seconds.
     let [first, later] = world.confirm_without_voters(Duration::from_secs(3)).unwrap();
     let first = first.expect("the round ends in time").unwrap_err();
@@ -265,18 +265,18 @@ fn writes_go_on_while_one_node_is_slow_or_silent() {
     let kinds: Vec<(bool, Trouble)> =
         troubles().into_iter().flat_map(|trouble| [(true, trouble), (false, trouble)]).collect();
     // Debug builds run a twentieth of these clusters: one for each kind.
-    Campaign::begin("cluster", test, 20 * kinds.len() as u64).rounds(|campaign, seed| {
+    Campaign::begin("cluster", test, 20 * kinds.len() as u64).run_rounds(|campaign, seed| {
         let numbers: Vec<u64> = match campaign.step {
             Some(step) => vec![step],
             None => (0..campaign.cases).collect(),
         };
         let longest = Mutex::new(BTreeMap::new());
-        campaign.each(&numbers, |number| {
+        campaign.for_each_parallel(&numbers, |number| {
             let name =
-                Name { seed, workload: "pause".to_owned(), step: Some(*number), crash: None };
-            campaign.case(&name, || {
+                CaseId { seed, workload: "pause".to_owned(), step: Some(*number), crash: None };
+            campaign.run_case(&name, || {
                 let (leads, trouble) = kinds[*number as usize % kinds.len()];
-                let mut world = World::with_patient_clients(mixed(seed, *number))
+                let mut world = World::with_patient_clients(mix_seeds(seed, *number))
                     .map_err(|error| error.to_string())?;
                 let pause_ms = world.longest_pause(leads, trouble)?;
                 let (who, allowed_ms) = if leads { ("leader", 5000) } else { ("follower", 1000) };
@@ -298,17 +298,19 @@ fn writes_go_on_while_one_node_is_slow_or_silent() {
 #[test]
 fn three_nodes_lose_nothing_and_stay_equal_whatever_fails() {
     let test = "three_nodes_lose_nothing_and_stay_equal_whatever_fails";
-    Campaign::begin("cluster", test, 40_000).in_debug_build(300).rounds(|campaign, seed| {
+    Campaign::begin("cluster", test, 40_000).in_debug_build(300).run_rounds(|campaign, seed| {
         let walks: Vec<u64> = match campaign.step {
             Some(step) => vec![step],
             None => (0..campaign.cases).collect(),
         };
         let seen = Mutex::new(Seen::new());
-        campaign.each(&walks, |number| {
-            let name = Name { seed, workload: "walk".to_owned(), step: Some(*number), crash: None };
-            campaign.case(&name, || {
+        campaign.for_each_parallel(&walks, |number| {
+            let name =
+                CaseId { seed, workload: "walk".to_owned(), step: Some(*number), crash: None };
+            campaign.run_case(&name, || {
                 let begin = if number % 3 == 2 { World::with_leases } else { World::new };
-                let mut world = begin(mixed(seed, *number)).map_err(|error| error.to_string())?;
+                let mut world =
+                    begin(mix_seeds(seed, *number)).map_err(|error| error.to_string())?;
                 for step in 0..STEPS {
                     world.step().map_err(|what| format!("walk {number}, step {step}: {what}"))?;
                 }
@@ -321,7 +323,7 @@ fn three_nodes_lose_nothing_and_stay_equal_whatever_fails() {
         let seen = seen.into_inner().unwrap_or_else(PoisonError::into_inner);
         println!("{seen:?}");
         for (what, of_thousand) in
-            WANTED.iter().filter(|_| campaign.step.is_none() && !campaign.is_lost())
+            WANTED.iter().filter(|_| campaign.step.is_none() && !campaign.has_too_many_failures())
         {
             let count = seen.get(what).copied().unwrap_or(0);
             // In few walks, the number of a rare event varies more.

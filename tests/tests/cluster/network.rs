@@ -6,14 +6,15 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use blockdb::internals::host::simulated::Dice;
-use blockdb::internals::raft::consensus::Node;
-use blockdb::internals::raft::leading::confirming;
-use blockdb::internals::raft::leading::leases::Lease;
-use blockdb::internals::raft::leading::rounds::Rounds;
-use blockdb::internals::raft::membership::returning::{Known, Probation};
+use blockdb::internals::host::simulated::SeededRng;
+use blockdb::internals::raft::consensus::RaftNode;
+use blockdb::internals::raft::leader::leadership_probe;
+use blockdb::internals::raft::leader::leases::ReadLease;
+use blockdb::internals::raft::leader::read_index::ReadIndex;
+use blockdb::internals::raft::membership::rejoin::{PeerLogReport, RejoinGate};
 use blockdb::internals::raft::{
-    Command, Entry, LeaderId, Member, MissingEntries, NodeId, Payload, RaftLog, Vote,
+    LeaderId, MemberAddresses, MissingEntries, NodeId, RaftCommand, RaftLog, RaftLogEntry,
+    RaftPayload, Vote,
 };
 use blockdb_tests::runtime::SimRuntime;
 use openraft::async_runtime::{OneshotSender, WatchReceiver};
@@ -30,15 +31,15 @@ use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 openraft::declare_raft_types!(
     /// The types of a BlockDB group with a simulated runtime.
     pub Types:
-        D = Command,
+        D = RaftCommand,
         R = (),
         NodeId = NodeId,
-        Node = Member,
+        Node = MemberAddresses,
         Term = u64,
         LeaderId = LeaderId,
         Vote = Vote,
-        Payload = Payload,
-        Entry = Entry,
+        Payload = RaftPayload,
+        Entry = RaftLogEntry,
         AsyncRuntime = SimRuntime,
 );
 
@@ -54,13 +55,13 @@ const LOOK: Duration = Duration::from_millis(5);
 
 /// The state of the network.
 pub struct Weather {
-    dice: Dice,
+    dice: SeededRng,
     /// The running nodes.
-    pub nodes: BTreeMap<NodeId, Node<Types>>,
+    pub nodes: BTreeMap<NodeId, RaftNode<Types>>,
     /// The log and the probation of each node that was started.
-    pub started: BTreeMap<NodeId, (RaftLog, Arc<Probation>)>,
+    pub started: BTreeMap<NodeId, (RaftLog, Arc<RejoinGate>)>,
     /// The rounds of the nodes that can be asked for leases.
-    pub rounds: BTreeMap<NodeId, Weak<Rounds<Types, Wires>>>,
+    pub rounds: BTreeMap<NodeId, Weak<ReadIndex<Types, Wires>>>,
     /// Blocked links.
     pub blocked: BTreeSet<Link>,
     /// Messages per thousand that break their connection.
@@ -107,7 +108,7 @@ pub struct Network(Arc<Mutex<Weather>>);
 impl Network {
     pub fn new(seed: u64) -> Self {
         Network(Arc::new(Mutex::new(Weather {
-            dice: Dice::new(seed),
+            dice: SeededRng::new(seed),
             nodes: BTreeMap::new(),
             started: BTreeMap::new(),
             rounds: BTreeMap::new(),
@@ -133,38 +134,42 @@ impl Network {
     }
 
     /// Returns node `to`, if it runs and its probation admits the message.
-    fn target(&self, to: NodeId, admits: impl FnOnce(&Probation) -> bool) -> Option<Node<Types>> {
+    fn target(
+        &self,
+        to: NodeId,
+        admits: impl FnOnce(&RejoinGate) -> bool,
+    ) -> Option<RaftNode<Types>> {
         let weather = self.weather();
         let is_admitted = weather.started.get(&to).is_some_and(|(_, it)| admits(it));
         weather.nodes.get(&to).filter(|_| is_admitted).cloned()
     }
 
     /// Asks node `to` what it knows about node `from`.
-    pub async fn recall(&self, from: NodeId, to: NodeId) -> Option<Known> {
+    pub async fn recall(&self, from: NodeId, to: NodeId) -> Option<PeerLogReport> {
         if !self.carry((from, to)).await {
             return None;
         }
         let known = {
             let weather = self.weather();
             let (log, _) = weather.started.get(&to)?;
-            Known::of(weather.nodes.get(&to)?, log, from)
+            PeerLogReport::capture(weather.nodes.get(&to)?, log, from)
         };
         self.carry((to, from)).await.then_some(known)
     }
 
     /// Asks the leader that node `from` knows for a lease.
-    pub async fn lease(&self, from: NodeId, length: Duration) -> Option<Lease> {
+    pub async fn lease(&self, from: NodeId, length: Duration) -> Option<ReadLease> {
         let (to, support) = {
             let weather = self.weather();
             let (log, probation) = weather.started.get(&from)?;
             let leader = weather.nodes.get(&from)?.metrics().borrow_watched().current_leader;
-            (leader.filter(|leader| *leader != from)?, probation.support(from, log)?)
+            (leader.filter(|leader| *leader != from)?, probation.voter_ack(from, log)?)
         };
         if !self.carry((from, to)).await {
             return None;
         }
         let rounds = self.weather().rounds.get(&to)?.upgrade()?;
-        let (_, lease) = rounds.lease(Some(support), length).await.ok()?;
+        let (_, lease) = rounds.grant_lease(Some(support), length).await.ok()?;
         drop(rounds);
         self.carry((to, from)).await.then_some(lease)?
     }
@@ -214,7 +219,7 @@ pub struct Wires {
 impl RaftNetworkFactory<Types> for Wires {
     type Network = Wire;
 
-    async fn new_client(&mut self, target: NodeId, _: &Member) -> Wire {
+    async fn new_client(&mut self, target: NodeId, _: &MemberAddresses) -> Wire {
         Wire { network: self.network.clone(), link: (self.from, target) }
     }
 }
@@ -234,8 +239,8 @@ impl Wire {
     >(
         &mut self,
         option: &RPCOption,
-        admits: impl FnOnce(&Probation) -> bool + Send + 'static,
-        ask: impl FnOnce(Node<Types>) -> F + Send + 'static,
+        admits: impl FnOnce(&RejoinGate) -> bool + Send + 'static,
+        ask: impl FnOnce(RaftNode<Types>) -> F + Send + 'static,
     ) -> Result<T, RPCError<Types>> {
         let network = self.network.clone();
         let (from, to) = self.link;
@@ -285,12 +290,12 @@ impl RaftNetworkV2<Types> for Wire {
         option: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let leader = request.vote.leader_id.voted_for;
-        let admits = move |it: &Probation| it.follows(leader);
+        let admits = move |it: &RejoinGate| it.may_follow(leader);
         let network = self.network.clone();
         let to = self.link.1;
-        let append = move |node: Node<Types>| async move {
+        let append = move |node: RaftNode<Types>| async move {
             let log = network.weather().started.get(&to).map(|(log, _)| log.clone());
-            match log.and_then(|log| confirming::answer(&request, &log)) {
+            match log.and_then(|log| leadership_probe::respond_to_probe(&request, &log)) {
                 Some(answer) => Ok(answer),
                 None => node.append_entries(request).await.map(without_hint),
             }
@@ -304,8 +309,8 @@ impl RaftNetworkV2<Types> for Wire {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let last = request.last_log_id;
-        let admits = move |it: &Probation| it.may_elect(last.as_ref());
-        let vote = move |node: Node<Types>| async move { node.vote(request).await };
+        let admits = move |it: &RejoinGate| it.may_elect(last.as_ref());
+        let vote = move |node: RaftNode<Types>| async move { node.vote(request).await };
         self.call(&option, admits, vote).await
     }
 
@@ -315,8 +320,8 @@ impl RaftNetworkV2<Types> for Wire {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let last = request.last_log_id;
-        let admits = move |it: &Probation| it.may_elect(last.as_ref());
-        let vote = move |node: Node<Types>| async move { node.pre_vote(request).await };
+        let admits = move |it: &RejoinGate| it.may_elect(last.as_ref());
+        let vote = move |node: RaftNode<Types>| async move { node.pre_vote(request).await };
         self.call(&option, admits, vote).await
     }
 
@@ -326,8 +331,8 @@ impl RaftNetworkV2<Types> for Wire {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let last = request.last_log_id().copied();
-        let admits = move |it: &Probation| it.may_elect(last.as_ref());
-        let take = move |node: Node<Types>| async move {
+        let admits = move |it: &RejoinGate| it.may_elect(last.as_ref());
+        let take = move |node: RaftNode<Types>| async move {
             node.handle_transfer_leader(request).await.map_err(RaftError::Fatal)
         };
         self.call(&option, admits, take).await
@@ -335,7 +340,7 @@ impl RaftNetworkV2<Types> for Wire {
 
     async fn full_snapshot(
         &mut self,
-        leader: Vote,
+        leader_vote: Vote,
         snapshot: SnapshotOf<Types, ()>,
         _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
@@ -344,8 +349,8 @@ impl RaftNetworkV2<Types> for Wire {
         let to = self.link.1;
         let mut weather = self.network.weather();
         let arrives = arrives && weather.nodes.contains_key(&to);
-        if let Some(last) = snapshot.meta.last_log_id.filter(|_| arrives) {
-            let missing = MissingEntries { leader, last };
+        if let Some(last_purged) = snapshot.meta.last_log_id.filter(|_| arrives) {
+            let missing = MissingEntries { leader_vote, last_purged };
             weather.to_copy.insert(to, missing);
             if let Some(late) = &mut weather.late {
                 late.insert(to, missing);

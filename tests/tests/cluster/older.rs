@@ -2,7 +2,7 @@
 
 use blockdb::doc;
 use blockdb::internals::raft::NodeId;
-use blockdb::internals::raft::consensus::Waiting;
+use blockdb::internals::raft::consensus::RaftRuntime;
 
 use super::{HEALED_MS, NODES, World, is_of_group, text};
 
@@ -129,7 +129,7 @@ impl World {
     fn stated_term(&self, node: NodeId) -> Option<u64> {
         let weather = self.network.weather();
         let (log, probation) = weather.started.get(&node)?;
-        Some(probation.support(node, log)?.term)
+        Some(probation.voter_ack(node, log)?.term)
     }
 
     /// Writes until all nodes have applied the same entries. Returns the longest time without a successful write, in
@@ -167,7 +167,7 @@ impl World {
         let number = self.next_number;
         let things = self.ready(leader).ok_or("it leads")?.collection("things");
         let outcome = things.insert((key.clone(), doc! { "v": number })).map(drop);
-        self.claims.judge(&key, number, &outcome)?;
+        self.claims.record(&key, number, &outcome)?;
         match outcome {
             Err(error) if !is_of_group(&error) => Err(text(error)),
             outcome => Ok(outcome.is_ok()),

@@ -58,7 +58,7 @@ impl World {
         let key = format!("next-{}", self.next_number);
         let number = self.next_number;
         let outcome = things.insert((key.clone(), doc! { "v": number })).map(drop);
-        self.claims.judge(&key, number, &outcome)?;
+        self.claims.record(&key, number, &outcome)?;
         self.look()?;
         Ok(outcome.is_ok())
     }

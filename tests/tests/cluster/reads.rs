@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use blockdb::Result;
 use blockdb::internals::raft::NodeId;
-use blockdb::internals::raft::consensus::Waiting;
+use blockdb::internals::raft::consensus::RaftRuntime;
 use openraft::type_config::TypeConfigExt;
 
 use super::{HEALED_MS, NODES, Types, World, is_of_group, text};
@@ -24,8 +24,8 @@ impl World {
         let started = self.network.weather().started.get(&reader).cloned();
         let asks = reader != node && self.seats[&reader].running.is_some();
         let support =
-            started.filter(|_| asks).and_then(|(log, probation)| probation.support(reader, &log));
-        Some(self.runtime.handle().wait(async move { rounds.latest(support).await }))
+            started.filter(|_| asks).and_then(|(log, probation)| probation.voter_ack(reader, &log));
+        Some(self.runtime.handle().wait(async move { rounds.confirmed_index(support).await }))
     }
 
     /// Reads from a node that evaluates writes. It may have lost the lead without knowing it.
@@ -105,7 +105,7 @@ impl World {
         let leader = self.first_leader()?;
         self.cut_off(leader);
         let running = self.seats[&leader].running.as_ref().ok_or("the leader is gone")?;
-        let permit = running.db.database().shard.permit().map_err(text)?;
+        let permit = running.db.database().shard.write_permit().map_err(text)?;
         let results = [(); 2].map(|()| {
             let rounds = running.rounds.clone();
             let confirmed =

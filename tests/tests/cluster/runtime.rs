@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use blockdb::internals::raft::consensus::Waiting;
+use blockdb::internals::raft::consensus::RaftRuntime;
 use blockdb_tests::runtime::SimRuntime;
 use openraft::AsyncRuntime;
 use openraft::type_config::TypeConfigExt;
@@ -51,7 +51,7 @@ pub struct Handle {
     later: Arc<Mutex<Vec<Task>>>,
 }
 
-impl Waiting for Handle {
+impl RaftRuntime for Handle {
     fn wait<F: Future<Output: Send> + Send>(&self, future: F) -> F::Output {
         let later = std::mem::take(&mut *self.later.lock().unwrap_or_else(PoisonError::into_inner));
         let runtime = self.runtime.upgrade().expect("the runtime is dropped after all databases");
@@ -62,12 +62,12 @@ impl Waiting for Handle {
         })
     }
 
-    fn run_later(&self, future: impl Future<Output = ()> + Send + 'static) {
+    fn spawn_task(&self, future: impl Future<Output = ()> + Send + 'static) {
         self.later.lock().unwrap_or_else(PoisonError::into_inner).push(Box::pin(future));
     }
 
     /// Runs `act` after a short virtual delay, during which the power can fail.
-    fn block_later(&self, act: impl FnOnce() + Send + 'static) {
+    fn spawn_blocking_task(&self, act: impl FnOnce() + Send + 'static) {
         drop(Types::spawn(async move {
             Types::sleep(SYNC).await;
             act();

@@ -7,17 +7,19 @@ use std::time::Duration;
 
 use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
 use blockdb::internals::host::Host;
-use blockdb::internals::host::simulated::{Dice, SimClock};
-use blockdb::internals::raft::consensus::{self, Node, Settings, Start, Timing, Waiting};
-use blockdb::internals::raft::leading::leases::Leases;
-use blockdb::internals::raft::leading::rounds::Rounds;
-use blockdb::internals::raft::membership::founding;
-use blockdb::internals::raft::membership::returning::Returning;
-use blockdb::internals::raft::{Announced, Member, Membership, NodeId};
+use blockdb::internals::host::simulated::{SeededRng, SimClock};
+use blockdb::internals::raft::consensus::{
+    self, RaftNode, RaftRuntime, RaftSettings, RaftStartParams, RaftTiming,
+};
+use blockdb::internals::raft::leader::leases::ReadLeases;
+use blockdb::internals::raft::leader::read_index::ReadIndex;
+use blockdb::internals::raft::membership::bootstrap;
+use blockdb::internals::raft::membership::rejoin::Rejoin;
+use blockdb::internals::raft::{AnnouncedCommit, MemberAddresses, Membership, NodeId};
 use blockdb::internals::shard::Shard;
 use blockdb::{Code, CollectionOptions, Db, Error, IndexOptions, Options, Result, Tuning};
-use blockdb_tests::simulation::claims::Claims;
-use blockdb_tests::simulation::{mixed, tiny};
+use blockdb_tests::simulation::insert_outcomes::InsertOutcomes;
+use blockdb_tests::simulation::{mix_seeds, tiny_tuning};
 use openraft::async_runtime::WatchReceiver;
 
 use self::clients::Doubt;
@@ -66,8 +68,8 @@ struct Seat {
 
 struct Running {
     db: Db,
-    node: Node<Types>,
-    rounds: Arc<Rounds<Types, Wires>>,
+    node: RaftNode<Types>,
+    rounds: Arc<ReadIndex<Types, Wires>>,
     /// Whether the node has applied the log as far as it had before its restart.
     is_ready: bool,
 }
@@ -75,8 +77,8 @@ struct Running {
 pub struct World {
     network: Network,
     seats: BTreeMap<NodeId, Seat>,
-    dice: Dice,
-    claims: Claims,
+    dice: SeededRng,
+    claims: InsertOutcomes,
     doubts: Vec<Doubt>,
     /// Keys that one transaction wrote to both collections. They must exist in both or in neither.
     pairs: Vec<String>,
@@ -87,7 +89,7 @@ pub struct World {
     /// The newest log entry that any node has applied so far.
     shown: u64,
     leader: Option<NodeId>,
-    config: Settings,
+    config: RaftSettings,
     /// How long a write waits for the others. Random if it is `None`.
     patience: Option<Duration>,
     /// Size of the log that nodes keep always, and while they lead and another node lacks entries. In some walks it is
@@ -119,13 +121,13 @@ fn found() -> Result<BTreeMap<NodeId, SimDisk>> {
     let letters = db.create_collection("letters", CollectionOptions::new().block_records(5))?;
     letters.create_index("by_text", &["text"], IndexOptions::default())?;
     db.close()?;
-    founding::prepare(FOLDER.as_ref(), &options(&disk, 9), [7; 16])?;
-    let nodes = NODES.map(|node| Ok((node, Member::new(format!("{node}"), "")?)));
+    bootstrap::record_initial_level(FOLDER.as_ref(), &options(&disk, 9), [7; 16])?;
+    let nodes = NODES.map(|node| Ok((node, MemberAddresses::new(format!("{node}"), "")?)));
     let nodes = nodes.into_iter().collect::<Result<BTreeMap<_, _>>>()?;
     let members = Membership::new(vec![BTreeSet::from(NODES)], nodes).expect("three voters");
     let seat = |node| {
         let disk = disk.process_crash_image();
-        founding::found(FOLDER.as_ref(), &options(&disk, node), node, [7; 16], &members)?;
+        bootstrap::bootstrap_node(FOLDER.as_ref(), &options(&disk, node), node, [7; 16], &members)?;
         Ok((node, disk))
     };
     NODES.into_iter().map(seat).collect()
@@ -139,7 +141,7 @@ fn options(disk: &SimDisk, clock: &SimClock, seed: u64) -> Options {
 
 /// Log segments of one page, so that segments are dropped often.
 fn small() -> Tuning {
-    Tuning { log_segment_bytes: 4 << 10, ..tiny() }
+    Tuning { log_segment_bytes: 4 << 10, ..tiny_tuning() }
 }
 
 fn text(error: impl std::fmt::Display) -> String {
@@ -164,10 +166,10 @@ impl World {
             seats.insert(*node, Seat { disk, clock, starts: 0, running: None });
         }
         let mut world = World {
-            network: Network::new(mixed(seed, 101)),
+            network: Network::new(mix_seeds(seed, 101)),
             seats,
-            dice: Dice::new(seed),
-            claims: Claims::default(),
+            dice: SeededRng::new(seed),
+            claims: InsertOutcomes::default(),
             doubts: Vec::new(),
             pairs: Vec::new(),
             fallen: Arc::default(),
@@ -175,7 +177,7 @@ impl World {
             now_us: 0,
             shown: 0,
             leader: None,
-            config: consensus::config(&Timing::default())?,
+            config: consensus::config(&RaftTiming::default())?,
             patience,
             kept_bytes: match seed % 4 {
                 0 => [64 << 20; 2],
@@ -185,7 +187,7 @@ impl World {
             with_leases: with_leases.iter().copied().collect(),
             seen: Seen::new(),
             shards: Vec::new(),
-            runtime: Runtime::new(mixed(seed, 100)),
+            runtime: Runtime::new(mix_seeds(seed, 100)),
         };
         for node in NODES {
             world.start(node)?;
@@ -207,28 +209,30 @@ impl World {
     fn start(&mut self, node: NodeId) -> Result<()> {
         let seat = self.seats.get_mut(&node).expect("a seat for each node");
         seat.starts += 1;
-        let seed = mixed(mixed(self.dice.bits(), node), seat.starts);
+        let seed = mix_seeds(mix_seeds(self.dice.next_u64(), node), seat.starts);
         let db = options(&seat.disk, &seat.clock, seed).as_member().open(FOLDER)?;
         let database = db.database();
-        let [log_bytes_max, behind_bytes_max] = self.kept_bytes;
-        let log = founding::open_log(database)?;
-        let announced = Announced::default();
+        let [log_bytes_max, lag_bytes_max] = self.kept_bytes;
+        let log = bootstrap::open_log(database)?;
+        let announced = AnnouncedCommit::default();
         let leases = self.with_leases.contains(&node).then(|| {
             Arc::new(
-                self.runtime.handle().wait(async { Leases::new(log.clone(), &Timing::default()) }),
+                self.runtime
+                    .handle()
+                    .wait(async { ReadLeases::new(log.clone(), &RaftTiming::default()) }),
             )
         });
-        let start = Start {
-            number: node,
+        let start = RaftStartParams {
+            node_id: node,
             config: self.config.clone(),
             network: self.network.of(node),
-            announced: announced.clone(),
+            announced_commit: announced.clone(),
             leases: leases.clone(),
             log: log.clone(),
             log_bytes_max,
-            behind_bytes_max,
-            waiting: self.runtime.handle(),
-            patience: self
+            lag_bytes_max,
+            runtime: self.runtime.handle(),
+            proposal_timeout: self
                 .patience
                 .unwrap_or_else(|| Duration::from_millis(100 + self.dice.below(3000))),
         };
@@ -237,16 +241,16 @@ impl World {
             self.runtime.handle().wait(consensus::start::<Types, _, _>(database, start))?;
         let wires = self.network.of(node);
         let of_log = log.clone();
-        let rounds = Rounds::new(started.clone(), of_log, database, announced, leases, wires);
-        let begun = Returning::begin(started.clone(), log.clone());
+        let rounds = ReadIndex::new(started.clone(), of_log, database, announced, leases, wires);
+        let begun = Rejoin::begin(started.clone(), log.clone());
         let returning = self.runtime.handle().wait(begun)?;
         let mut weather = self.network.weather();
         weather.nodes.insert(node, started.clone());
-        weather.started.insert(node, (log, returning.probation().clone()));
+        weather.started.insert(node, (log, returning.gate().clone()));
         drop(weather);
         let asking = self.network.clone();
         let telling = self.network.clone();
-        self.runtime.handle().run_later(async move {
+        self.runtime.handle().spawn_task(async move {
             let ask = |other| {
                 let network = asking.clone();
                 async move { network.recall(node, other).await }
@@ -261,8 +265,8 @@ impl World {
         if self.with_leases.contains(&node) {
             let network = self.network.clone();
             let rounds = rounds.clone();
-            self.runtime.handle().run_later(async move {
-                rounds.keep_lease(|length| network.lease(node, length)).await;
+            self.runtime.handle().spawn_task(async move {
+                rounds.renew_lease_loop(|length| network.lease(node, length)).await;
             });
         }
         seat.running = Some(Running { db, node: started, rounds, is_ready: false });
@@ -272,7 +276,7 @@ impl World {
     /// Cuts a node's power. `left` is the content of its disk if that was fixed at an earlier moment.
     fn crash(&mut self, node: NodeId, left: Option<SimDisk>) {
         let mode = CrashMode::HONEST[self.dice.below(4) as usize];
-        let seed = self.dice.bits();
+        let seed = self.dice.next_u64();
         self.network.weather().nodes.remove(&node);
         // The process that was to copy the ledgers has ended.
         self.network.weather().to_copy.remove(&node);
@@ -314,7 +318,7 @@ impl World {
             let database = running.db.database();
             let shard = &database.shard;
             let (_, member) = shard.restart_member().ok_or("no member")?;
-            if shard.snapshot().applied >= member.seen {
+            if shard.snapshot().applied >= member.min_readable_index {
                 database.finish_opening().map_err(text)?;
                 running.is_ready = true;
                 opened.push(running.db.clone());
@@ -338,7 +342,7 @@ impl World {
     }
 
     fn leads(&self, node: NodeId) -> bool {
-        self.ready(node).is_some_and(|db| db.database().shard.leads())
+        self.ready(node).is_some_and(|db| db.database().shard.is_leader())
     }
 
     fn any_node(&mut self) -> NodeId {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use blockdb_tests::history::{End, History, Kind, Op, Report};
+use blockdb_tests::history::{AnomalyKind, AnomalyReport, HistoryOp, TxnEnd, TxnHistory};
 use blockdb_tests::is_debug_build;
 
 mod cases;
@@ -37,8 +37,8 @@ impl Dice {
     }
 }
 
-fn judged(text: &str) -> (History, Report) {
-    let history = History::parse(text).unwrap_or_else(|fault| panic!("{text}: {fault}"));
+fn judged(text: &str) -> (TxnHistory, AnomalyReport) {
+    let history = TxnHistory::parse(text).unwrap_or_else(|fault| panic!("{text}: {fault}"));
     let report = history.check();
     (history, report)
 }
@@ -52,8 +52,9 @@ fn each_bad_history_shows_its_phenomena_and_no_other() {
         assert!(names.insert(name), "{name} stands twice");
     }
     assert!(BAD.len() >= 30, "{} bad histories", BAD.len());
-    let found: BTreeSet<Kind> = BAD.iter().flat_map(|(_, _, kinds)| *kinds).copied().collect();
-    assert_eq!(found.len(), Kind::ALL.len(), "every kind is tried: {found:?}");
+    let found: BTreeSet<AnomalyKind> =
+        BAD.iter().flat_map(|(_, _, kinds)| *kinds).copied().collect();
+    assert_eq!(found.len(), AnomalyKind::ALL.len(), "every kind is tried: {found:?}");
 }
 
 #[test]
@@ -98,11 +99,11 @@ fn a_cycle_is_reported_edge_by_edge_with_its_reads_and_writes() {
 #[test]
 fn a_history_reads_back_as_it_was_written() {
     for text in BAD.iter().map(|case| case.1).chain(GOOD.iter().map(|case| case.1)) {
-        let history = History::parse(text).expect("a history");
+        let history = TxnHistory::parse(text).expect("a history");
         let written: Vec<String> =
             history.transactions.iter().map(|transaction| transaction.to_string()).collect();
-        let again = History::parse(&written.join(" ")).expect("a history");
-        let ops = |history: &History| -> Vec<(u64, Vec<Op>, End)> {
+        let again = TxnHistory::parse(&written.join(" ")).expect("a history");
+        let ops = |history: &TxnHistory| -> Vec<(u64, Vec<HistoryOp>, TxnEnd)> {
             let each = history.transactions.iter();
             each.map(|one| (one.id, one.ops.clone(), one.end)).collect()
         };
@@ -111,7 +112,7 @@ fn a_history_reads_back_as_it_was_written() {
     for wrong in
         ["w1(x=1)", "x1(y)", "w1(x=one) c1", "r1(x=1) c1", "w(x=1)", "w1(x=1 c1", "q1(a) c1"]
     {
-        assert!(History::parse(wrong).is_err(), "{wrong}");
+        assert!(TxnHistory::parse(wrong).is_err(), "{wrong}");
     }
 }
 
@@ -119,8 +120,8 @@ fn a_history_reads_back_as_it_was_written() {
 fn ambiguous_scans_are_counted_and_never_guessed() {
     // The scan may have run before x=5 or after x=50, so nothing is concluded.
     let (_, report) = judged("r3(z) w1(x=5) c1 w2(x=50) c2 q3(a..z 0..9: ) c3 w4(y=1) c4");
-    assert!(report.is_clean() && (report.undecided, report.timed) == (1, 0), "{report}");
+    assert!(report.is_clean() && (report.undecided, report.decided_by_time) == (1, 0), "{report}");
     // If the scan begins after x=50, real time alone decides.
     let (_, report) = judged("w1(x=5) c1 w2(x=50) c2 q3(a..z 0..9: ) c3 w4(y=1) c4");
-    assert!(report.is_clean() && (report.undecided, report.timed) == (0, 1), "{report}");
+    assert!(report.is_clean() && (report.undecided, report.decided_by_time) == (0, 1), "{report}");
 }

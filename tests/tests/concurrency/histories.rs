@@ -11,7 +11,7 @@ use blockdb::{
     Code, Collection, CollectionOptions, Db, Document, Durability, IndexOptions, Options, Record,
     Result, Transaction, TransactionOptions, Value, doc,
 };
-use blockdb_tests::history::{Found, History, Recorder, Recording};
+use blockdb_tests::history::{HistoryRecorder, RecordedRead, TxnHistory, TxnRecording};
 
 const CLIENTS: u64 = 6;
 
@@ -46,8 +46,8 @@ fn token(record: &Record) -> i64 {
 /// A client within a transaction, which records its observations.
 struct Client<'a> {
     tx: &'a Transaction,
-    recorder: &'a Recorder<Document>,
-    seen: Recording<Document>,
+    recorder: &'a HistoryRecorder<Document>,
+    seen: TxnRecording<Document>,
     /// The number of writes whose revisions the commit returns. Appends to lists do not count.
     writes: usize,
 }
@@ -57,7 +57,7 @@ impl Client<'_> {
         let record = self.tx.collection("test").get(key)?;
         match &record {
             Some(record) => self.seen.read("test", key, (record.revision, token(record))),
-            None => self.seen.read("test", key, Found::NOTHING),
+            None => self.seen.read("test", key, RecordedRead::ABSENT),
         }
         Ok(record)
     }
@@ -87,8 +87,8 @@ impl Client<'_> {
     }
 }
 
-fn told(records: &[Record]) -> Vec<(String, Found)> {
-    let found = |record: &Record| Found::from((record.revision, token(record)));
+fn told(records: &[Record]) -> Vec<(String, RecordedRead)> {
+    let found = |record: &Record| RecordedRead::from((record.revision, token(record)));
     records.iter().map(|record| (record.key.clone(), found(record))).collect()
 }
 
@@ -99,7 +99,7 @@ struct Stage {
     _folder: tempfile::TempDir,
     db: Db,
     test: Collection,
-    recorder: Recorder<Document>,
+    recorder: HistoryRecorder<Document>,
     gave_way: AtomicU64,
 }
 
@@ -109,7 +109,13 @@ fn stage() -> Stage {
     let db = options.open(folder.path().join("db")).expect("it opens");
     let options = CollectionOptions::new().revisions(true);
     let test = db.create_collection("test", options).expect("it is made");
-    Stage { _folder: folder, db, test, recorder: Recorder::new(), gave_way: AtomicU64::new(0) }
+    Stage {
+        _folder: folder,
+        db,
+        test,
+        recorder: HistoryRecorder::new(),
+        gave_way: AtomicU64::new(0),
+    }
 }
 
 impl Stage {
@@ -155,7 +161,7 @@ impl Stage {
         if chance.below(2) == 0 {
             match self.test.get(&key).expect("a read") {
                 Some(record) => seen.read("test", &key, (record.revision, token(&record))),
-                None => seen.read("test", &key, Found::NOTHING),
+                None => seen.read("test", &key, RecordedRead::ABSENT),
             }
             return seen.committed(&[]);
         }
@@ -201,8 +207,8 @@ impl Stage {
                 });
             }
         });
-        assert_eq!(self.db.database().locks.figures(), Default::default(), "all was freed");
-        let history: History = self.recorder.history();
+        assert_eq!(self.db.database().locks.stats(), Default::default(), "all was freed");
+        let history: TxnHistory = self.recorder.history();
         let report = history.check();
         let stats = self.db.stats().expect("figures").transactions;
         println!("{name}, seed {seed}: {report}; {stats:?}");

@@ -50,12 +50,12 @@ impl Player {
         assert!(self.waiting.is_none(), "one call at a time");
         let tx = self.tx.clone();
         let locks = self.locks.clone();
-        let before = locks.figures().waiting;
+        let before = locks.stats().waiting;
         let running = std::thread::spawn(move || call(&tx));
         // A request that closes a cycle ends the wait of the victim in the same step. So it does not raise the count, and
         // the script gets its result.
         wait::until("the call ends or waits", || {
-            running.is_finished() || locks.figures().waiting > before
+            running.is_finished() || locks.stats().waiting > before
         });
         if running.is_finished() {
             return outcome(running.join().expect("it does not panic"));
@@ -132,7 +132,7 @@ impl Stage {
     }
 
     fn end(self) {
-        assert_eq!(self.db.database().locks.figures(), Default::default(), "all was freed");
+        assert_eq!(self.db.database().locks.stats(), Default::default(), "all was freed");
         self.db.close().expect("it closes");
     }
 }

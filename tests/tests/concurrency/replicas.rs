@@ -8,21 +8,21 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use blockdb::internals::host::Host;
-use blockdb::internals::host::simulated::{Dice, SimClock};
+use blockdb::internals::host::simulated::{SeededRng, SimClock};
 use blockdb::internals::shard::Shard;
 use blockdb::internals::shard::entry::{BatchBuilder, NewRecord, Proposal};
-use blockdb::internals::shard::member::LogPosition;
-use blockdb::internals::shard::prepared::{PrepareTerms, Share, TxnId, Verdict};
-use blockdb::internals::shard::replica::agreement::Agreement;
-use blockdb::internals::transaction::locks::{LockFigures, Mode, Owner, lock_of};
+use blockdb::internals::shard::member::RaftPosition;
+use blockdb::internals::shard::prepared::{PrepareParams, PrepareVote, TxnId, TxnVerdict};
+use blockdb::internals::shard::replica::consensus::Consensus;
+use blockdb::internals::transaction::locks::{LockMode, LockOwner, LockStats, key_lock};
 use blockdb::proof::{Hash, LeafKind};
 use blockdb::{
     Code, CollectionOptions, Db, Error, IndexOptions, LogBound, Options, Result, Transaction,
     TransactionOptions, Value, doc,
 };
-use blockdb_tests::simulation::campaign::{Campaign, Name};
-use blockdb_tests::simulation::claims::Claims;
-use blockdb_tests::simulation::{mixed, tiny};
+use blockdb_tests::simulation::campaign::{Campaign, CaseId};
+use blockdb_tests::simulation::insert_outcomes::InsertOutcomes;
+use blockdb_tests::simulation::{mix_seeds, tiny_tuning};
 use bytes::Bytes;
 
 const NODES: usize = 3;
@@ -71,13 +71,13 @@ impl Member {
             let next = self.shard.snapshot().applied + 1;
             let entry = self.log().entries.get((next - self.base - 1) as usize).cloned();
             let Some(entry) = entry else { break };
-            self.shard.apply_agreed(LogPosition { term: 1, index: next }, &entry)?;
+            self.shard.apply_replicated(RaftPosition { term: 1, index: next }, &entry)?;
         }
         Ok(())
     }
 }
 
-impl Agreement for Member {
+impl Consensus for Member {
     fn propose(&self, entry: Bytes) -> Result<()> {
         let fate = {
             let mut log = self.log();
@@ -102,9 +102,9 @@ struct World {
     dbs: Vec<Db>,
     members: Vec<Arc<Member>>,
     log: Arc<Mutex<Log>>,
-    dice: Dice,
+    dice: SeededRng,
     /// The expected values of the field `v`.
-    claims: Claims,
+    claims: InsertOutcomes,
     /// Open transactions that have written one key.
     open: Vec<Open>,
     next_value: i64,
@@ -143,7 +143,7 @@ impl World {
         let host = |disk: &blockdb::internals::disk::simulated::SimDisk, seed| {
             Host::simulated(Arc::new(disk.clone()), SimClock::new(1_700_000_000_000_000), seed)
         };
-        let options = |host| Options::new().tuning(tiny()).host(host);
+        let options = |host| Options::new().tuning(tiny_tuning()).host(host);
         let db = options(host(&disk, seed)).open("/db")?;
         let things = db.create_collection("things", CollectionOptions::new().block_records(7))?;
         things.create_index(
@@ -157,11 +157,11 @@ impl World {
         let mut members = Vec::new();
         for node in 0..NODES {
             let disk = disk.process_crash_image();
-            let db = options(host(&disk, mixed(seed, node as u64 + 1))).open("/db")?;
+            let db = options(host(&disk, mix_seeds(seed, node as u64 + 1))).open("/db")?;
             let shard = db.database().shard.clone();
             let base = shard.snapshot().applied;
             let member = Arc::new(Member { log: log.clone(), node, shard, base });
-            member.shard.join(member.clone())?;
+            member.shard.join_group(member.clone())?;
             dbs.push(db);
             members.push(member);
         }
@@ -171,8 +171,8 @@ impl World {
             dbs,
             members,
             log,
-            dice: Dice::new(seed),
-            claims: Claims::default(),
+            dice: SeededRng::new(seed),
+            claims: InsertOutcomes::default(),
             open: Vec::new(),
             next_value: 0,
             seen: Seen::new(),
@@ -247,7 +247,7 @@ impl World {
                     }
                     Err(_) => {}
                 }
-                return self.claims.judge(&key, value, &outcome);
+                return self.claims.record(&key, value, &outcome);
             }
             4 => {
                 let key = format!("t{}", self.dice.below(8));
@@ -303,7 +303,7 @@ impl World {
             }
             Err(_) => {}
         }
-        self.claims.judge(&key, value, &outcome)
+        self.claims.record(&key, value, &outcome)
     }
 
     /// Prepares an insert of `key` on the leader, as a transaction that concerns no other shard.
@@ -314,20 +314,20 @@ impl World {
     }
 
     /// Evaluates an insert of `key` under its lock.
-    fn evaluate(&self, node: usize, key: &str) -> Result<(PrepareTerms, Proposal, Owner)> {
+    fn evaluate(&self, node: usize, key: &str) -> Result<(PrepareParams, Proposal, LockOwner)> {
         let database = self.dbs[node].database();
         let shard = &database.shard;
         let locks = &database.locks;
         let things = shard.snapshot().by_name("things")?.collection.id;
-        let permit = shard.permit()?;
+        let permit = shard.write_permit()?;
         let mut owner = locks.begin();
-        let lock = lock_of(things, key.as_bytes());
-        owner.lock(lock, Mode::Exclusive, locks.deadline_in_ms(0))?;
+        let lock = key_lock(things, key.as_bytes());
+        owner.lock(lock, LockMode::Exclusive, locks.deadline_in_ms(0))?;
         let txn = TxnId::new(shard.env.host.clock.wall_us(), &*shard.env.host.random);
         let document = doc! { "v": 1 };
         let mut batch = BatchBuilder::new(permit, Some(txn.0));
-        batch.part(things);
-        batch.record(&NewRecord {
+        batch.begin_part(things);
+        batch.add_record(&NewRecord {
             kind: LeafKind::Record,
             key: Some(key.as_bytes()),
             revision: 1,
@@ -337,7 +337,8 @@ impl World {
             body: document.as_bytes(),
             salt: [7; 16],
         });
-        let terms = PrepareTerms { txn, attempt: 1, home: 0, own: 0, participants: vec![0] };
+        let terms =
+            PrepareParams { txn, attempt: 1, primary: 0, local_shard: 0, participants: vec![0] };
         Ok((terms, batch.finish(), owner))
     }
 
@@ -347,8 +348,8 @@ impl World {
         let refused = self.dbs[node].collection("things").insert((key, doc! { "v": 2 }));
         assert_eq!(refused.expect_err("it is locked").code(), Code::LockTimeout);
         let leader = &self.members[node].shard;
-        let shares = vec![Share { shard: 0, digest: Some(digest) }];
-        let decided = leader.participant().decide(txn, Verdict::Commit, 1, shares);
+        let shares = vec![PrepareVote { shard: 0, digest: Some(digest) }];
+        let decided = leader.participant().decide(txn, TxnVerdict::Commit, 1, shares);
         let (verdict, decided_us) = decided.expect("it is prepared");
         leader.participant().resolve(txn, verdict, decided_us).expect("it is decided");
         self.check_committed(key);
@@ -359,7 +360,7 @@ impl World {
         for (db, member) in self.dbs.iter().zip(&self.members) {
             member.catch_up(usize::MAX).expect("every entry can be applied");
             assert!(db.collection("things").get(key).expect("readable").is_some());
-            assert_eq!(db.database().locks.figures(), LockFigures::default());
+            assert_eq!(db.database().locks.stats(), LockStats::default());
         }
     }
 
@@ -402,17 +403,18 @@ impl World {
 #[test]
 fn replicas_are_equal_and_each_write_is_there_once_whichever_node_leads() {
     let test = "replicas_are_equal_and_each_write_is_there_once_whichever_node_leads";
-    Campaign::begin("replicas", test, 2_000).rounds(|campaign, seed| {
+    Campaign::begin("replicas", test, 2_000).run_rounds(|campaign, seed| {
         let walks: Vec<u64> = match campaign.step {
             Some(step) => vec![step],
             None => (0..campaign.cases).collect(),
         };
         let seen = Mutex::new(Seen::new());
-        campaign.each(&walks, |number| {
-            let name = Name { seed, workload: "walk".to_owned(), step: Some(*number), crash: None };
-            campaign.case(&name, || {
+        campaign.for_each_parallel(&walks, |number| {
+            let name =
+                CaseId { seed, workload: "walk".to_owned(), step: Some(*number), crash: None };
+            campaign.run_case(&name, || {
                 let mut world =
-                    World::new(mixed(seed, *number)).map_err(|error| error.to_string())?;
+                    World::new(mix_seeds(seed, *number)).map_err(|error| error.to_string())?;
                 world.elect(0)?;
                 for step in 0..STEPS {
                     world.step().map_err(|what| format!("walk {number}, step {step}: {what}"))?;
@@ -425,7 +427,9 @@ fn replicas_are_equal_and_each_write_is_there_once_whichever_node_leads() {
         });
         let seen = seen.into_inner().unwrap_or_else(PoisonError::into_inner);
         println!("{seen:?}");
-        for what in WANTED.iter().filter(|_| campaign.step.is_none() && !campaign.is_lost()) {
+        for what in
+            WANTED.iter().filter(|_| campaign.step.is_none() && !campaign.has_too_many_failures())
+        {
             let count = seen.get(what).copied().unwrap_or(0);
             assert!(
                 count >= campaign.cases / 10,
@@ -475,7 +479,7 @@ fn a_leader_applies_its_own_late_prepare_whose_locks_another_call_holds() {
     world.elect(0).unwrap();
     assert_eq!(outdated.commit().unwrap_err().code(), Code::Conflict);
     let prepared = world.members[0].shard.participant().prepared();
-    world.complete(0, "p", prepared[0].terms.txn, prepared[0].digest);
+    world.complete(0, "p", prepared[0].params.txn, prepared[0].digest);
 }
 
 #[test]
@@ -484,7 +488,12 @@ fn a_close_is_one_entry_of_the_replicated_log() {
     world.elect(0).unwrap();
     let close = |world: &World, node: usize| {
         let (terms, proposal, owner) = world.evaluate(node, "p").unwrap();
-        world.members[node].shard.participant().close(terms, proposal, Vec::new(), Box::new(owner))
+        world.members[node].shard.participant().prepare_and_commit(
+            terms,
+            proposal,
+            Vec::new(),
+            Box::new(owner),
+        )
     };
     world.log().fate = Some(Fate::Refused);
     assert_eq!(close(&world, 0).unwrap_err().code(), Code::NotLeader);
@@ -529,7 +538,7 @@ fn only_the_leader_refuses_a_place_in_a_log() {
     world.members[1].catch_up(usize::MAX).unwrap();
     assert_eq!(count_after(1, read), Ok(0));
 
-    let beyond = LogBound::Place(blockdb::Place::Seq(99));
+    let beyond = LogBound::Place(blockdb::LogPosition::Seq(99));
     assert_eq!(count_after(1, beyond), Err(Code::Unavailable));
     assert_eq!(count_after(0, beyond), Err(Code::PreconditionFailed));
 }
@@ -559,7 +568,7 @@ fn a_node_that_lags_refuses_a_moment_of_which_it_may_lack_records() {
         counts.map(|count| count.map_err(|error| error.code()))
     };
     let moments = [LogBound::from(&second), second.seq.into(), second.timestamp.into()];
-    let reads_as_leader = || world.members[0].shard.epoch().reads_as_leader();
+    let reads_as_leader = || world.members[0].shard.epoch().leader_read_count();
     for moment in moments {
         assert_eq!(counts(1, moment), [Err(Code::Unavailable); 7], "{moment}");
         let before = reads_as_leader();

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use blockdb::internals::host::simulated::SimClock;
-use blockdb::internals::host::{Background, Host};
+use blockdb::internals::host::{BackgroundMode, Host};
 use blockdb::{
     Code, Collection, CollectionOptions, Db, Durability, IndexOptions, Options, Record,
     TransactionOptions, TransactionState, Value, doc,
@@ -24,7 +24,7 @@ fn bench() -> Bench {
 }
 
 /// A bench whose timeouts pass only when the test advances the clock.
-fn with_stopped_clock(background: Background) -> (Bench, SimClock) {
+fn with_stopped_clock(background: BackgroundMode) -> (Bench, SimClock) {
     let clock = SimClock::new(1_700_000_000_000_000);
     let host = Host { clock: Arc::new(clock.clone()), background, ..Host::real() };
     (bench_with(Options::new().host(host)), clock)
@@ -52,7 +52,7 @@ impl Bench {
     /// Checks that no locks are held and that all stored data verifies.
     fn end(self) {
         assert_eq!(self.db.stats().expect("figures").transactions.active, 0);
-        let figures = self.db.database().locks.figures();
+        let figures = self.db.database().locks.stats();
         assert_eq!(figures, Default::default(), "everything was freed");
         self.db.settle().expect("it settles");
         let report = self.db.verify(&Default::default(), &|_, _| {}).expect("verify runs");
@@ -200,7 +200,7 @@ fn a_rolled_back_or_dropped_transaction_stores_nothing() {
 
 #[test]
 fn an_expired_transaction_ends_automatically() {
-    let (bench, clock) = with_stopped_clock(Background::Threads);
+    let (bench, clock) = with_stopped_clock(BackgroundMode::Threads);
     let tx = bench.db.begin(TransactionOptions::default().timeout_ms(50)).expect("it begins");
     tx.collection("events").insert(("e", doc! {})).expect("inserted");
     std::thread::scope(|scope| {
@@ -352,7 +352,7 @@ fn a_function_is_run_again_until_it_has_no_conflict() {
 
 #[test]
 fn a_function_that_always_conflicts_fails_at_its_timeout() {
-    let (bench, clock) = with_stopped_clock(Background::Manual);
+    let (bench, clock) = with_stopped_clock(BackgroundMode::Manual);
     let mut runs = 0;
     let options = TransactionOptions::default().timeout_ms(300);
     let given_up = bench.db.transaction_with(options, |_| -> blockdb::Result<()> {

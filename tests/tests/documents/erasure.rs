@@ -4,14 +4,14 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 use blockdb::{
     Code, CollectionOptions, Db, Durability, IndexOptions, SubjectReport, VerifyOptions, doc,
 };
-use blockdb_tests::simulation::campaign::{Campaign, Name};
-use blockdb_tests::simulation::images::Crash;
-use blockdb_tests::simulation::moments::{Moment, Recorder};
-use blockdb_tests::simulation::{FOLDER, Machine, mixed, search, tiny};
+use blockdb_tests::simulation::campaign::{Campaign, CaseId};
+use blockdb_tests::simulation::crash_images::Crash;
+use blockdb_tests::simulation::crash_points::{CrashPoint, CrashPointRecorder};
+use blockdb_tests::simulation::{FOLDER, SimMachine, file_search, mix_seeds, tiny_tuning};
 
 /// Identifies the person. It is too irregular for LZ4 to encode any part of it as a repetition of other texts.
 const PERSON: &str = "7qXw-Zk3vBn9-hT5mRc1-yLp8eGd4-sJf2aUo6";
@@ -33,15 +33,15 @@ fn customer(number: u64) -> &'static str {
 }
 
 /// The machine of a seed. Every second one has a master key.
-fn machine(seed: u64) -> Machine {
-    let masters = if seed.is_multiple_of(2) { vec![1] } else { Vec::new() };
-    Machine { masters, ..Machine::new(tiny(), Durability::Sync, seed) }
+fn machine(seed: u64) -> SimMachine {
+    let master_keys = if seed.is_multiple_of(2) { vec![1] } else { Vec::new() };
+    SimMachine { master_keys, ..SimMachine::new(tiny_tuning(), Durability::Sync, seed) }
 }
 
 /// Creates a database whose ledgers, indexes and log contain the person, and a first backup.
-fn fill(machine: &Machine, seed: u64) -> blockdb::Result<Db> {
+fn fill(machine: &SimMachine, seed: u64) -> blockdb::Result<Db> {
     let db = machine.open()?;
-    let mut dice = Dice::new(seed);
+    let mut dice = SeededRng::new(seed);
     let schema = doc! { "properties": { "customer": { "x-subject": true } } };
     for (name, revisions) in [("orders", false), ("letters", true)] {
         let compression = ["none", "lz4"][dice.below(2) as usize];
@@ -70,13 +70,13 @@ fn fill(machine: &Machine, seed: u64) -> blockdb::Result<Db> {
 }
 
 /// The files that contain the person. Encrypted files are searched as they are, and then decrypted.
-fn files_with_person(machine: &Machine) -> Vec<PathBuf> {
-    let found = search::files_with(&machine.disk, PERSON);
-    let Some(master) = machine.masters.first() else { return found };
+fn files_with_person(machine: &SimMachine) -> Vec<PathBuf> {
+    let found = file_search::files_with(&machine.disk, PERSON);
+    let Some(master) = machine.master_keys.first() else { return found };
     assert_eq!(found, Vec::<PathBuf>::new(), "encrypted files show the text");
     let folders = [FOLDER, BACKUP].into_iter();
-    let copies = folders.map(|folder| search::decrypted(&machine.disk, folder, *master));
-    copies.flat_map(|copy| search::files_with(&copy, PERSON)).collect()
+    let copies = folders.map(|folder| file_search::decrypted(&machine.disk, folder, *master));
+    copies.flat_map(|copy| file_search::files_with(&copy, PERSON)).collect()
 }
 
 /// Checks that all records of others are readable, and those about the person either readable or erased. Returns the
@@ -132,7 +132,7 @@ fn an_erased_person_is_in_no_file_of_the_database_nor_of_its_next_backup() {
         assert!(is_in(FOLDER, "blockchain_") && is_in(FOLDER, "by_customer_"), "{before:?}");
         assert!(is_in(BACKUP, "blockchain_"), "{before:?}");
         // The log is searched only if it is not encrypted.
-        assert_eq!(is_in(FOLDER, "wal_"), machine.masters.is_empty(), "{before:?}");
+        assert_eq!(is_in(FOLDER, "wal_"), machine.master_keys.is_empty(), "{before:?}");
 
         let report = db.erase_subject(PERSON, REASON).expect("erased");
         check_report(&report).expect("a complete report");
@@ -148,20 +148,20 @@ fn an_erased_person_is_in_no_file_of_the_database_nor_of_its_next_backup() {
 }
 
 /// Returns all moments of an erasure and the next backup.
-fn moments(machine: &Machine, seed: u64) -> blockdb::Result<Vec<Moment>> {
+fn moments(machine: &SimMachine, seed: u64) -> blockdb::Result<Vec<CrashPoint>> {
     let db = fill(machine, seed)?;
-    let recorder = Recorder::new();
+    let recorder = CrashPointRecorder::new();
     recorder.watch(&machine.disk);
     db.erase_subject(PERSON, REASON)?;
     recorder.begin_step(1);
     db.backup(BACKUP)?;
-    machine.disk.observe(None);
-    Ok(recorder.into_moments())
+    machine.disk.set_observer(None);
+    Ok(recorder.into_crash_points())
 }
 
 /// Opens the database after a crash, and repeats the erasure and the backup.
-fn judge(machine: &Machine, moment: &Moment, crash: Crash) -> Result<u64, String> {
-    let machine = machine.with_disk(crash.of(&moment.disk), crash.seed);
+fn judge(machine: &SimMachine, moment: &CrashPoint, crash: Crash) -> Result<u64, String> {
+    let machine = machine.with_disk(crash.image_of(&moment.disk), crash.seed);
     let db = machine.open().map_err(text)?;
     let erased = check(&db).map_err(|what| format!("after the crash: {what}"))?;
     // Each collection has one erasure, and it is done or not begun.
@@ -190,7 +190,7 @@ fn judge(machine: &Machine, moment: &Moment, crash: Crash) -> Result<u64, String
 fn a_crash_at_any_step_leaves_an_erasure_done_or_not_begun_and_a_repetition_completes_it() {
     let test =
         "a_crash_at_any_step_leaves_an_erasure_done_or_not_begun_and_a_repetition_completes_it";
-    Campaign::begin("erasure", test, 2_000).rounds(|campaign, seed| {
+    Campaign::begin("erasure", test, 2_000).run_rounds(|campaign, seed| {
         // With and without encryption.
         for number in [0, 1] {
             let workload = ["encrypted", "plain"][number as usize];
@@ -199,24 +199,24 @@ fn a_crash_at_any_step_leaves_an_erasure_done_or_not_begun_and_a_repetition_comp
             }
             let name = |step, crash: Option<Crash>| {
                 let crash = crash.map(|crash| crash.to_string());
-                Name { seed, workload: workload.to_owned(), step, crash }
+                CaseId { seed, workload: workload.to_owned(), step, crash }
             };
             let machine = machine(2 * seed + number);
             let mut all = Vec::new();
-            campaign.case(&name(None, None), || {
+            campaign.run_case(&name(None, None), || {
                 all = moments(&machine, seed).map_err(text)?;
                 Ok(0)
             });
             let stride = (all.len() as u64).div_ceil(campaign.cases.div_ceil(2)).max(1);
-            let chosen: Vec<&Moment> = match campaign.step {
+            let chosen: Vec<&CrashPoint> = match campaign.step {
                 Some(step) => all.iter().filter(|moment| moment.number == step).collect(),
                 None => {
                     all.iter().skip((seed % stride) as usize).step_by(stride as usize).collect()
                 }
             };
-            campaign.each(&chosen, |moment| {
-                for crash in Crash::plan(mixed(seed, number), moment.number, 1) {
-                    campaign.case(&name(Some(moment.number), Some(crash)), || {
+            campaign.for_each_parallel(&chosen, |moment| {
+                for crash in Crash::plan(mix_seeds(seed, number), moment.number, 1) {
+                    campaign.run_case(&name(Some(moment.number), Some(crash)), || {
                         judge(&machine, moment, crash)
                             .map_err(|what| format!("{workload} at {moment}, {crash}: {what}"))
                     });

@@ -3,12 +3,12 @@
 //! filters, and some of it is then damaged. A failure prints its seed. `BLOCKDB_SOAK_SECONDS` continues with further
 //! seeds.
 
-use blockdb::internals::host::simulated::Dice;
-use blockdb::internals::query::{Encoded, Filter, IndexFields, Projection, Sort};
+use blockdb::internals::host::simulated::SeededRng;
+use blockdb::internals::query::{EncodedRecord, Filter, IndexFields, Projection, Sort};
 use blockdb::internals::schema::Schema;
 use blockdb::{Code, Document, Error};
 use blockdb_tests::simulation::campaign::Campaign;
-use blockdb_tests::simulation::mixed;
+use blockdb_tests::simulation::mix_seeds;
 
 const WORDS: [&str; 46] = [
     "a",
@@ -81,7 +81,7 @@ const SCALARS: [&str; 20] = [
     "12",
 ];
 
-fn json(dice: &mut Dice, depth: u64, out: &mut String) {
+fn json(dice: &mut SeededRng, depth: u64, out: &mut String) {
     match dice.below(if depth == 0 { 4 } else { 10 }) {
         0..3 => out.push_str(SCALARS[dice.below(SCALARS.len() as u64) as usize]),
         3 => {
@@ -101,7 +101,7 @@ fn json(dice: &mut Dice, depth: u64, out: &mut String) {
     }
 }
 
-fn object(dice: &mut Dice, depth: u64, out: &mut String) {
+fn object(dice: &mut SeededRng, depth: u64, out: &mut String) {
     out.push('{');
     for at in 0..dice.below(5) {
         out.push_str(if at > 0 { "," } else { "" });
@@ -114,7 +114,7 @@ fn object(dice: &mut Dice, depth: u64, out: &mut String) {
 }
 
 /// Returns a text. One in four is damaged.
-fn text(dice: &mut Dice, depth: u64) -> Vec<u8> {
+fn text(dice: &mut SeededRng, depth: u64) -> Vec<u8> {
     let mut text = String::new();
     object(dice, depth, &mut text);
     let mut bytes = text.into_bytes();
@@ -147,7 +147,7 @@ macro_rules! accepted {
     };
 }
 
-fn one(dice: &mut Dice) -> Result<(), String> {
+fn one(dice: &mut SeededRng) -> Result<(), String> {
     let first = text(dice, 6);
     let second = text(dice, 6);
     let document = accepted!(Document::from_json_slice(&first));
@@ -174,7 +174,7 @@ fn one(dice: &mut Dice) -> Result<(), String> {
     match Filter::parse(&source) {
         Err(error) => refused(&error)?,
         Ok(filter) => {
-            let record = Encoded {
+            let record = EncodedRecord {
                 key: "k",
                 seq: 7,
                 time_us: 9,
@@ -188,7 +188,7 @@ fn one(dice: &mut Dice) -> Result<(), String> {
             }
         }
     }
-    let word = |dice: &mut Dice| {
+    let word = |dice: &mut SeededRng| {
         let sign = if dice.below(2) == 0 { "-" } else { "" };
         format!("{sign}{}", WORDS[dice.below(WORDS.len() as u64) as usize])
     };
@@ -197,14 +197,14 @@ fn one(dice: &mut Dice) -> Result<(), String> {
         fields.keys(&object).err().as_ref().map_or(Ok(()), refused)?;
     }
     if let Ok(sort) = Sort::parse(&words) {
-        let record = Encoded {
+        let record = EncodedRecord {
             key: "k",
             seq: 7,
             time_us: 9,
             provenance: Default::default(),
             document: &document,
         };
-        sort.key_of(&record).map_err(|error| error.to_string())?;
+        sort.sort_key(&record).map_err(|error| error.to_string())?;
     }
     if let Ok(projection) = Projection::parse(&words) {
         let shown = projection.apply(&object);
@@ -219,9 +219,9 @@ fn one(dice: &mut Dice) -> Result<(), String> {
 fn arbitrary_input_is_accepted_or_refused() {
     let campaign = Campaign::begin("fuzz", "arbitrary_input_is_accepted_or_refused", 400_000);
     let cases = campaign.cases;
-    campaign.rounds(|_, seed| {
+    campaign.run_rounds(|_, seed| {
         for number in 0..cases {
-            let mut dice = Dice::new(mixed(seed, number));
+            let mut dice = SeededRng::new(mix_seeds(seed, number));
             if let Err(what) = one(&mut dice) {
                 panic!(
                     "case {number} of seed {seed}: {what}\n  repeat: BLOCKDB_SEED={seed} cargo test \

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::host::Host;
-use blockdb::internals::host::simulated::{Dice, SimClock};
+use blockdb::internals::host::simulated::{SeededRng, SimClock};
 use blockdb::{
     Code, CollectionOptions, Db, EraseOptions, ErasedRevisions, IndexOptions, Options, Tuning, doc,
 };
@@ -130,7 +130,7 @@ fn erasing_one_record_rewrites_a_small_part_of_ledger_and_tables() {
     let options = CollectionOptions::new().set("personal_keys", true).block_records(100);
     let users = db.create_collection("users", options).unwrap();
     users.create_index("by_name", &["name"], IndexOptions::default()).unwrap();
-    let mut dice = Dice::new(1);
+    let mut dice = SeededRng::new(1);
     let mut text = || format!("{:016x}", dice.below(u64::MAX));
     let keys: Vec<String> = (0..1_000_000 / 64).map(|_| text() + &text()).collect();
     for keys in keys.chunks(100) {

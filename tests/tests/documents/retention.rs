@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::host::simulated::SimClock;
-use blockdb::internals::host::trusted::TrustedClock;
+use blockdb::internals::host::trusted_clock::TrustedClock;
 use blockdb::internals::host::{Clock, Host};
 use blockdb::{Code, CollectionOptions, Db, EraseOptions, Options, Result, Value, doc};
 
@@ -252,12 +252,16 @@ fn the_time_of_a_cluster_is_the_latest_that_most_voters_have_reached() {
     let ahead_us = START_US + 20 * DAY_US;
     let trusted = TrustedClock::new(Arc::new(SimClock::new(ahead_us)));
     trusted.await_voters();
-    let time_us = || trusted.times(ahead_us).map(|times| times.minimum_us.max(times.maximum_us));
-    assert_eq!((trusted.note_clocks(&[ahead_us], 3), time_us()), (None, None));
-    assert_eq!((trusted.note_clocks(&[ahead_us, START_US], 3), time_us()), (None, Some(START_US)));
-    let agreed = trusted.note_clocks(&[ahead_us, START_US, START_US], 3);
+    let time_us =
+        || trusted.times(ahead_us).map(|times| times.for_min_age_us.max(times.for_max_age_us));
+    assert_eq!((trusted.update_voter_times(&[ahead_us], 3), time_us()), (None, None));
+    assert_eq!(
+        (trusted.update_voter_times(&[ahead_us, START_US], 3), time_us()),
+        (None, Some(START_US))
+    );
+    let agreed = trusted.update_voter_times(&[ahead_us, START_US, START_US], 3);
     assert_eq!((agreed, time_us()), (Some(START_US), Some(START_US)));
-    trusted.note_clocks(&[ahead_us, ahead_us, START_US], 3);
+    trusted.update_voter_times(&[ahead_us, ahead_us, START_US], 3);
     assert_eq!(time_us(), Some(ahead_us));
 }
 
@@ -267,7 +271,10 @@ fn a_leader_with_a_wrong_clock_erases_and_dates_records_by_the_majority() {
     machine.jump(20);
     let db = machine.open();
     let right_us = machine.clock.wall_us() - 20 * DAY_US;
-    db.database().shard.clock().note_clocks(&[machine.clock.wall_us(), right_us, right_us], 3);
+    db.database()
+        .shard
+        .clock()
+        .record_voter_clocks(&[machine.clock.wall_us(), right_us, right_us], 3);
     assert_eq!(db.expire(true).unwrap().records, 0);
     assert_refused(erase(&db, "a"), Code::Retained, "most nodes");
     assert_eq!(db.collection("c").insert(doc! {}).unwrap().timestamp.micros(), right_us);

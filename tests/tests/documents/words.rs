@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::host::Host;
-use blockdb::internals::host::simulated::{Dice, SimClock};
+use blockdb::internals::host::simulated::{SeededRng, SimClock};
 use blockdb::{
     Collection, CollectionOptions, Db, Document, EraseOptions, ErasedRevisions, IndexOptions,
     Options, doc,
@@ -46,7 +46,7 @@ fn assert_verified(db: &Db) {
 }
 
 /// Ten words: `request`, eight of 5,000 with the frequencies of a language (Zipf's law), and a ticket of its own.
-fn message(dice: &mut Dice, ticket: u64) -> String {
+fn message(dice: &mut SeededRng, ticket: u64) -> String {
     let mut word = || {
         let rank = 5000_f64.powf(dice.below(1 << 20) as f64 / f64::from(1 << 20)) as u64;
         format!("w{:x} ", rank.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40)
@@ -61,7 +61,7 @@ fn the_index_is_small_and_a_search_reads_only_its_results() {
     let count = std::env::var("BLOCKDB_IMAGES").map_or(10_000, |it| it.parse::<u64>().unwrap());
     let db = options(&SimDisk::new(), 1).open("/db").unwrap();
     let events = events(&db, CollectionOptions::new());
-    let mut dice = Dice::new(1);
+    let mut dice = SeededRng::new(1);
     let mut one = |at: u64| {
         let rare = if at % (count / 20) == 7 { " chargeback" } else { "" };
         (format!("e{at:07}"), event(&(message(&mut dice, at * 7919 % 10_000_000) + rare)))

@@ -2,22 +2,22 @@
 //! file has a trace of an erased value.
 #![allow(clippy::unwrap_used, reason = "the tests share their steps")]
 
-use blockdb::internals::host::simulated::Dice;
-use blockdb::internals::maps::Scan;
+use blockdb::internals::host::simulated::SeededRng;
+use blockdb::internals::maps::RunScan;
 use blockdb::proof::VerifierKeys;
 use blockdb::{
     AnswerOptions, CheckedAnswer, Code, Collection, CollectionOptions, Db, Document, Durability,
     EraseOptions, ErasedRevisions, IndexOptions, ProveFindOptions, Record, Result, Value,
     VerifyOptions, VerifyReport, check_answer, doc,
 };
-use blockdb_tests::simulation::campaign::{Campaign, Name};
-use blockdb_tests::simulation::search::files_with;
-use blockdb_tests::simulation::{FOLDER, Machine, mixed, tiny};
+use blockdb_tests::simulation::campaign::{Campaign, CaseId};
+use blockdb_tests::simulation::file_search::files_with;
+use blockdb_tests::simulation::{FOLDER, SimMachine, mix_seeds, tiny_tuning};
 
 use crate::backup::{images, moments};
 
-fn machine(seed: u64) -> Machine {
-    Machine::new(tiny(), Durability::Sync, seed)
+fn machine(seed: u64) -> SimMachine {
+    SimMachine::new(tiny_tuning(), Durability::Sync, seed)
 }
 
 fn create(db: &Db, has_personal_keys: bool) -> Collection {
@@ -44,8 +44,8 @@ fn secret(n: u64) -> String {
 fn payment(n: u64) -> Document {
     let amounts: [Value; 4] =
         [(n as i64).into(), format!("{n}.05").into(), 0.1.into(), Value::Null];
-    let customer = (mixed(n, 1) % 4) as i64;
-    let day = format!("day-{}", mixed(n, 2) % 9);
+    let customer = (mix_seeds(n, 1) % 4) as i64;
+    let day = format!("day-{}", mix_seeds(n, 2) % 9);
     doc! { "customer": customer, "to": { "day": day }, "amount": amounts[n as usize % 4].clone(), "secret": secret(n) }
 }
 
@@ -71,7 +71,7 @@ fn by_seq(mut records: Vec<Record>) -> Vec<Record> {
 
 /// Compares the answers to some questions with the results of queries.
 #[track_caller]
-pub fn compare(db: &Db, dice: &mut Dice) {
+pub fn compare(db: &Db, dice: &mut SeededRng) {
     let payments = db.collection("payments");
     let plain = ProveFindOptions::default();
     let key = format!("k{}", dice.below(55));
@@ -141,20 +141,24 @@ fn assert_audited(db: &Db) {
     );
 }
 
-fn runs(machine: &Machine) -> Vec<(String, Vec<u8>)> {
+fn runs(machine: &SimMachine) -> Vec<(String, Vec<u8>)> {
     machine.files().into_iter().filter(|(path, _)| path.ends_with(".run")).collect()
 }
 
 #[test]
 fn random_histories_agree_with_queries() {
-    Campaign::begin("answers", "random_histories_agree_with_queries", 120).rounds(
+    Campaign::begin("answers", "random_histories_agree_with_queries", 120).run_rounds(
         |campaign, seed| {
             let numbers =
                 campaign.step.map_or_else(|| (0..campaign.cases).collect(), |it| vec![it]);
-            campaign.each(&numbers, |number| {
-                let name =
-                    Name { seed, workload: "history".to_owned(), step: Some(*number), crash: None };
-                campaign.case(&name, || Ok(play(mixed(seed, *number), *number)));
+            campaign.for_each_parallel(&numbers, |number| {
+                let name = CaseId {
+                    seed,
+                    workload: "history".to_owned(),
+                    step: Some(*number),
+                    crash: None,
+                };
+                campaign.run_case(&name, || Ok(play(mix_seeds(seed, *number), *number)));
             });
         },
     );
@@ -162,10 +166,12 @@ fn random_histories_agree_with_queries() {
 
 /// Plays one history, and returns the number of its comparisons.
 fn play(seed: u64, variant: u64) -> u64 {
-    let mut machine =
-        Machine { masters: if variant % 3 == 2 { vec![1] } else { Vec::new() }, ..machine(seed) };
+    let mut machine = SimMachine {
+        master_keys: if variant % 3 == 2 { vec![1] } else { Vec::new() },
+        ..machine(seed)
+    };
     let mut db = machine.open().unwrap();
-    let mut dice = Dice::new(seed);
+    let mut dice = SeededRng::new(seed);
     let mut written = 40;
     add(&create(&db, variant % 2 == 1), 0..written);
     make_provable(&db.collection("payments"));
@@ -210,7 +216,7 @@ fn a_crash_at_every_step_leaves_right_answers_and_no_erased_value() {
     add(&payments, 0..70);
     make_provable(&payments);
     let all = moments(&machine, || {
-        compare(&db, &mut Dice::new(1));
+        compare(&db, &mut SeededRng::new(1));
         add(&payments, 70..90);
         db.settle().unwrap();
         erase(&payments, "k7", ErasedRevisions::All).unwrap();
@@ -231,7 +237,7 @@ fn a_crash_at_every_step_leaves_right_answers_and_no_erased_value() {
             db.close().unwrap();
         }
         let db = left.with_disk(left.disk.process_crash_image(), 1).open().unwrap();
-        compare(&db, &mut Dice::new(at as u64));
+        compare(&db, &mut SeededRng::new(at as u64));
         assert_audited(&db);
     }
 }
@@ -250,15 +256,17 @@ fn an_erasure_removes_the_value_and_its_hash_from_all_runs_and_ends_cursors() {
     let collection = db.database().shard.snapshot().by_name("payments").unwrap().collection.clone();
     let seq = payments.history("k7").unwrap()[0].seq;
     let mut chains = Vec::new();
-    for run in collection.statements().unwrap()[0].runs[1..].iter().flatten() {
-        let mut scan = Scan::new(run).unwrap();
+    for run in collection.map_commitments().unwrap()[0].runs[1..].iter().flatten() {
+        let mut scan = RunScan::new(run).unwrap();
         while scan.advance().unwrap() {
             chains.extend(
-                Some(scan.get().1).filter(|facts| facts.seq == seq).map(|facts| facts.chain),
+                Some(scan.current().1)
+                    .filter(|facts| facts.seq == seq)
+                    .map(|facts| facts.chain_hash),
             );
         }
     }
-    let traces = |machine: &Machine| {
+    let traces = |machine: &SimMachine| {
         let has =
             |bytes: &[u8], part: &[u8]| bytes.windows(part.len()).any(|window| window == part);
         let parts = chains.iter().map(|chain| &chain[..]).chain([&b"secret-7."[..]]);
@@ -290,7 +298,7 @@ fn a_damaged_run_is_reported_and_built_again() {
     let db = machine.open().unwrap();
     make_provable(&create(&db, false));
     add(&db.collection("payments"), 0..40);
-    compare(&db, &mut Dice::new(1));
+    compare(&db, &mut SeededRng::new(1));
     db.close().unwrap();
     for (number, (path, bytes)) in runs(&machine).into_iter().enumerate() {
         for at in [number * 9, bytes.len() / 3, bytes.len() - 1 - number * 40] {
@@ -304,7 +312,7 @@ fn a_damaged_run_is_reported_and_built_again() {
                 "{path} at {at}: {faults:?}"
             );
             let db = left.open().unwrap();
-            compare(&db, &mut Dice::new(2));
+            compare(&db, &mut SeededRng::new(2));
             verify(&db, None);
             db.settle().unwrap();
             assert_audited(&db);

@@ -17,17 +17,17 @@ use blockdb::{
     Options, Record, VerifyOptions, check, doc,
 };
 use blockdb_test_support::wait;
-use blockdb_tests::simulation::{FOLDER, Machine, mixed, tiny};
+use blockdb_tests::simulation::{FOLDER, SimMachine, mix_seeds, tiny_tuning};
 
 const BACKUP: &str = "/backup";
 const RESTORED: &str = "/restored";
 const STATE: &str = "/client/state";
 
-fn machine(seed: u64) -> Machine {
-    Machine::new(tiny(), Durability::Sync, seed)
+fn machine(seed: u64) -> SimMachine {
+    SimMachine::new(tiny_tuning(), Durability::Sync, seed)
 }
 
-fn restored(machine: &Machine) -> Db {
+fn restored(machine: &SimMachine) -> Db {
     let db = machine.options().create(false).open(RESTORED).expect("opens");
     let report = db.verify(&VerifyOptions::default(), &|_, _| {}).expect("verify runs");
     assert!(report.is_clean(), "{:?}", report.faults);
@@ -40,7 +40,7 @@ fn records(db: &Db, name: &str) -> Vec<Record> {
 }
 
 /// Creates a database with `things` (with revisions and an index) and `others`.
-fn filled(machine: &Machine, count: i64) -> Db {
+fn filled(machine: &SimMachine, count: i64) -> Db {
     let db = machine.open().expect("opens");
     let options = CollectionOptions::new().revisions(true).block_records(5);
     let things = db.create_collection("things", options).expect("made");
@@ -64,7 +64,7 @@ fn add(db: &Db, numbers: std::ops::Range<i64>) {
 fn a_backup_while_writers_run_is_one_state_and_is_restored_record_by_record() {
     let folder = tempfile::tempdir().expect("a folder");
     let [data, backup, again] = ["data", "backup", "again"].map(|name| folder.path().join(name));
-    let options = Options::new().tuning(tiny());
+    let options = Options::new().tuning(tiny_tuning());
     let db = options.open(&data).expect("opens");
     for name in ["left", "right"] {
         db.create_collection(name, CollectionOptions::new().block_records(16)).expect("made");
@@ -196,7 +196,7 @@ fn a_flipped_byte_in_the_backup_is_named_and_the_rest_is_restored() {
         for place in 1..6 {
             let image = machine.disk.process_crash_image();
             let length = image.read_file(&path).len() as u64;
-            image.flip(&path, length * place / 6, 0x10);
+            image.flip_bits(&path, length * place / 6, 0x10);
             let other = machine.with_disk(image, place);
             match other.options().restore(BACKUP, RESTORED, &[]) {
                 Err(error) => {
@@ -306,7 +306,7 @@ fn dropped_and_purged_collections_keep_their_state() {
 fn a_purge_in_the_middle_of_a_backup_harms_neither() {
     let folder = tempfile::tempdir().expect("a folder");
     let [data, backup] = ["data", "backup"].map(|name| folder.path().join(name));
-    let options = Options::new().tuning(tiny()).durability(Durability::Interval(1000));
+    let options = Options::new().tuning(tiny_tuning()).durability(Durability::Interval(1000));
     let db = options.open(&data).expect("opens");
     for round in 0..12 {
         let going = db.create_collection("going", CollectionOptions::new().block_records(4));
@@ -347,9 +347,9 @@ impl Supervisor for Interrupting {
         Ok(())
     }
 
-    fn rest(&self) {}
+    fn release_cpu(&self) {}
 
-    fn take_memory(&self) -> blockdb::Result<MemoryPermit> {
+    fn acquire_memory(&self) -> blockdb::Result<MemoryPermit> {
         Ok(Arc::new(()))
     }
 }
@@ -360,7 +360,7 @@ fn restored_after_interruption(act: fn(&Db)) -> Db {
     let db = filled(&machine, 30);
     let same = db.clone();
     let supervisor = Interrupting(Cell::new(Some(Box::new(move || act(&same)))));
-    supervision::under(Rc::new(supervisor), || db.backup(BACKUP)).expect("a backup");
+    supervision::with_supervisor(Rc::new(supervisor), || db.backup(BACKUP)).expect("a backup");
     db.close().expect("closes");
     machine.options().restore(BACKUP, RESTORED, &[]).expect("restores");
     restored(&machine)
@@ -459,20 +459,23 @@ fn later_origin(origin: &str, name: &str) -> String {
 }
 
 /// Returns the disk as it was before each operation of `act`.
-pub fn moments(machine: &Machine, act: impl FnOnce()) -> Vec<SimDisk> {
+pub fn moments(machine: &SimMachine, act: impl FnOnce()) -> Vec<SimDisk> {
     let gathered: Arc<Mutex<Vec<SimDisk>>> = Arc::default();
     let into = gathered.clone();
-    machine.disk.observe(Some(Arc::new(move |disk: &SimDisk, _| {
+    machine.disk.set_observer(Some(Arc::new(move |disk: &SimDisk, _| {
         into.lock().expect("no panic").push(disk.process_crash_image());
     })));
     act();
-    machine.disk.observe(None);
+    machine.disk.set_observer(None);
     std::mem::take(&mut gathered.lock().expect("no panic"))
 }
 
 /// Returns the disk images after each moment: two kinds of power loss and a killed process. Debug builds use the first
 /// and the last moment, and one in 17 of the others, selected by the seed.
-pub fn images(machine: &Machine, moments: Vec<SimDisk>) -> impl Iterator<Item = (usize, Machine)> {
+pub fn images(
+    machine: &SimMachine,
+    moments: Vec<SimDisk>,
+) -> impl Iterator<Item = (usize, SimMachine)> {
     let stride = if blockdb_tests::is_debug_build() { 17 } else { 1 };
     assert!(moments.len() > 2 * stride, "{} moments", moments.len());
     println!("{} moments", moments.len());
@@ -483,7 +486,7 @@ pub fn images(machine: &Machine, moments: Vec<SimDisk>) -> impl Iterator<Item = 
     let chosen = move |at: usize| at % stride == sampled || at == 0 || at == last;
     let moments = moments.into_iter().enumerate().filter(move |(at, _)| chosen(*at));
     moments.flat_map(move |(at, disk)| {
-        let seed = |mode| mixed(at as u64, mode);
+        let seed = |mode| mix_seeds(at as u64, mode);
         let lost = [CrashMode::M0, CrashMode::M3].map(|mode| disk.crash_image(mode, seed(1)));
         let killed = disk.process_crash_image();
         let left = lost.into_iter().chain([killed]).enumerate();
@@ -493,7 +496,7 @@ pub fn images(machine: &Machine, moments: Vec<SimDisk>) -> impl Iterator<Item = 
 }
 
 /// Returns the machine after a power loss. Completed operations must survive it.
-fn without_power(machine: &Machine) -> Machine {
+fn without_power(machine: &SimMachine) -> SimMachine {
     machine.with_disk(machine.disk.crash_image(CrashMode::M3, 1), 1)
 }
 
@@ -546,7 +549,8 @@ fn the_first_backup_into_a_folder_can_be_run_again_after_a_crash_at_every_step()
 fn a_crash_at_every_step_of_a_restore_is_run_again_or_finished_by_an_opening() {
     let machine = machine(8);
     filled(&machine, 25).backup(BACKUP).expect("a backup");
-    let restore = |machine: &Machine| machine.options().restore(BACKUP, RESTORED, &[("things", 2)]);
+    let restore =
+        |machine: &SimMachine| machine.options().restore(BACKUP, RESTORED, &[("things", 2)]);
     let moments = moments(&machine, || drop(restore(&machine).expect("restores")));
     let mut again = 0;
     let mut finished = 0;
@@ -742,7 +746,7 @@ fn a_restored_moment_has_the_stricter_of_its_own_and_the_later_retention_rules()
 fn earlier_states_are_removed_by_the_rule_and_all_others_can_be_restored() {
     let machine = machine(10);
     let db = filled(&machine, 10);
-    let keep = blockdb::Keep { last: 2, daily: 0, weekly: 0, monthly: 0 };
+    let keep = blockdb::BackupRetention { last: 2, daily: 0, weekly: 0, monthly: 0 };
     for round in 1..5 {
         add(&db, round * 10..round * 10 + 10);
         db.database().backups().write(Path::new(BACKUP), &keep, &[]).expect("a backup");

@@ -4,12 +4,12 @@
 //! compares them, and queries return the same with and without indexes.
 
 use blockdb::internals::disk::simulated::CrashMode;
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 use blockdb::{
     Code, Collection, CollectionOptions, Db, Document, Durability, Error, IndexOptions, Object,
     Options, Result, Value, VerifyOptions, doc,
 };
-use blockdb_tests::simulation::{FOLDER, Machine, mixed, tiny};
+use blockdb_tests::simulation::{FOLDER, SimMachine, mix_seeds, tiny_tuning};
 
 /// The acknowledged operations of the workload.
 #[derive(Clone, Debug, Default)]
@@ -22,7 +22,7 @@ struct Told {
     dropping: bool,
 }
 
-fn item(number: u64, dice: &mut Dice) -> (String, Document) {
+fn item(number: u64, dice: &mut SeededRng) -> (String, Document) {
     let tags: Vec<Value> =
         (0..dice.below(4)).map(|_| Value::String(format!("t{}", dice.below(6)))).collect();
     let mut object = Object::new();
@@ -38,7 +38,7 @@ fn item(number: u64, dice: &mut Dice) -> (String, Document) {
 struct Work {
     db: Db,
     things: Collection,
-    dice: Dice,
+    dice: SeededRng,
     next: u64,
 }
 
@@ -82,10 +82,10 @@ fn schema(required: &[&str]) -> Document {
 }
 
 /// Runs the workload. `told` records its progress.
-fn run(machine: &Machine, seed: u64, told: &mut Told) -> Result<()> {
+fn run(machine: &SimMachine, seed: u64, told: &mut Told) -> Result<()> {
     let db = machine.open()?;
     let things = db.create_collection("things", CollectionOptions::new().block_records(7))?;
-    let mut work = Work { db, things, dice: Dice::new(seed), next: 0 };
+    let mut work = Work { db, things, dice: SeededRng::new(seed), next: 0 };
     work.insert(25, told)?;
     work.flush()?;
     work.index("by_n", &["n", "-id"], false, false, told)?;
@@ -123,7 +123,7 @@ fn all_keys(found: blockdb::Find) -> Result<Vec<String>> {
 }
 
 /// Checks the database after a crash.
-fn judge(machine: &Machine, told: &Told) -> Result<(), String> {
+fn judge(machine: &SimMachine, told: &Told) -> Result<(), String> {
     let text = |error: Error| error.to_string();
     let db = machine.open().map_err(text)?;
     for _ in 0..50 {
@@ -218,7 +218,7 @@ fn by_index_and_without(things: &Collection) -> Result<()> {
 #[test]
 fn a_crash_at_every_step_of_an_index_or_schema_leaves_all_or_nothing() {
     let seed = std::env::var("BLOCKDB_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    let whole = Machine::new(tiny(), Durability::Sync, seed);
+    let whole = SimMachine::new(tiny_tuning(), Durability::Sync, seed);
     let mut told = Told::default();
     run(&whole, seed, &mut told).expect("without a crash all of it works");
     judge(&whole, &told).expect("and is as told");
@@ -227,14 +227,14 @@ fn a_crash_at_every_step_of_an_index_or_schema_leaves_all_or_nothing() {
     let stride = if blockdb_tests::is_debug_build() { 23 } else { 1 };
     let mut judged = 0;
     for step in (1 + seed % stride..operations).step_by(stride as usize) {
-        let machine = Machine::new(tiny(), Durability::Sync, seed);
+        let machine = SimMachine::new(tiny_tuning(), Durability::Sync, seed);
         machine.disk.crash_at(step);
         let mut told = Told::default();
         // The run ends with an error at the crash. `told` keeps the operations acknowledged before it.
         let _ = run(&machine, seed, &mut told);
         let modes = [CrashMode::M0, CrashMode::M3];
         for (at, mode) in modes.into_iter().enumerate() {
-            let image = machine.disk.crash_image(mode, mixed(seed, step * 2 + at as u64));
+            let image = machine.disk.crash_image(mode, mix_seeds(seed, step * 2 + at as u64));
             let left = machine.with_disk(image, step);
             if let Err(what) = judge(&left, &told) {
                 panic!(

@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use blockdb::{Code, Collection, Db, LogBound, Options, Place, Record, Result, doc};
+use blockdb::{Code, Collection, Db, LogBound, LogPosition, Options, Record, Result, doc};
 
 fn insert(events: &Collection, keys: &[&str]) -> Vec<Record> {
     let insert = |key: &&str| events.insert((*key, doc! {})).expect("inserted");
@@ -52,7 +52,7 @@ fn a_restored_log_refuses_positions_after_its_backup_and_accepts_earlier_ones() 
     let (db, again) = restored(dir.path());
     let events = db.collection("events");
     let (places, cursor) = places_of(&db, &events, "read");
-    let number = Place::Seq(events.get("read").expect("readable").expect("there").seq);
+    let number = LogPosition::Seq(events.get("read").expect("readable").expect("there").seq);
     let restored = again.collection("events");
     // The position is tested while the restored log is shorter, and again once it is longer.
     for more in [&["new-0"][..], &["new-1", "new-2", "new-3", "new-4", "new-5", "new-6", "new-7"]] {
@@ -119,7 +119,7 @@ fn a_position_in_every_form_resumes_after_its_record() {
     let db = Db::open(dir.path()).expect("opens");
     let events = db.create_collection("events", Default::default()).expect("made");
     events.insert_many((0..3).map(|n| (format!("e-{n}"), doc! {}))).expect("one batch, one time");
-    let mut feed = events.watch(Some(Place::Seq(0))).expect("a feed");
+    let mut feed = events.watch(Some(LogPosition::Seq(0))).expect("a feed");
     let event = feed.next_within(Duration::from_secs(5)).expect("a feed").expect("e-0");
     let record = &event.record;
     for place in [record.seq.to_string(), LogBound::from(record).to_string(), event.cursor.clone()]
@@ -156,7 +156,7 @@ fn a_read_only_process_accepts_positions_that_it_does_not_see_yet() {
     let reader = Options::new().read_only(true).open(dir.path()).expect("opens beside");
     let seen = reader.collection("events");
     let newest = insert(&events, &["a", "b"]).remove(1);
-    for place in [LogBound::from(Some(Place::Seq(newest.seq))), LogBound::from(&newest)] {
+    for place in [LogBound::from(Some(LogPosition::Seq(newest.seq))), LogBound::from(&newest)] {
         assert_eq!(keys(seen.changes(place, None).expect("it lags behind")), [""; 0]);
     }
     // A feed of all collections has to find the collection of this record first.
@@ -171,7 +171,7 @@ fn a_read_only_process_accepts_positions_that_it_does_not_see_yet() {
     assert_eq!(reader.changes("", Some(&place)).expect("it is visible now").count(), 0);
     db.close().expect("it closes");
     // The writer has closed, so the end of the log is known.
-    assert_refused(seen.changes(Some(Place::Seq(99)), None));
+    assert_refused(seen.changes(Some(LogPosition::Seq(99)), None));
     assert_refused(reader.changes("", Some("99@2026-01-31T12:00:00Z")));
 }
 

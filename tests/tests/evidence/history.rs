@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use before::{
     Before, DIR, KEY, KEY_ALONE, STATE, VERIFY, VERIFY_PINNED, options, verified, with_keys,
 };
-use blockdb::internals::ledger::{Slot, StoredLeaf};
-use blockdb::internals::shard::entry::signed::Signed;
+use blockdb::internals::ledger::{BodySlot, StoredLeaf};
+use blockdb::internals::shard::entry::signed::TreeHead;
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, VerifyOptions, doc};
 use blockdb_tests::forger::{Block, Forger};
@@ -27,7 +27,7 @@ fn find(blocks: &[Block], key: &str) -> (usize, usize) {
 
 fn change_document(blocks: &mut [Block]) {
     let (block, place) = find(blocks, KEY);
-    let Slot::Live { body, .. } = &mut blocks[block].leaves[place].slot else {
+    let BodySlot::Live { body, .. } = &mut blocks[block].leaves[place].slot else {
         panic!("nobody erased it")
     };
     *body = doc! { "n": 999 }.into_bytes();
@@ -87,10 +87,10 @@ const TRACES: [(Trace, Trace); 8] = [
     (Trace::Early, Trace::Fitting),
 ];
 
-fn signed(note: &str) -> Signed {
+fn signed(note: &str) -> TreeHead {
     let note = Note::parse(note).expect("a note");
     let Checkpoint { size, root, .. } = Checkpoint::parse_text(note.text()).expect("a checkpoint");
-    Signed { size, root }
+    TreeHead { size, root }
 }
 
 fn leave_traces(before: &Before, forger: &mut Forger, (checkpoint, memory): (Trace, Trace)) {
@@ -129,7 +129,7 @@ fn a_rewritten_history_opens_but_contradicts_all_earlier_evidence() {
             let chosen = |clean: &bool| only.is_none_or(|only| only == *clean);
             for clean in [true, false].into_iter().filter(chosen) {
                 leave_traces(&before, &mut forger, traces);
-                forger.restart.clean = clean;
+                forger.restart.clean_shutdown = clean;
                 forger.store().expect("stores");
                 let believers = before.believers(&forger.disk);
                 if !believers.is_empty() {

@@ -192,7 +192,7 @@ fn a_minute_of_blocks_is_signed_by_itself_and_closing_signs_the_rest() {
     let db = filled(&machine, 4);
     let last = |db: &Db| {
         let note = db.database().prover().last_checkpoint("c").expect("reads");
-        note.map_or(0, |note| note.signed.size)
+        note.map_or(0, |note| note.tree_head.size)
     };
     db.run_background().expect("works");
     assert_eq!(last(&db), 0, "it is young");
@@ -329,7 +329,7 @@ fn a_rotated_key_signs_during_its_overlap_and_a_revoked_one_is_trusted_up_to_a_s
     assert!([&first, &during, &after].iter().all(|receipt| check(receipt, &new).is_ok()));
 
     let size =
-        db.database().prover().last_checkpoint("c").expect("reads").expect("signed").signed.size;
+        db.database().prover().last_checkpoint("c").expect("reads").expect("signed").tree_head.size;
     db.revoke_key(&old_id).expect("an older key");
     let revoked = keys(&db);
     let checked = check(&first, &revoked).expect("signed within the size");

@@ -155,7 +155,7 @@ fn run(cases: Vec<(PathBuf, u64, u8)>, disk: &SimDisk, expected: &Records) {
                         cases.get(next.fetch_add(1, Ordering::Relaxed) as usize)
                     {
                         let changed = disk.process_crash_image();
-                        changed.flip(path, *offset, *mask);
+                        changed.flip_bits(path, *offset, *mask);
                         let outcome =
                             std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
                                 judge(&changed, path, expected)

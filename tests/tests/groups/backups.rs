@@ -32,9 +32,9 @@ impl Supervisor for Eraser {
         Ok(())
     }
 
-    fn rest(&self) {}
+    fn release_cpu(&self) {}
 
-    fn take_memory(&self) -> Result<MemoryPermit> {
+    fn acquire_memory(&self) -> Result<MemoryPermit> {
         Ok(Arc::new(()))
     }
 }
@@ -44,8 +44,8 @@ fn a_backup_has_the_erasure_of_each_document_that_it_lacks() {
     let run = World::run(founded(), 1, |world| {
         world.begin_chores()?;
         let eraser = Rc::new(Eraser(Cell::new(Some(world.leader(1).unwrap().db))));
-        let db = world.node(1).unwrap().hub.whole().unwrap();
-        supervision::under(eraser, || db.backup("/backup")).unwrap();
+        let db = world.node(1).unwrap().hub.cluster_db().unwrap();
+        supervision::with_supervisor(eraser, || db.backup("/backup")).unwrap();
 
         let disk = locked(&world.disks)[0].process_crash_image();
         let options = options(&disk, &SimClock::new(founded().wall_us + 60_000_000), 7);

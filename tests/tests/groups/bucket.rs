@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use blockdb::internals::archive::Place;
-use blockdb::internals::backup::direct::{Attempt, Bucket, Head, Sent};
+use blockdb::internals::archive::ArchiveStore;
+use blockdb::internals::backup::direct::{BackupAttempt, BackupBucket, BackupHead, UploadedBackup};
 use blockdb::internals::database::Database;
-use blockdb::{Code, Error, Keep, Result};
+use blockdb::{BackupRetention, Code, Error, Result};
 use bytes::Bytes;
 
 use crate::tasks::locked;
@@ -23,9 +23,9 @@ pub struct Content {
     pub puts_until_failure: Option<u64>,
     /// The number of objects that the service has copied from an archive. `None` if it is another service.
     pub copies: Option<u64>,
-    head: Option<Head>,
+    head: Option<BackupHead>,
     /// The progress of an interrupted attempt, and the groups that it has left out.
-    begun: Option<(Head, Vec<u32>)>,
+    begun: Option<(BackupHead, Vec<u32>)>,
     attempts: u64,
 }
 
@@ -46,19 +46,28 @@ impl SimBucket {
     }
 
     /// Makes the next backup, and deletes the objects that it does not use.
-    pub fn back_up(&self, database: &Database, keep: &Keep, without: &[u32]) -> Result<Sent> {
+    pub fn back_up(
+        &self,
+        database: &Database,
+        retention: &BackupRetention,
+        skipped_groups: &[u32],
+    ) -> Result<UploadedBackup> {
         self.content().attempts += 1;
         let Content { objects, head, begun, attempts, .. } = self.content().clone();
-        let base = begun.filter(|(_, lacks)| lacks == without).map(|(head, _)| head).or(head);
-        let sent = database.backups().send_direct(&Attempt {
+        let base =
+            begun.filter(|(_, lacks)| lacks == skipped_groups).map(|(head, _)| head).or(head);
+        let sent = database.backups().send_direct(&BackupAttempt {
             bucket: self,
             prefix: &format!("parts/{attempts:06}"),
-            held: &objects.into_iter().map(|(name, bytes)| (name, bytes.len() as u64)).collect(),
+            existing_objects: &objects
+                .into_iter()
+                .map(|(name, bytes)| (name, bytes.len() as u64))
+                .collect(),
             base: base.as_ref(),
-            keep,
-            without,
-            note_progress: &|head| {
-                self.content().begun = Some((head, without.to_vec()));
+            retention,
+            skipped_groups,
+            save_progress: &|head| {
+                self.content().begun = Some((head, skipped_groups.to_vec()));
                 Ok(())
             },
         })?;
@@ -70,12 +79,12 @@ impl SimBucket {
     }
 }
 
-impl Bucket for SimBucket {
+impl BackupBucket for SimBucket {
     fn address(&self) -> &str {
         "s3://simulated"
     }
 
-    fn head(&self) -> Result<Head> {
+    fn head(&self) -> Result<BackupHead> {
         self.content().head.clone().ok_or_else(|| Error::new(Code::NotFound, "there is no backup"))
     }
 
@@ -94,7 +103,7 @@ impl Bucket for SimBucket {
         }
     }
 
-    fn copy(&self, source: &Place, from: &str, to: &str) -> Result<bool> {
+    fn copy(&self, source: &ArchiveStore, from: &str, to: &str) -> Result<bool> {
         let mut content = self.content();
         let Some(copies) = content.copies else { return Ok(false) };
         content.objects.extend(source.read(from, None)?.map(|(bytes, _)| (to.to_owned(), bytes)));

@@ -1,10 +1,10 @@
-//! The background tasks of the nodes, at the intervals of `server/src/node/groups/chores.rs`.
+//! The background tasks of the nodes, at the intervals of `server/src/node/groups/background.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use blockdb::internals::shard::prepared::TxnId;
-use blockdb::internals::sharding::{Mover, Settler};
+use blockdb::internals::sharding::{CollectionMover, InDoubtResolver};
 use blockdb::{Code, Result};
 
 use crate::replica::Replica;
@@ -40,18 +40,19 @@ impl World {
 
     fn look_after_transactions(self: &Arc<Self>) -> Checked {
         for node in NODES.into_iter().filter_map(|node| self.node(node)) {
-            node.hub.keep_branches();
+            node.hub.send_branch_heartbeats();
             node.hub.expire_branches();
         }
         for ((node, group), Replica { member, settler, .. }) in self.replicas() {
             member.apply().map_err(text)?;
-            let Some(node) = self.node(node).filter(|node| Settler::has_work(&node.hub, group))
+            let Some(node) =
+                self.node(node).filter(|node| InDoubtResolver::has_work(&node.hub, group))
             else {
                 continue;
             };
             let Some(mut taken) = locked(&settler).take() else { continue };
             self.spawn("settle", 0, move |world| {
-                if let Err(error) = taken.round(&node.hub, group) {
+                if let Err(error) = taken.run_once(&node.hub, group) {
                     world.note(format!("settling fails: {error}"));
                 }
                 *locked(&settler) = Some(taken);
@@ -67,7 +68,7 @@ impl World {
         let calm_us = locked(&self.plan).calm_us;
         let leaders = GROUPS.into_iter().filter_map(|group| self.leader(group));
         let prepared = leaders.flat_map(|leader| leader.shard().participant().prepared());
-        for txn in prepared.map(|it| it.terms.txn) {
+        for txn in prepared.map(|it| it.params.txn) {
             let since_us = *since.entry(txn).or_insert(now_us);
             if now_us - since_us == 3 * REGULARLY_US {
                 self.count("left prepared");
@@ -114,7 +115,7 @@ impl World {
 
     /// A former leader of group 0 can still be in a step while the next one begins.
     fn move_collections(&self, node: u64) -> Checked {
-        let mut mover = Mover::default();
+        let mut mover = CollectionMover::default();
         loop {
             let is_busy = match self.node(node) {
                 Some(node) => {
@@ -124,11 +125,11 @@ impl World {
                     mover.advance(&node.hub)
                 }
                 None => {
-                    mover = Mover::default();
+                    mover = CollectionMover::default();
                     false
                 }
             };
-            mover.obstacles.values().for_each(|it| self.note(format!("the move waits: {it}")));
+            mover.stall_reasons.values().for_each(|it| self.note(format!("the move waits: {it}")));
             self.tasks.sleep(if is_busy { 100 } else { 20_000 + self.below(80_000) });
         }
     }

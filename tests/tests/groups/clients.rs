@@ -40,7 +40,7 @@ impl World {
 
     /// Makes a request to a random node.
     pub fn ask<T>(&self, request: impl FnOnce(&Db) -> Result<T>) -> Result<T> {
-        self.ask_node(self.pick(&NODES), |node| request(&node.hub.whole()?))
+        self.ask_node(self.pick(&NODES), |node| request(&node.hub.cluster_db()?))
     }
 
     /// Repeats an attempt until it succeeds.

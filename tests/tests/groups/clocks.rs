@@ -19,14 +19,15 @@ fn neither_a_feed_nor_a_move_carries_a_time_that_is_far_ahead_to_another_group()
         let shift = |by_us: i64| {
             world.shift_clock(node, by_us);
             // The leader follows the jump at once, as after a start.
-            ahead.shard().env.times.restart();
+            ahead.shard().env.commit_clock.reset_to_wall();
         };
         shift(24 * HOUR_US);
         ahead.db.collection(MOVING).insert(("tomorrow", doc! {})).unwrap();
         shift(-24 * HOUR_US);
-        assert!(hub.times_ahead()[0].contains("the times of group 1 are ahead"));
+        assert!(hub.clock_ahead_problems()[0].contains("the times of group 1 are ahead"));
 
-        let feed = |prefix| hub.whole()?.changes(prefix, None)?.collect::<Result<Vec<Event>>>();
+        let feed =
+            |prefix| hub.cluster_db()?.changes(prefix, None)?.collect::<Result<Vec<Event>>>();
         let refused = feed("").unwrap_err();
         assert_eq!(refused.code(), Code::Unavailable);
         assert!(refused.detail().contains("refuses the time"), "{refused}");

@@ -9,12 +9,12 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use blockdb::internals::backup::direct::{Bucket, Sent};
+use blockdb::internals::backup::direct::{BackupBucket, UploadedBackup};
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::host::simulated::SimClock;
 use blockdb::internals::host::supervision;
-use blockdb::internals::shard::placement::moving::{MoveTarget, Order};
-use blockdb::{Code, Db, Keep, Options, Record, Result, Timestamp, VerifyOptions, doc};
+use blockdb::internals::shard::placement::move_steps::{MoveTarget, MoveToken};
+use blockdb::{BackupRetention, Code, Db, Options, Record, Result, Timestamp, VerifyOptions, doc};
 
 use crate::Workload;
 use crate::backups::Eraser;
@@ -40,13 +40,13 @@ fn verified(options: &Options) -> Result<Db> {
     Ok(db)
 }
 
-fn restored_with(options: &Options, bucket: &dyn Bucket, time_us: Option<i64>) -> Result<Db> {
+fn restored_with(options: &Options, bucket: &dyn BackupBucket, time_us: Option<i64>) -> Result<Db> {
     let time = time_us.map(Timestamp::from_micros);
     options.restore_direct(bucket, "/fetched".as_ref(), "/restored".as_ref(), &[], time)?;
     verified(options)
 }
 
-fn restored(bucket: &dyn Bucket, time_us: Option<i64>) -> Result<Db> {
+fn restored(bucket: &dyn BackupBucket, time_us: Option<i64>) -> Result<Db> {
     restored_with(&machine(&SimDisk::new()), bucket, time_us)
 }
 
@@ -54,14 +54,14 @@ fn names(db: &Db) -> Vec<String> {
     db.collections("").unwrap().into_iter().map(|info| info.name).collect()
 }
 
-fn back_up(world: &World, keep: &Keep, without: &[u32]) -> Result<Sent> {
+fn back_up(world: &World, keep: &BackupRetention, without: &[u32]) -> Result<UploadedBackup> {
     world.ask(|db| world.bucket.back_up(db.database(), keep, without))
 }
 
 /// Makes backups while money is transferred and a collection moves. After each attempt, the bucket has a whole backup.
 fn backups(world: &Arc<World>) -> Checked {
     let transfers = Transfers::default();
-    let keep = Keep::default();
+    let keep = BackupRetention::default();
     world.begin_moving();
     let first_us = world.persist(|| back_up(world, &keep, &[]))?.time_us;
     for to in [2, 0] {
@@ -100,7 +100,8 @@ fn a_direct_backup_has_the_erasure_of_each_document_that_it_lacks() {
     let run = World::run(founded(), 1, |world| {
         world.begin_chores()?;
         let eraser = Rc::new(Eraser(Cell::new(Some(world.leader(1).unwrap().db))));
-        supervision::under(eraser, || back_up(world, &Keep::default(), &[])).unwrap();
+        supervision::with_supervisor(eraser, || back_up(world, &BackupRetention::default(), &[]))
+            .unwrap();
         let db = restored(&world.bucket, None).unwrap();
         assert_eq!(db.collection("b").get("x").unwrap_err().code(), Code::Erased);
         assert!(db.collection("b").get("y").unwrap().is_some());
@@ -123,8 +124,8 @@ fn check_partial(
     // Group 0 expects `c`, and then the group of `c` is lost.
     let source = world.leader(2).unwrap().shard().snapshot();
     let arriving = &source.by_name("c").unwrap().descriptor;
-    let order = Order { id: arriving.id, stamp: 100 };
-    MoveTarget(world.leader(0).unwrap().shard()).expect(order, arriving).unwrap();
+    let order = MoveToken { id: arriving.id, stamp: 100 };
+    MoveTarget(world.leader(0).unwrap().shard()).prepare(order, arriving).unwrap();
     let leader = world.log(2).leader.take().unwrap();
     world.replica(leader, 2).unwrap().shard().close_epoch();
     let refusal = back_up(&[]).unwrap_err();
@@ -156,7 +157,7 @@ fn check_partial(
     Ok(())
 }
 
-const ONLY_LAST: Keep = Keep { last: 1, daily: 0, weekly: 0, monthly: 0 };
+const ONLY_LAST: BackupRetention = BackupRetention { last: 1, daily: 0, weekly: 0, monthly: 0 };
 
 #[test]
 fn a_partial_backup_in_a_bucket_needs_consent_and_keeps_the_complete_one() {
@@ -177,7 +178,7 @@ fn a_partial_backup_in_a_folder_needs_consent_and_keeps_the_complete_one() {
         let back_up = |without: &[u32]| -> Result<i64> {
             root.database().backups().write(dir, &ONLY_LAST, without)?;
             assert_eq!(root.database().backups().missing_groups(dir)?, without);
-            Ok(root.database().backups().times(dir)?.pop().unwrap().micros())
+            Ok(root.database().backups().state_times(dir)?.pop().unwrap().micros())
         };
         check_partial(world, back_up, |accepts, time_us| {
             let disk = locked(&world.disks)[0].process_crash_image();

@@ -5,10 +5,10 @@ use std::sync::{Arc, OnceLock};
 
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::host::simulated::SimClock;
-use blockdb::internals::raft::membership::founding;
-use blockdb::internals::raft::{Member, Membership};
-use blockdb::internals::shard::commit::acts::Act;
-use blockdb::internals::shard::state::directory::{Group, Listing};
+use blockdb::internals::raft::membership::bootstrap;
+use blockdb::internals::raft::{MemberAddresses, Membership};
+use blockdb::internals::shard::commit::admin_op::AdminOp;
+use blockdb::internals::shard::state::directory::{DirectoryRecord, GroupRecord};
 use blockdb::{CollectionOptions, Result, doc};
 use blockdb_tests::simulation::FOLDER;
 
@@ -56,16 +56,16 @@ fn first_disk() -> Result<SimDisk> {
         }
     }
     db.close()?;
-    founding::prepare(FOLDER.as_ref(), &options(&disk, &clock, 3), [7; 16])?;
-    let nodes = BTreeMap::from([(1, Member::new("1", "")?)]);
+    bootstrap::record_initial_level(FOLDER.as_ref(), &options(&disk, &clock, 3), [7; 16])?;
+    let nodes = BTreeMap::from([(1, MemberAddresses::new("1", "")?)]);
     let members = Membership::new(vec![BTreeSet::from([1])], nodes).expect("one voter");
-    founding::found(FOLDER.as_ref(), &options(&disk, &clock, 1), 1, [7; 16], &members)?;
+    bootstrap::bootstrap_node(FOLDER.as_ref(), &options(&disk, &clock, 1), 1, [7; 16], &members)?;
     let root = options(&disk, &clock, 2).share_resources().as_member().open(FOLDER)?;
     root.database().finish_opening()?;
     for &group in &GROUPS[1..] {
         let dir = root.database().group_dir(group);
         let options = root.database().group_options(group)?;
-        founding::found(&dir, &options.create(true), 1, [7; 16], &members)?;
+        bootstrap::bootstrap_node(&dir, &options.create(true), 1, [7; 16], &members)?;
     }
     Ok(disk.process_crash_image())
 }
@@ -74,8 +74,8 @@ fn list_groups(world: &World) -> Result<()> {
     let root = world.leader(0).expect("group 0 has a leader");
     for &number in &GROUPS[1..] {
         let replicas = nodes_of(number).to_vec();
-        let group = Group { wanted: 2, replicas, is_founded: true, ..Group::default() };
-        Listing::Group(number, group).record(&Act::begin(root.shard())?)?;
+        let group = GroupRecord { wanted: 2, replicas, is_founded: true, ..GroupRecord::default() };
+        DirectoryRecord::Group(number, group).commit(&AdminOp::begin(root.shard())?)?;
     }
     Ok(())
 }

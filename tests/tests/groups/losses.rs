@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use blockdb::doc;
-use blockdb::internals::shard::placement::moving::{MoveSource, MoveTarget, Order};
+use blockdb::internals::shard::placement::move_steps::{MoveSource, MoveTarget, MoveToken};
 
 use crate::founding::founded;
 use crate::observations::MOVING;
@@ -24,15 +24,16 @@ impl World {
         self.begin_chores()?;
         self.begin_move(MOVING, 2)?;
         let [root, source, target] = [0, 1, 2].map(|group| self.leader(group).expect("a leader"));
-        let place = root.shard().snapshot().groups().expect("a directory").places[MOVING].clone();
+        let place =
+            root.shard().snapshot().groups().expect("a directory").placements[MOVING].clone();
         let descriptor = MoveSource(source.shard()).describe(place.id).map_err(text)?;
-        let order = Order { id: place.id, stamp: place.stamp };
-        MoveTarget(target.shard()).expect(order, &descriptor).map_err(text)?;
+        let order = MoveToken { id: place.id, stamp: place.stamp };
+        MoveTarget(target.shard()).prepare(order, &descriptor).map_err(text)?;
         self.lose_majority(2);
         self.begin_moving();
         self.order(|hub| hub.cancel_move(MOVING))?;
         assert_eq!(self.await_place(MOVING, |place| place.moving.is_none()).group, 1);
-        assert!(MoveTarget(target.shard()).arriving(place.id).is_some());
+        assert!(MoveTarget(target.shard()).arriving_view(place.id).is_some());
         Ok(())
     }
 }

@@ -28,12 +28,12 @@ mod world;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use blockdb::internals::host::simulated::Dice;
-use blockdb::internals::shard::placement::moving::{MoveSource, MoveTarget, Order};
-use blockdb::internals::shard::state::directory::Group;
+use blockdb::internals::host::simulated::SeededRng;
+use blockdb::internals::shard::placement::move_steps::{MoveSource, MoveTarget, MoveToken};
+use blockdb::internals::shard::state::directory::GroupRecord;
 use blockdb::{Code, RequestId, doc};
-use blockdb_tests::simulation::campaign::{Campaign, Name};
-use blockdb_tests::simulation::mixed;
+use blockdb_tests::simulation::campaign::{Campaign, CaseId};
+use blockdb_tests::simulation::mix_seeds;
 use faults::{FAULTS, Fault};
 use founding::founded;
 use observations::{MOVING, Observations};
@@ -161,9 +161,9 @@ impl Workload {
     ) {
         let numbers = campaign.step.map_or_else(|| (0..count).collect(), |step| vec![step]);
         let seen = Mutex::new(Seen::new());
-        campaign.each(&numbers, |number| {
+        campaign.for_each_parallel(&numbers, |number| {
             let workload = self.name.to_owned();
-            campaign.case(&Name { seed, workload, step: Some(*number), crash: None }, || {
+            campaign.run_case(&CaseId { seed, workload, step: Some(*number), crash: None }, || {
                 let (seed, faults) = case(*number);
                 let world = self.run(seed, faults)?;
                 for (what, count) in locked(&world.seen).iter() {
@@ -174,7 +174,9 @@ impl Workload {
         });
         let seen = locked(&seen);
         println!("{seen:?}");
-        for what in wanted.iter().filter(|_| campaign.step.is_none() && !campaign.is_lost()) {
+        for what in
+            wanted.iter().filter(|_| campaign.step.is_none() && !campaign.has_too_many_failures())
+        {
             assert!(seen.contains_key(what), "{what}: never in {count} cases");
         }
     }
@@ -182,10 +184,10 @@ impl Workload {
     /// Repeats runs with one fault at each of their points, until there are enough cases. The kinds of `faults` take turns.
     /// If there are more points than cases, the cases are spread evenly over them.
     fn at_each_point(self, test: &'static str, cases: u64, faults: &[Fault], wanted: &[&str]) {
-        Campaign::begin("groups", test, cases).rounds(|campaign, seed| {
+        Campaign::begin("groups", test, cases).run_rounds(|campaign, seed| {
             let mut cases = Vec::new();
             for turn in 0.. {
-                let run = mixed(seed, turn / faults.len() as u64);
+                let run = mix_seeds(seed, turn / faults.len() as u64);
                 let fault = |point| faults[(point + turn) as usize % faults.len()];
                 cases.extend((0..self.points(run)).map(|point| (run, point, fault(point))));
                 if cases.len() as u64 >= campaign.cases {
@@ -208,9 +210,9 @@ impl Workload {
         (count_max, points): (u64, u64),
         wanted: &[&str],
     ) {
-        Campaign::begin("groups", test, cases).rounds(|campaign, seed| {
+        Campaign::begin("groups", test, cases).run_rounds(|campaign, seed| {
             self.run_cases((campaign, seed), campaign.cases, wanted, |number| {
-                let seed = mixed(seed, number);
+                let seed = mix_seeds(seed, number);
                 (seed, random_faults(seed, count_max, points))
             });
         });
@@ -218,7 +220,7 @@ impl Workload {
 }
 
 fn random_faults(seed: u64, count_max: u64, points: u64) -> BTreeMap<u64, Fault> {
-    let mut dice = Dice::new(mixed(seed, 1));
+    let mut dice = SeededRng::new(mix_seeds(seed, 1));
     let count = 1 + dice.below(count_max);
     let fault = |_| (dice.below(points), FAULTS[dice.below(FAULTS.len() as u64) as usize]);
     (0..count).map(fault).collect()
@@ -237,9 +239,9 @@ fn transfers_are_whole_or_absent_despite_faults() {
         "audit with locks",
         "crash",
     ];
-    Campaign::begin("groups", test, 40_000).in_debug_build(500).rounds(|campaign, seed| {
+    Campaign::begin("groups", test, 40_000).in_debug_build(500).run_rounds(|campaign, seed| {
         let clusters = campaign.cases.div_ceil(SEEDS_OF_CLUSTER);
-        let case = |number| (mixed(seed, number), BTreeMap::new());
+        let case = |number| (mix_seeds(seed, number), BTreeMap::new());
         TRANSFERS.run_cases((campaign, seed), clusters, &wanted, case);
     });
 }
@@ -311,16 +313,16 @@ fn a_target_refuses_a_log_that_differs_and_steps_that_come_late() {
         let id = source.shard().snapshot().by_name(MOVING).map_err(text)?.descriptor.id;
         let source = MoveSource(source.shard());
         let target = MoveTarget(target.shard());
-        let order = |stamp| Order { id, stamp };
+        let order = |stamp| MoveToken { id, stamp };
         let descriptor = source.describe(id).unwrap();
-        target.expect(order(10), &descriptor).unwrap();
-        let departure = source.stop(order(11), &descriptor).unwrap();
+        target.prepare(order(10), &descriptor).unwrap();
+        let departure = source.stop_writes(order(11), &descriptor).unwrap();
         // No block was copied.
         let refusal = target.adopt(order(11), &departure).unwrap_err();
         assert_eq!(refusal.code(), Code::IntegrityViolation);
-        assert!(target.withdraw(order(12)).unwrap());
+        assert!(target.cancel(order(12)).unwrap());
         source.resume(order(12)).unwrap();
-        assert_eq!(source.stop(order(11), &descriptor).unwrap_err().code(), Code::Conflict);
+        assert_eq!(source.stop_writes(order(11), &descriptor).unwrap_err().code(), Code::Conflict);
         Ok(())
     });
     run.map(drop).unwrap();
@@ -337,9 +339,9 @@ fn a_group_sends_a_repeated_request_on_while_its_collection_leaves() {
         let first = insert().unwrap();
         let id = source.shard().snapshot().by_name(MOVING).map_err(text)?.descriptor.id;
         let source = MoveSource(source.shard());
-        source.stop(Order { id, stamp: 11 }, &source.describe(id).unwrap()).unwrap();
+        source.stop_writes(MoveToken { id, stamp: 11 }, &source.describe(id).unwrap()).unwrap();
         assert_eq!(insert().unwrap_err().code(), Code::NotLeader);
-        source.resume(Order { id, stamp: 12 }).unwrap();
+        source.resume(MoveToken { id, stamp: 12 }).unwrap();
         assert_eq!(insert().unwrap(), first);
         Ok(())
     });
@@ -348,7 +350,7 @@ fn a_group_sends_a_repeated_request_on_while_its_collection_leaves() {
 
 #[test]
 fn a_node_that_gets_a_replica_again_uses_another_id() {
-    let mut group = Group::default();
+    let mut group = GroupRecord::default();
     group.add_replica(1);
     let first = group.replica_on(1).unwrap();
     group.remove_replica(1);

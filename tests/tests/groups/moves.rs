@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use blockdb::internals::shard::background::departed::has_no_trace_of;
+use blockdb::internals::shard::background::move_cleanup::is_fully_deleted;
 use blockdb::internals::shard::state::directory::Placement;
-use blockdb::internals::sharding::Hub;
+use blockdb::internals::sharding::GroupRouter;
 use blockdb::{Code, Result};
 
 use crate::network::broken;
@@ -16,7 +16,7 @@ const CLEANING_SECONDS_MAX: u64 = 5;
 
 impl World {
     /// Gives an order to the leader of group 0.
-    pub fn order<T>(&self, order: impl Fn(&Arc<Hub>) -> Result<T>) -> Checked<T> {
+    pub fn order<T>(&self, order: impl Fn(&Arc<GroupRouter>) -> Result<T>) -> Checked<T> {
         self.persist(|| {
             let leader = self.log(0).leader.ok_or_else(broken)?;
             self.ask_node(leader, |node| order(&node.hub))
@@ -26,7 +26,7 @@ impl World {
     pub fn await_place(&self, name: &str, is_reached: impl Fn(&Placement) -> bool) -> Placement {
         loop {
             let directory = self.leader(0).and_then(|it| it.shard().snapshot().directory.clone());
-            let place = directory.and_then(|directory| directory.places.get(name).cloned());
+            let place = directory.and_then(|directory| directory.placements.get(name).cloned());
             if let Some(place) = place.filter(&is_reached) {
                 return place;
             }
@@ -41,7 +41,7 @@ impl World {
 
     /// Waits until the group `to` has the collection.
     pub fn await_move(&self, name: &str, to: u32) -> Checked {
-        let place = self.await_place(name, Placement::is_settled);
+        let place = self.await_place(name, Placement::is_stable);
         self.count("moved");
         if place.group == to { Ok(()) } else { Err(format!("the move has failed: {place:?}")) }
     }
@@ -54,7 +54,8 @@ impl World {
     /// Cancels a move as soon as its target has begun to copy, and waits for its end. The order can come too late.
     pub fn cancel_move(&self, name: &str, from: u32, to: u32) -> Checked {
         let place = self.await_place(name, |_| true);
-        let has_begun = || self.leader(to).is_some_and(|it| !has_no_trace_of(it.shard(), place.id));
+        let has_begun =
+            || self.leader(to).is_some_and(|it| !is_fully_deleted(it.shard(), place.id));
         while !has_begun() {
             self.tasks.sleep(1_000);
         }
@@ -62,7 +63,7 @@ impl World {
             Err(error) if error.code() == Code::PreconditionFailed => Ok(false),
             cancelled => cancelled.map(|()| true),
         })?;
-        let place = self.await_place(name, Placement::is_settled);
+        let place = self.await_place(name, Placement::is_stable);
         self.count(if is_cancelled { "move cancelled" } else { "cancelled too late" });
         match is_cancelled && place.group != from {
             true => Err(format!("a cancelled move has ended in {place:?}")),
@@ -74,10 +75,10 @@ impl World {
     pub fn await_cleaning(&self) -> Checked {
         let directory = self.order(|hub| hub.newest_directory())?;
         let ended = |name: &String| self.await_place(name, |place| place.moving.is_none());
-        let places: Vec<Placement> = directory.places.keys().map(ended).collect();
+        let places: Vec<Placement> = directory.placements.keys().map(ended).collect();
         let contradiction = || {
             self.replicas().into_iter().find_map(|((node, group), replica)| {
-                let has_files = |place: &Placement| !has_no_trace_of(replica.shard(), place.id);
+                let has_files = |place: &Placement| !is_fully_deleted(replica.shard(), place.id);
                 let place = places.iter().find(|it| has_files(it) != (it.group == group))?;
                 Some(format!("group {group} on node {node} contradicts {place:?}"))
             })

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use blockdb::internals::backup::direct::Bucket;
-use blockdb::internals::sharding::{Links, Message, NodeFacts};
+use blockdb::internals::backup::direct::BackupBucket;
+use blockdb::internals::sharding::{GroupMessage, GroupTransport, NodeSelfReport};
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 
@@ -45,7 +45,7 @@ pub fn broken() -> Error {
 
 impl World {
     /// Carries a message and its answer. A fault can hit each of them.
-    fn exchange(self: &Arc<Self>, from: u64, message: Message) -> Result<Bytes> {
+    fn exchange(self: &Arc<Self>, from: u64, message: GroupMessage) -> Result<Bytes> {
         let point = Point { what: message.name, from, to: message.node, group: message.group };
         match self.fault_at(point) {
             Some(Fault::Lose) => return Err(broken()),
@@ -67,10 +67,10 @@ impl World {
         answer
     }
 
-    fn deliver(&self, message: &Message) -> Result<Bytes> {
+    fn deliver(&self, message: &GroupMessage) -> Result<Bytes> {
         let node = self.node(message.node);
         let node = node.ok_or_else(|| Error::new(Code::NotLeader, "the node cannot be reached"))?;
-        let answer = node.hub.answer(message.group, message.name, &message.body);
+        let answer = node.hub.dispatch(message.group, message.name, &message.body);
         if let Err(error) = &answer {
             self.note(format!("{} fails: {error}", message.name));
         }
@@ -78,8 +78,8 @@ impl World {
     }
 }
 
-impl Links for Process {
-    fn send(&self, messages: Vec<Message>) -> Vec<Result<Bytes>> {
+impl GroupTransport for Process {
+    fn send(&self, messages: Vec<GroupMessage>) -> Vec<Result<Bytes>> {
         let mut answers: Vec<Result<Bytes>> = messages.iter().map(|_| Err(broken())).collect();
         let Some(world) = self.world() else { return answers };
         let mut left: Vec<_> = messages.into_iter().enumerate().collect();
@@ -94,7 +94,7 @@ impl Links for Process {
         answers
     }
 
-    fn post(&self, message: Message) {
+    fn send_one_way(&self, message: GroupMessage) {
         let (Some(world), from) = (self.world(), self.node) else { return };
         world.spawn(world.tasks.running(), world.latency_us(), move |world| {
             drop(world.exchange(from, message));
@@ -102,7 +102,7 @@ impl Links for Process {
         });
     }
 
-    fn pause(&self, time: Duration) {
+    fn sleep(&self, time: Duration) {
         let Some(world) = self.world.upgrade() else { return };
         world.tasks.sleep(PAUSE_US_MIN.max(time.as_micros() as u64));
         // The node may be waiting for the directory.
@@ -115,15 +115,15 @@ impl Links for Process {
         Ok(NODES.into_iter().map(|node| (node, true)).collect())
     }
 
-    fn wrong_clocks(&self) -> std::collections::BTreeSet<u64> {
+    fn nodes_with_clock_skew(&self) -> std::collections::BTreeSet<u64> {
         Default::default()
     }
 
-    fn facts(&self) -> NodeFacts {
-        NodeFacts::default()
+    fn self_report(&self) -> NodeSelfReport {
+        NodeSelfReport::default()
     }
 
-    fn open_bucket(&self, _: &str) -> Result<Box<dyn Bucket>> {
+    fn open_bucket(&self, _: &str) -> Result<Box<dyn BackupBucket>> {
         Ok(Box::new(self.world().ok_or_else(broken)?.bucket.clone()))
     }
 }

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 
 use blockdb::internals::shard::Shard;
-use blockdb::internals::shard::epoch::Permit;
-use blockdb::internals::shard::member::LogPosition;
-use blockdb::internals::shard::replica::agreement::Agreement;
+use blockdb::internals::shard::epoch::WritePermit;
+use blockdb::internals::shard::member::RaftPosition;
+use blockdb::internals::shard::replica::consensus::Consensus;
 use blockdb::internals::shard::state::directory::ReplicaId;
-use blockdb::internals::sharding::{Change, Lead, Members, Settler};
+use blockdb::internals::sharding::{GroupChange, GroupMembership, InDoubtResolver, RaftGroup};
 use blockdb::{Code, Db, Error, Result};
 use bytes::Bytes;
 
@@ -40,7 +40,7 @@ pub struct Replica {
     pub db: Db,
     pub member: Arc<Member>,
     /// `None` while a round runs.
-    pub settler: Arc<Mutex<Option<Settler>>>,
+    pub settler: Arc<Mutex<Option<InDoubtResolver>>>,
 }
 
 impl Replica {
@@ -49,10 +49,10 @@ impl Replica {
         let shard = &db.database().shard;
         let member =
             Arc::new(Member { process: process.clone(), group, shard: Arc::downgrade(shard) });
-        shard.join(member.clone())?;
+        shard.join_group(member.clone())?;
         member.apply()?;
         db.database().finish_opening()?;
-        Ok(Replica { db, member, settler: Arc::new(Mutex::new(Some(Settler::default()))) })
+        Ok(Replica { db, member, settler: Arc::new(Mutex::new(Some(InDoubtResolver::default()))) })
     }
 
     pub fn shard(&self) -> &Arc<Shard> {
@@ -76,7 +76,7 @@ impl Member {
             let index = shard.snapshot().applied + 1;
             let next = world.log(self.group).entries.get(&index).cloned();
             let Some((term, entry)) = next else { return Ok(()) };
-            shard.apply_agreed(LogPosition { term, index }, &entry)?;
+            shard.apply_replicated(RaftPosition { term, index }, &entry)?;
         }
     }
 
@@ -85,7 +85,7 @@ impl Member {
     }
 }
 
-impl Agreement for Member {
+impl Consensus for Member {
     // The committer is locked, so other tasks must not run meanwhile.
     fn propose(&self, entry: Bytes) -> Result<()> {
         let (world, shard) = self.parts()?;
@@ -111,17 +111,17 @@ impl Agreement for Member {
     }
 }
 
-impl Lead for Member {
+impl RaftGroup for Member {
     fn leader(&self) -> Option<ReplicaId> {
         let (world, shard) = self.parts().ok()?;
-        if shard.leads() { Some(self.process.node) } else { world.log(self.group).leader }
+        if shard.is_leader() { Some(self.process.node) } else { world.log(self.group).leader }
     }
 
     fn catch_up(&self) -> Result<()> {
         self.apply()
     }
 
-    fn confirm(&self, permit: Permit) -> Result<()> {
+    fn confirm_leadership(&self, permit: WritePermit) -> Result<()> {
         let (world, shard) = self.parts()?;
         world.travel();
         let has_led =
@@ -129,12 +129,12 @@ impl Lead for Member {
         if has_led { Ok(()) } else { Err(not_leader()) }
     }
 
-    fn members(&self) -> Members {
+    fn members(&self) -> GroupMembership {
         let voters = BTreeSet::from_iter(nodes_of(self.group).iter().copied());
-        Members { caught_up: voters.clone(), voters, ..Members::default() }
+        GroupMembership { caught_up: voters.clone(), voters, ..GroupMembership::default() }
     }
 
-    fn change(&self, _: Change) -> Result<()> {
+    fn change(&self, _: GroupChange) -> Result<()> {
         Err(Error::new(Code::Unsupported, "the members of simulated groups do not change"))
     }
 }

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
 use blockdb::internals::host::Host;
-use blockdb::internals::host::simulated::{Dice, SimClock};
-use blockdb::internals::sharding::Hub;
+use blockdb::internals::host::simulated::{SeededRng, SimClock};
+use blockdb::internals::sharding::GroupRouter;
 use blockdb::{Db, Options, Result};
-use blockdb_tests::simulation::{FOLDER, tiny};
+use blockdb_tests::simulation::{FOLDER, tiny_tuning};
 
 use crate::bucket::SimBucket;
 use crate::faults::Plan;
@@ -33,7 +33,7 @@ pub fn text(error: impl std::fmt::Display) -> String {
 
 pub fn options(disk: &SimDisk, clock: &SimClock, seed: u64) -> Options {
     let host = Host::simulated(Arc::new(disk.clone()), clock.clone(), seed);
-    Options::new().tuning(tiny()).host(host)
+    Options::new().tuning(tiny_tuning()).host(host)
 }
 
 /// The number of occurrences of each event.
@@ -51,13 +51,13 @@ pub struct Image {
 #[derive(Clone)]
 pub struct Node {
     pub process: Arc<Process>,
-    pub hub: Arc<Hub>,
+    pub hub: Arc<GroupRouter>,
 }
 
 pub struct World {
     pub tasks: Arc<Tasks>,
     pub plan: Mutex<Plan>,
-    dice: Mutex<Dice>,
+    dice: Mutex<SeededRng>,
     clocks: [SimClock; 3],
     pub disks: Mutex<[SimDisk; 3]>,
     logs: [Mutex<Log>; 3],
@@ -78,7 +78,7 @@ impl World {
         seed: u64,
         main: impl FnOnce(&Arc<World>) -> Checked,
     ) -> Checked<Arc<World>> {
-        let mut dice = Dice::new(seed);
+        let mut dice = SeededRng::new(seed);
         let clocks = NODES.map(|_| SimClock::new(image.wall_us + dice.below(300_000) as i64));
         let world = Arc::new(World {
             tasks: Tasks::new(clocks.to_vec()),
@@ -198,7 +198,12 @@ impl World {
         let db = options.share_resources().as_member().open(FOLDER)?;
         let process = Process::new(self, node);
         let root = Replica::start(&process, 0, db)?;
-        let hub = Hub::new(node, root.db.database().clone(), root.member.clone(), process.clone());
+        let hub = GroupRouter::new(
+            node,
+            root.db.database().clone(),
+            root.member.clone(),
+            process.clone(),
+        );
         locked(&self.replicas).insert((node, 0), root);
         locked(&self.nodes).insert(node, Node { process, hub });
         Ok(())
@@ -210,7 +215,7 @@ impl World {
         else {
             return Ok(self.replica(node, group));
         };
-        let folder = hub.folder(group)?;
+        let folder = hub.replica_folder(group)?;
         let db: Db = folder.options.create(false).as_member().open(folder.dir)?;
         let replica = Replica::start(&process, group, db)?;
         hub.add_replica(group, node, replica.db.database().clone(), replica.member.clone());

@@ -2,11 +2,11 @@
 
 use anyhow::Context;
 
-use super::tables::Table;
+use super::tables::MarkdownTable;
 
 /// The columns of a measured table.
 struct Columns {
-    own: &'static str,
+    blockdb: &'static str,
     /// The head of each peer's column, and the name of the peer.
     peers: &'static [(&'static str, &'static str)],
     /// `/s` for rates, and `s` for times.
@@ -14,13 +14,13 @@ struct Columns {
 }
 
 const ENGINES: Columns = Columns {
-    own: "blockdb",
+    blockdb: "blockdb",
     peers: &[("rocksdb", "RocksDB"), ("fjall", "fjall"), ("sqlite", "SQLite")],
     unit: "/s",
 };
 const IMPORTS: Columns =
-    Columns { own: "BlockDB, s", peers: &[("DuckDB, s", "DuckDB")], unit: "s" };
-const CLUSTERS: Columns = Columns { own: "cluster", peers: &[("etcd", "etcd")], unit: "/s" };
+    Columns { blockdb: "BlockDB, s", peers: &[("DuckDB, s", "DuckDB")], unit: "s" };
+const CLUSTERS: Columns = Columns { blockdb: "cluster", peers: &[("etcd", "etcd")], unit: "/s" };
 
 /// The text of each headline, and its measured row.
 const HEADLINES: [(&str, &str, Columns); 7] = [
@@ -34,23 +34,27 @@ const HEADLINES: [(&str, &str, Columns); 7] = [
 ];
 
 /// Returns the first table of the benchmarks page, and that of README.md, which has only the ratios.
-pub fn tables(measured: &[Table]) -> anyhow::Result<(Table, Table)> {
-    let rows = HEADLINES.iter().map(|(work, row, columns)| headline(measured, work, row, columns));
+pub fn tables(measured: &[MarkdownTable]) -> anyhow::Result<(MarkdownTable, MarkdownTable)> {
+    let rows =
+        HEADLINES.iter().map(|(workload, row, columns)| headline(measured, workload, row, columns));
     let rows = rows.collect::<anyhow::Result<Vec<_>>>()?;
-    let head = ["work", "BlockDB", "peer", "its result", "ratio"].map(str::to_owned).to_vec();
-    let short = |cells: &Vec<String>| cells.iter().step_by(2).cloned().collect();
-    let ratios = Table { head: short(&head), rows: rows.iter().map(short).collect() };
-    Ok((Table { head, rows }, ratios))
+    let header = ["work", "BlockDB", "peer", "its result", "ratio"].map(str::to_owned).to_vec();
+    let ratio_columns = |cells: &Vec<String>| cells.iter().step_by(2).cloned().collect();
+    let ratios = MarkdownTable {
+        header: ratio_columns(&header),
+        rows: rows.iter().map(ratio_columns).collect(),
+    };
+    Ok((MarkdownTable { header, rows }, ratios))
 }
 
 fn headline(
-    measured: &[Table],
-    work: &str,
+    measured: &[MarkdownTable],
+    workload: &str,
     row: &str,
-    Columns { own, peers, unit }: &Columns,
+    Columns { blockdb, peers, unit }: &Columns,
 ) -> anyhow::Result<Vec<String>> {
     // Returns the figure as it is written, and a number that grows with the speed.
-    let figure = |column: &str| {
+    let measurement = |column: &str| {
         let cell = measured.iter().find_map(|table| table.cell(row, column));
         let text = cell.and_then(|cell| cell.split(' ').next());
         let number = text.and_then(|text| text.replace(',', "").parse::<f64>().ok());
@@ -58,12 +62,18 @@ fn headline(
             text.zip(number).with_context(|| format!("{row:?} has no figure for {column:?}"))?;
         anyhow::Ok((format!("{text} {unit}"), if *unit == "s" { 1.0 / number } else { number }))
     };
-    let (own, speed) = figure(own)?;
-    let peers = peers.iter().map(|(column, name)| Ok((*name, figure(column)?)));
+    let (blockdb, speed) = measurement(blockdb)?;
+    let peers = peers.iter().map(|(column, name)| Ok((*name, measurement(column)?)));
     let peers = peers.collect::<anyhow::Result<Vec<_>>>()?.into_iter();
     let fastest = peers.max_by(|(_, (_, one)), (_, (_, other))| one.total_cmp(other));
     let (name, (result, peer_speed)) = fastest.context("a headline needs a peer")?;
-    Ok(vec![work.to_owned(), own, name.to_owned(), result, format!("{:.2}", speed / peer_speed)])
+    Ok(vec![
+        workload.to_owned(),
+        blockdb,
+        name.to_owned(),
+        result,
+        format!("{:.2}", speed / peer_speed),
+    ])
 }
 
 #[cfg(test)]
@@ -72,15 +82,21 @@ mod tests {
 
     #[test]
     fn the_fastest_peer_counts_and_a_ratio_above_1_is_better() {
-        let measured = Table::all_in(
+        let measured = MarkdownTable::parse_all(
             "| | blockdb | rocksdb | fjall | sqlite |\n|-|\n| a | 3,000 ±2 % | 900 | 2,000 ±9 % | 5 |\n\n\
              | | BlockDB, s | DuckDB, s |\n|-|\n| b | 4.00 | 3.00 |\n",
         );
-        let of = |row, columns| headline(&measured, "work", row, columns);
-        assert_eq!(of("a", &ENGINES).unwrap(), ["work", "3,000 /s", "fjall", "2,000 /s", "1.50"]);
-        assert_eq!(of("b", &IMPORTS).unwrap(), ["work", "4.00 s", "DuckDB", "3.00 s", "0.75"]);
+        let headline_for = |row, columns| headline(&measured, "work", row, columns);
         assert_eq!(
-            of("b", &CLUSTERS).unwrap_err().to_string(),
+            headline_for("a", &ENGINES).unwrap(),
+            ["work", "3,000 /s", "fjall", "2,000 /s", "1.50"]
+        );
+        assert_eq!(
+            headline_for("b", &IMPORTS).unwrap(),
+            ["work", "4.00 s", "DuckDB", "3.00 s", "0.75"]
+        );
+        assert_eq!(
+            headline_for("b", &CLUSTERS).unwrap_err().to_string(),
             "\"b\" has no figure for \"cluster\""
         );
     }

@@ -7,14 +7,14 @@ use std::path::Path;
 
 use anyhow::Context;
 
-use self::tables::Table;
-use crate::step::Step;
-use crate::workspace::word;
+use self::tables::MarkdownTable;
+use crate::step::TaskStep;
+use crate::workspace::path_arg;
 use crate::{folders, packages, terminal, workspace};
 
 const MANIFEST: &str = "tests/benchmarks/Cargo.toml";
 const PAGE: &str = "docs/reference/benchmarks.md";
-const COMPARISON: &str = "blockdb-benchmarks";
+const COMPARISON_PROGRAM: &str = "blockdb-benchmarks";
 
 /// The programs that print the tables of the page, with their arguments.
 const PROGRAMS: [&str; 12] = [
@@ -34,74 +34,77 @@ const PROGRAMS: [&str; 12] = [
 
 /// Runs the comparison of engines with these arguments.
 pub fn compare(args: Vec<String>) -> anyhow::Result<()> {
-    Step::cargo("bench", ["run", "--release", "--manifest-path", MANIFEST])
-        .args(["--bin", COMPARISON, "--features", feature(&args), "--"].map(str::to_owned))
+    TaskStep::cargo("bench", ["run", "--release", "--manifest-path", MANIFEST])
+        .args(
+            ["--bin", COMPARISON_PROGRAM, "--features", required_feature(&args), "--"]
+                .map(str::to_owned),
+        )
         .args(args)
-        .quietly()
+        .run_quietly()
 }
 
 /// The feature of the benchmarks for these arguments. RocksDB takes 20 minutes to build, so it is left out unless the
 /// engines include it.
-fn feature(args: &[String]) -> &'static str {
-    let chooses = args.iter().any(|word| word.starts_with("--engines"));
-    let names_rocksdb = args.iter().any(|word| word.contains("rocksdb"));
-    if chooses && !names_rocksdb { "peers" } else { "rocksdb" }
+fn required_feature(args: &[String]) -> &'static str {
+    let selects_engines = args.iter().any(|arg| arg.starts_with("--engines"));
+    let names_rocksdb = args.iter().any(|arg| arg.contains("rocksdb"));
+    if selects_engines && !names_rocksdb { "peers" } else { "rocksdb" }
 }
 
 /// Runs all [`PROGRAMS`], and writes their figures to the page and to README.md. If one fails, no file changes.
 pub fn write_page() -> anyhow::Result<()> {
     let etcd = std::env::var("ETCD").unwrap_or_else(|_| "etcd".to_owned());
-    let etcd_version = Step::cargo("etcd", ["--version"]).program(&etcd).output();
+    let etcd_version = TaskStep::cargo("etcd", ["--version"]).program(&etcd).output();
     etcd_version.context("the page needs etcd: install it, or set ETCD to its path")?;
-    let openssl_version = Step::cargo("openssl", ["version"]).program("openssl").output();
+    let openssl_version = TaskStep::cargo("openssl", ["version"]).program("openssl").output();
     openssl_version.context("the page needs the program openssl: install it")?;
     let root = workspace::root();
-    let python = packages::python_with("bench/python", &root.join("tests/benchmarks/peers.txt"))?;
+    let python = packages::python_venv("bench/python", &root.join("tests/benchmarks/peers.txt"))?;
     build()?;
 
     let folder = workspace::target().join("bench").join("run");
-    folders::fresh(&folder)?;
+    folders::recreate(&folder)?;
     let mut measured = Vec::new();
     for line in PROGRAMS {
-        let step = program(line, &python).env("ETCD", &etcd).env("PYTHON", word(&python));
-        terminal::begin(line, &step.line());
-        let output = step.within(&folder).output()?;
+        let step = program_step(line, &python).env("ETCD", &etcd).env("PYTHON", path_arg(&python));
+        terminal::begin(line, &step.shell_line());
+        let output = step.current_dir(&folder).output()?;
         println!("{output}");
-        measured.extend(Table::all_in(&output));
+        measured.extend(MarkdownTable::parse_all(&output));
     }
     let (headlines, ratios) = headlines::tables(&measured)?;
     measured.push(headlines);
     let read = |name: &str| std::fs::read_to_string(root.join(name)).context(name.to_owned());
-    let page = tables::with_all(&read(PAGE)?, &measured).context(PAGE)?;
-    let readme = tables::with_one(&read("README.md")?, &ratios).context("README.md")?;
+    let page = tables::update_all(&read(PAGE)?, &measured).context(PAGE)?;
+    let readme = tables::update_one(&read("README.md")?, &ratios).context("README.md")?;
     std::fs::write(root.join(PAGE), page)?;
     Ok(std::fs::write(root.join("README.md"), readme)?)
 }
 
 /// Builds the command as users install it, and all programs.
 fn build() -> anyhow::Result<()> {
-    Step::cargo("command", ["build", "--release", "--locked", "-p", "blockdb-cli"]).run()?;
-    Step::cargo("benchmarks", ["build", "--release", "--locked", "--manifest-path", MANIFEST])
+    TaskStep::cargo("command", ["build", "--release", "--locked", "-p", "blockdb-cli"]).run()?;
+    TaskStep::cargo("benchmarks", ["build", "--release", "--locked", "--manifest-path", MANIFEST])
         .args(["--features", "server,rocksdb", "--target-dir"].map(str::to_owned))
-        .arg(word(&workspace::root().join("tests/benchmarks/target")))
+        .arg(path_arg(&workspace::root().join("tests/benchmarks/target")))
         .run()
 }
 
 /// The step for one of the [`PROGRAMS`].
-fn program(line: &str, python: &Path) -> Step {
+fn program_step(line: &str, python: &Path) -> TaskStep {
     let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
-    let step = Step::cargo(name, []);
+    let step = TaskStep::cargo(name, []);
     let folder = workspace::root().join("tests/benchmarks");
     let command = workspace::target().join("release").join("blockdb");
     let step = if name.ends_with(".py") {
-        step.program(python).arg(word(&folder.join(name))).args([
-            format!("--blockdb={}", word(&command)),
+        step.program(python).arg(path_arg(&folder.join(name))).args([
+            format!("--blockdb={}", path_arg(&command)),
             // The usual temporary folder may be in memory.
             "--folder=.".to_owned(),
         ])
     } else {
         step.program(folder.join("target/release").join(name))
-            .env("BLOCKDB_COMMAND", word(&command))
+            .env("BLOCKDB_COMMAND", path_arg(&command))
     };
     step.args(arguments.split_whitespace().map(str::to_owned))
 }
@@ -112,10 +115,11 @@ mod tests {
 
     #[test]
     fn rocksdb_is_built_only_for_benchmarks_that_measure_it() {
-        let of = |line: &str| feature(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
-        assert_eq!(of("--rounds 3"), "rocksdb");
-        assert_eq!(of("--engines blockdb,rocksdb+check"), "rocksdb");
-        assert_eq!(of("--engines=blockdb,fjall"), "peers");
+        let feature_for =
+            |line: &str| required_feature(&line.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        assert_eq!(feature_for("--rounds 3"), "rocksdb");
+        assert_eq!(feature_for("--engines blockdb,rocksdb+check"), "rocksdb");
+        assert_eq!(feature_for("--engines=blockdb,fjall"), "peers");
     }
 
     #[test]

@@ -6,36 +6,36 @@
 use anyhow::{Context, ensure};
 
 /// The cells of a Markdown table.
-pub struct Table {
-    pub head: Vec<String>,
+pub struct MarkdownTable {
+    pub header: Vec<String>,
     pub rows: Vec<Vec<String>>,
 }
 
-impl Table {
+impl MarkdownTable {
     /// The tables in the output of a program.
-    pub fn all_in(text: &str) -> Vec<Table> {
+    pub fn parse_all(text: &str) -> Vec<MarkdownTable> {
         let lines: Vec<&str> = text.lines().collect();
-        blocks(&lines).filter_map(Table::parse).collect()
+        blocks(&lines).filter_map(MarkdownTable::parse).collect()
     }
 
     /// Returns `None` for lines that are not a table.
-    fn parse(lines: &[&str]) -> Option<Table> {
-        let [head, _alignment, rows @ ..] = lines else { return None };
+    fn parse(lines: &[&str]) -> Option<MarkdownTable> {
+        let [header, _alignment, rows @ ..] = lines else { return None };
         let rows = rows.iter().map(|row| cells(row)).collect();
-        is_row(head).then(|| Table { head: cells(head), rows })
+        is_row(header).then(|| MarkdownTable { header: cells(header), rows })
     }
 
     /// The cell in the column with this head, in the row with this first cell.
     pub fn cell(&self, row: &str, column: &str) -> Option<&str> {
-        let place = self.head.iter().position(|head| head == column)?;
-        self.rows.iter().find(|cells| cells[0] == row)?.get(place).map(String::as_str)
+        let index = self.header.iter().position(|header| header == column)?;
+        self.rows.iter().find(|cells| cells[0] == row)?.get(index).map(String::as_str)
     }
 
-    /// The rows that have the first cells of the rows of `shown`, in that order.
-    fn rows_for(&self, shown: &Table) -> anyhow::Result<Vec<String>> {
+    /// The rows that have the first cells of the rows of `page_table`, in that order.
+    fn rows_for(&self, page_table: &MarkdownTable) -> anyhow::Result<Vec<String>> {
         let mut lines = Vec::new();
-        for same in shown.rows.chunk_by(|one, next| one[0] == next[0]) {
-            let name = &same[0][0];
+        for group in page_table.rows.chunk_by(|one, next| one[0] == next[0]) {
+            let name = &group[0][0];
             let before = lines.len();
             let rows = self.rows.iter().filter(|row| row[0] == *name);
             lines.extend(rows.map(|row| format!("| {} |", row.join(" | ")).replace("|  |", "| |")));
@@ -46,39 +46,41 @@ impl Table {
 }
 
 /// Returns `page` with new figures in all of its tables. A table that was not measured is an error.
-pub fn with_all(page: &str, measured: &[Table]) -> anyhow::Result<String> {
-    rewrite(page, |shown| {
-        let table = measured.iter().find(|table| table.head == shown.head);
-        table.map(Some).with_context(|| format!("no program has measured {:?}", shown.head))
+pub fn update_all(page: &str, measured: &[MarkdownTable]) -> anyhow::Result<String> {
+    rewrite(page, |page_table| {
+        let table = measured.iter().find(|table| table.header == page_table.header);
+        table.map(Some).with_context(|| format!("no program has measured {:?}", page_table.header))
     })
 }
 
 /// Returns `page` with new figures in the table that has the head of `measured`.
-pub fn with_one(page: &str, measured: &Table) -> anyhow::Result<String> {
-    let is_shown = Table::all_in(page).iter().any(|shown| shown.head == measured.head);
-    ensure!(is_shown, "no table has the head {:?}", measured.head);
-    rewrite(page, |shown| Ok((shown.head == measured.head).then_some(measured)))
+pub fn update_one(page: &str, measured: &MarkdownTable) -> anyhow::Result<String> {
+    let is_shown = MarkdownTable::parse_all(page)
+        .iter()
+        .any(|page_table| page_table.header == measured.header);
+    ensure!(is_shown, "no table has the head {:?}", measured.header);
+    rewrite(page, |page_table| Ok((page_table.header == measured.header).then_some(measured)))
 }
 
 /// Replaces the rows of each table for which `source` returns a measured one.
 fn rewrite<'a>(
     page: &str,
-    source: impl Fn(&Table) -> anyhow::Result<Option<&'a Table>>,
+    source: impl Fn(&MarkdownTable) -> anyhow::Result<Option<&'a MarkdownTable>>,
 ) -> anyhow::Result<String> {
     let lines: Vec<&str> = page.lines().collect();
-    let mut written = Vec::new();
+    let mut output = Vec::new();
     for block in blocks(&lines) {
-        let shown = Table::parse(block);
-        let measured = shown.as_ref().map(&source).transpose()?.flatten();
-        match shown.zip(measured) {
-            Some((shown, measured)) => {
-                written.push(block[..2].join("\n"));
-                written.extend(measured.rows_for(&shown)?);
+        let page_table = MarkdownTable::parse(block);
+        let measured = page_table.as_ref().map(&source).transpose()?.flatten();
+        match page_table.zip(measured) {
+            Some((page_table, measured)) => {
+                output.push(block[..2].join("\n"));
+                output.extend(measured.rows_for(&page_table)?);
             }
-            None => written.push(block.join("\n")),
+            None => output.push(block.join("\n")),
         }
     }
-    Ok(written.join("\n") + "\n")
+    Ok(output.join("\n") + "\n")
 }
 
 /// Divides lines into tables and the text between them.
@@ -92,16 +94,16 @@ fn is_row(line: &str) -> bool {
 
 fn cells(row: &str) -> Vec<String> {
     let inner = row.trim_end().trim_start_matches('|').trim_end_matches('|');
-    inner.split('|').map(|cell| grouped(cell.trim())).collect()
+    inner.split('|').map(|cell| group_thousands(cell.trim())).collect()
 }
 
 /// Separates the thousands of a cell that has only digits.
-fn grouped(cell: &str) -> String {
+fn group_thousands(cell: &str) -> String {
     if cell.len() <= 3 || !cell.bytes().all(|byte| byte.is_ascii_digit()) {
         return cell.to_owned();
     }
-    let (more, last) = cell.split_at(cell.len() - 3);
-    format!("{},{last}", grouped(more))
+    let (leading, last) = cell.split_at(cell.len() - 3);
+    format!("{},{last}", group_thousands(leading))
 }
 
 #[cfg(test)]
@@ -115,19 +117,21 @@ mod tests {
         let output =
             "loaded\n| work |  rate |\n|--|--|\n|  a | 1234567 |\n| b | 2.5 |\n| c | 9 |\n";
         let expected = PAGE.replace("| 1 |", "| 2.5 |").replace("| 2 |", "| 1,234,567 |");
-        assert_eq!(with_all(PAGE, &Table::all_in(output)).unwrap(), expected);
+        assert_eq!(update_all(PAGE, &MarkdownTable::parse_all(output)).unwrap(), expected);
     }
 
     #[test]
     fn rows_with_the_same_first_cell_are_copied_once() {
         let page = "| work | rate |\n|---|---|\n| a | 1 |\n| a | 2 |\n";
         let output = page.replace('1', "3").replace('2', "4");
-        assert_eq!(with_all(page, &Table::all_in(&output)).unwrap(), output);
+        assert_eq!(update_all(page, &MarkdownTable::parse_all(&output)).unwrap(), output);
     }
 
     #[test]
     fn an_old_figure_is_never_left_among_new_ones() {
-        let error = |output: &str| with_all(PAGE, &Table::all_in(output)).unwrap_err().to_string();
+        let error = |output: &str| {
+            update_all(PAGE, &MarkdownTable::parse_all(output)).unwrap_err().to_string()
+        };
         assert_eq!(
             error("| work | rate |\n|-|-|\n| a | 1 |\n"),
             "no program has measured the row \"b\""
@@ -141,8 +145,8 @@ mod tests {
     #[test]
     fn other_tables_stay_if_only_one_is_written() {
         let page = format!("{PAGE}\n| for | read |\n|---|---|\n| a | 10000 |\n");
-        let measured = &Table::all_in(&PAGE.replace('2', "7"))[0];
-        assert_eq!(with_one(&page, measured).unwrap(), page.replace('2', "7"));
-        assert!(with_one("Text\n", measured).is_err());
+        let measured = &MarkdownTable::parse_all(&PAGE.replace('2', "7"))[0];
+        assert_eq!(update_one(&page, measured).unwrap(), page.replace('2', "7"));
+        assert!(update_one("Text\n", measured).is_err());
     }
 }

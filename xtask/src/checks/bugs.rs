@@ -16,28 +16,28 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 
 use super::suites;
-use crate::parallel::each;
-use crate::step::Step;
+use crate::parallel::parallel_map;
+use crate::step::TaskStep;
 use crate::{terminal, workspace};
 
 const BUGS: &str = include_str!("../../../core/bugs.txt");
 /// Selects the defect of a running test program. If it is set for a build, the engine contains all defects.
-const VARIABLE: &str = "BLOCKDB_BUG";
-/// The value of [`VARIABLE`] for a build, and for a program without a defect.
-const ANY: &str = "any";
+const BUG_ENV_VAR: &str = "BLOCKDB_BUG";
+/// The value of [`BUG_ENV_VAR`] for a build, and for a program without a defect.
+const NO_ACTIVE_BUG: &str = "any";
 /// The packages in which the suites spend their time, and the settings of their profile.
-const OPTIMISED: [&str; 5] =
+const OPTIMISED_PACKAGES: [&str; 5] =
     ["blockdb", "blockdb-schedules", "blockdb-verifier", "shuttle-engine", "shuttle-std"];
-const SETTINGS: [&str; 2] = ["opt-level=1", "codegen-units=1"];
+const PROFILE_SETTINGS: [&str; 2] = ["opt-level=1", "codegen-units=1"];
 /// Timeout of a suite. In CI, no suite takes a tenth of this.
-const SUITE_TIME_MAX: Duration = Duration::from_secs(900);
+const SUITE_TIMEOUT: Duration = Duration::from_secs(900);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One line of core/bugs.txt.
 struct Bug {
     name: &'static str,
     suite: &'static str,
-    what: &'static str,
+    description: &'static str,
 }
 
 /// A suite that was built with all defects.
@@ -64,7 +64,7 @@ enum Verdict {
 /// Builds the suites of the chosen defects, or of all, runs them with each defect, and prints a table.
 pub fn run(only: &[String], seconds: Option<u64>, seed: Option<u64>) -> anyhow::Result<()> {
     let bugs = select(only)?;
-    let soak = Soak {
+    let runner = SuiteRunner {
         suites: build(bugs.iter().map(|bug| bug.suite).collect())?,
         logs: workspace::target().join("bugs").join("output"),
         env: [("BLOCKDB_SOAK_SECONDS", seconds), ("BLOCKDB_SEED", seed)]
@@ -72,22 +72,24 @@ pub fn run(only: &[String], seconds: Option<u64>, seed: Option<u64>) -> anyhow::
             .filter_map(|(name, value)| Some((name, value?.to_string())))
             .collect(),
     };
-    fs::create_dir_all(&soak.logs)?;
+    fs::create_dir_all(&runner.logs)?;
 
-    let names: Vec<&str> = soak.suites.keys().copied().collect();
-    for (suite, verdict) in names.iter().zip(each(&names, |suite| soak.check(suite))?) {
+    let names: Vec<&str> = runner.suites.keys().copied().collect();
+    for (suite, verdict) in
+        names.iter().zip(parallel_map(&names, |suite| runner.run_baseline(suite))?)
+    {
         if !matches!(verdict, Verdict::Passed) {
-            let log = soak.log_without_defect(suite);
+            let log = runner.log_without_defect(suite);
             bail!("the suite {suite} fails or hangs without any defect, see {}", log.display());
         }
     }
 
-    let verdicts = each(&bugs, |bug| {
+    let verdicts = parallel_map(&bugs, |bug| {
         let started = Instant::now();
-        soak.judge(bug).map(|verdict| (verdict, started.elapsed()))
+        runner.run_with_bug(bug).map(|verdict| (verdict, started.elapsed()))
     })?;
     let mut missed = Vec::new();
-    for (bug, (verdict, took)) in bugs.iter().zip(verdicts) {
+    for (bug, (verdict, elapsed)) in bugs.iter().zip(verdicts) {
         let is_caught = matches!(verdict, Verdict::Caught(_));
         let verdict = match verdict {
             Verdict::Caught(test) => format!("caught by {test} in {}", bug.suite),
@@ -97,8 +99,9 @@ pub fn run(only: &[String], seconds: Option<u64>, seed: Option<u64>) -> anyhow::
         if !is_caught {
             missed.push(bug.name);
         }
-        let took = terminal::seconds(took);
-        let row = format!("{:<26} {took:>10}  {verdict}\n{:>10}{}", bug.name, "", bug.what);
+        let elapsed = terminal::format_duration(elapsed);
+        let row =
+            format!("{:<26} {elapsed:>10}  {verdict}\n{:>10}{}", bug.name, "", bug.description);
         terminal::row(is_caught, &row);
     }
     if !missed.is_empty() {
@@ -112,8 +115,8 @@ fn select(only: &[String]) -> anyhow::Result<Vec<Bug>> {
     for name in only {
         anyhow::ensure!(all.iter().any(|bug| bug.name == name), "core/bugs.txt has no {name}");
     }
-    let wanted = |bug: &Bug| only.is_empty() || only.iter().any(|name| name == bug.name);
-    Ok(all.into_iter().filter(wanted).collect())
+    let is_selected = |bug: &Bug| only.is_empty() || only.iter().any(|name| name == bug.name);
+    Ok(all.into_iter().filter(is_selected).collect())
 }
 
 fn parse(text: &'static str) -> anyhow::Result<Vec<Bug>> {
@@ -121,7 +124,7 @@ fn parse(text: &'static str) -> anyhow::Result<Vec<Bug>> {
     let bug = |line: &'static str| {
         let (name, rest) = line.split_once(' ')?;
         let (suite, what) = rest.trim_start().split_once(' ')?;
-        Some(Bug { name, suite, what: what.trim_start() })
+        Some(Bug { name, suite, description: what.trim_start() })
     };
     lines.map(|line| bug(line).with_context(|| format!("core/bugs.txt: {line}"))).collect()
 }
@@ -130,76 +133,80 @@ fn parse(text: &'static str) -> anyhow::Result<Vec<Bug>> {
 /// CI's small counts, so a full optimisation would take longer than it saves.
 fn build(names: BTreeSet<&'static str>) -> anyhow::Result<BTreeMap<&'static str, Suite>> {
     // If several packages have a suite of this name, the first one has the simulation.
-    let mut found = Vec::new();
+    let mut selections = Vec::new();
     for name in names {
         let mut selection = suites::find(name)?;
-        found.push((name, selection.programs.swap_remove(0), selection.filter));
+        selections.push((name, selection.programs.swap_remove(0), selection.filter));
     }
-    let programs: BTreeSet<&str> = found.iter().map(|(_, (_, name), _)| name.as_str()).collect();
+    let programs: BTreeSet<&str> =
+        selections.iter().map(|(_, (_, name), _)| name.as_str()).collect();
     let profile =
-        |package| SETTINGS.map(|it| format!("--config=profile.dev.package.{package}.{it}"));
-    let step = Step::cargo("suites", ["build", "--message-format", "json-render-diagnostics"])
-        .args(workspace::TREE.map(str::to_owned))
+        |package| PROFILE_SETTINGS.map(|it| format!("--config=profile.dev.package.{package}.{it}"));
+    let step = TaskStep::cargo("suites", ["build", "--message-format", "json-render-diagnostics"])
+        .args(workspace::WORKSPACE_ARGS.map(str::to_owned))
         .arg("--features=blockdb-verifier/seeded-defects")
-        .args(OPTIMISED.into_iter().flat_map(profile))
+        .args(OPTIMISED_PACKAGES.into_iter().flat_map(profile))
         .args(programs.into_iter().flat_map(|name| ["--test", name]).map(str::to_owned))
         .arg("--target-dir")
-        .arg(workspace::word(&workspace::target().join("bugs")));
+        .arg(workspace::path_arg(&workspace::target().join("bugs")));
     let messages = compile(step)?;
     let mut built = BTreeMap::new();
-    for (name, (package, program), filter) in found {
-        built.insert(name, Suite { program: program_of(package, &program, &messages)?, filter });
+    for (name, (package, program), filter) in selections {
+        built.insert(
+            name,
+            Suite { program: find_executable(package, &program, &messages)?, filter },
+        );
     }
     Ok(built)
 }
 
 /// Runs a build with all defects. Returns cargo's messages.
-fn compile(step: Step) -> anyhow::Result<Vec<u8>> {
-    let step = step.env(VARIABLE, ANY);
-    terminal::begin("build with all defects", &step.line());
+fn compile(step: TaskStep) -> anyhow::Result<Vec<u8>> {
+    let step = step.env(BUG_ENV_VAR, NO_ACTIVE_BUG);
+    terminal::begin("build with all defects", &step.shell_line());
     let built = step.command()?.stderr(Stdio::inherit()).output()?;
     anyhow::ensure!(built.status.success(), "the engine does not build with its defects");
     Ok(built.stdout)
 }
 
 /// Finds the path of a package's test program in cargo's messages (one JSON object per line).
-fn program_of(package: &str, name: &str, messages: &[u8]) -> anyhow::Result<PathBuf> {
+fn find_executable(package: &str, name: &str, messages: &[u8]) -> anyhow::Result<PathBuf> {
     let lines = messages.split(|byte| *byte == b'\n');
     let artifacts = lines.filter_map(|line| serde_json::from_slice::<serde_json::Value>(line).ok());
-    let of_package = format!("#{package}@");
+    let package_marker = format!("#{package}@");
     let mut programs = artifacts.filter(|message| {
         message["target"]["name"] == name
-            && message["package_id"].as_str().is_some_and(|id| id.contains(&of_package))
+            && message["package_id"].as_str().is_some_and(|id| id.contains(&package_marker))
     });
     let program = programs.find_map(|message| message["executable"].as_str().map(PathBuf::from));
     program.with_context(|| format!("cargo built no test program {name} of {package}"))
 }
 
 /// The parts that all runs of test programs share.
-struct Soak {
+struct SuiteRunner {
     suites: BTreeMap<&'static str, Suite>,
     /// The folder for the output of the programs.
     logs: PathBuf,
     env: BTreeMap<&'static str, String>,
 }
 
-impl Soak {
+impl SuiteRunner {
     fn log_without_defect(&self, suite: &str) -> PathBuf {
         self.logs.join(format!("none-{suite}.txt"))
     }
 
     /// Runs a suite without a defect.
-    fn check(&self, suite: &str) -> anyhow::Result<Verdict> {
+    fn run_baseline(&self, suite: &str) -> anyhow::Result<Verdict> {
         let filter = self.suites[suite].filter();
         self.execute(suite, None, &filter, &self.log_without_defect(suite))
     }
 
     /// Runs the suite of a defect with this defect.
-    fn judge(&self, bug: &Bug) -> anyhow::Result<Verdict> {
+    fn run_with_bug(&self, bug: &Bug) -> anyhow::Result<Verdict> {
         let log = self.logs.join(format!("{}.txt", bug.name));
         // The test that detected the defect last time runs first, and alone, because it usually detects it again.
-        let last = if log.exists() { first_failure(&log)? } else { None };
-        if let Some(test) = last {
+        let last_failure = if log.exists() { first_failure(&log)? } else { None };
+        if let Some(test) = last_failure {
             let verdict = self.execute(bug.suite, Some(bug), &["--exact", &test], &log)?;
             if matches!(verdict, Verdict::Caught(_)) {
                 return Ok(verdict);
@@ -218,8 +225,8 @@ impl Soak {
         log: &Path,
     ) -> anyhow::Result<Verdict> {
         let program = &self.suites[suite].program;
-        let name = bug.map_or(ANY, |bug| bug.name);
-        let line = format!("{VARIABLE}={name} {} {}", program.display(), filter.join(" "));
+        let name = bug.map_or(NO_ACTIVE_BUG, |bug| bug.name);
+        let line = format!("{BUG_ENV_VAR}={name} {} {}", program.display(), filter.join(" "));
         terminal::begin(bug.map_or("no defect", |bug| bug.name), &line);
         let output = File::create(log)?;
         // A program that is stopped does not delete its temporary folders.
@@ -228,14 +235,14 @@ impl Soak {
             .current_dir(workspace::root().join("tests"))
             .args(filter)
             .envs(&self.env)
-            .env(VARIABLE, name)
+            .env(BUG_ENV_VAR, name)
             .env("TMPDIR", temporary.path())
             .envs(bug.map(|_| ("BLOCKDB_FAILURES", "1")))
             .envs((suite == "schedules").then_some(("BLOCKDB_FULL", "1")))
             .stdout(output.try_clone()?)
             .stderr(output)
             .spawn()?;
-        let verdict = watch(&mut child, log, bug.is_some());
+        let verdict = await_verdict(&mut child, log, bug.is_some());
         // This has no effect if the program has ended.
         child.kill()?;
         child.wait()?;
@@ -244,7 +251,7 @@ impl Soak {
 }
 
 /// Waits until the program ends, or until it can be stopped. If `stops_early` is set, one failed test is enough.
-fn watch(child: &mut Child, log: &Path, stops_early: bool) -> anyhow::Result<Verdict> {
+fn await_verdict(child: &mut Child, log: &Path, stops_early: bool) -> anyhow::Result<Verdict> {
     let started = Instant::now();
     loop {
         if let Some(status) = child.try_wait()? {
@@ -257,7 +264,7 @@ fn watch(child: &mut Child, log: &Path, stops_early: bool) -> anyhow::Result<Ver
         if stops_early && let Some(test) = first_failure(log)? {
             return Ok(Verdict::Caught(test));
         }
-        if started.elapsed() > SUITE_TIME_MAX {
+        if started.elapsed() > SUITE_TIMEOUT {
             return Ok(Verdict::TimedOut);
         }
         thread::sleep(POLL_INTERVAL);
@@ -282,7 +289,11 @@ mod tests {
         assert_eq!(bugs.len(), 81);
         for bug in bugs {
             assert!(bug.name.chars().all(|c| c.is_ascii_lowercase() || c == '_'), "{}", bug.name);
-            assert!(!bug.suite.is_empty() && bug.what.split(' ').count() > 3, "{}", bug.name);
+            assert!(
+                !bug.suite.is_empty() && bug.description.split(' ').count() > 3,
+                "{}",
+                bug.name
+            );
         }
     }
 
@@ -312,8 +323,8 @@ mod tests {
 {"package_id":"path+file:///cli#blockdb-cli@0.1.0","target":{"name":"cluster"},"executable":"target/cluster-1"}
 {"package_id":"path+file:///tests#blockdb-tests@0.1.0","target":{"name":"cluster"},"executable":"target/cluster-2"}
 {"reason":"build-finished","success":true}"#;
-        let found = program_of("blockdb-tests", "cluster", messages).unwrap();
+        let found = find_executable("blockdb-tests", "cluster", messages).unwrap();
         assert_eq!(found, Path::new("target/cluster-2"));
-        assert!(program_of("blockdb-tests", "kill", messages).is_err());
+        assert!(find_executable("blockdb-tests", "kill", messages).is_err());
     }
 }

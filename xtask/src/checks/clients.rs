@@ -4,28 +4,28 @@
 
 use std::path::PathBuf;
 
-use crate::server::Server;
-use crate::step::Step;
-use crate::workspace::word;
-use crate::{packages, products, workspace};
+use crate::server::CheckServer;
+use crate::step::TaskStep;
+use crate::workspace::path_arg;
+use crate::{artifacts, packages, workspace};
 
-fn source() -> PathBuf {
+fn source_folder() -> PathBuf {
     workspace::root().join("tests/clients")
 }
 
 /// The interpreter of the environment with the clients pinned in `requirements.txt`.
 pub fn python() -> anyhow::Result<PathBuf> {
-    packages::python_with("clients", &source().join("requirements.txt"))
+    packages::python_venv("clients", &source_folder().join("requirements.txt"))
 }
 
 /// Builds the command, starts the server and runs the tests.
 pub fn run() -> anyhow::Result<()> {
     let python = python()?;
-    let server = Server::start("clients-data")?;
-    Step::cargo("clients", ["-m", "pytest", "-q", "-rfExs", "-p", "no:cacheprovider", "--url"])
+    let server = CheckServer::start("clients-data")?;
+    TaskStep::cargo("clients", ["-m", "pytest", "-q", "-rfExs", "-p", "no:cacheprovider", "--url"])
         .program(python)
         .arg(&server.url)
-        .arg(format!("--command={}", word(&products::command())))
-        .arg(word(&source()))
+        .arg(format!("--command={}", path_arg(&artifacts::command_path())))
+        .arg(path_arg(&source_folder()))
         .run()
 }

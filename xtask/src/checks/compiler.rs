@@ -13,17 +13,17 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 
-use crate::checks::{embedded, postponed};
+use crate::checks::{deferred_lints, embedded};
 use crate::workspace;
 
 /// Set when cargo runs this program as the compiler. The value is the build folder.
-const TARGET: &str = "BLOCKDB_XTASK_TARGET";
-/// Set to `later` for [`Lints::Later`].
-const LINTS: &str = "BLOCKDB_XTASK_LINTS";
+const TARGET_ENV_VAR: &str = "BLOCKDB_XTASK_TARGET";
+/// Set to `later` for [`LintTiming::Later`].
+const LINTS_ENV_VAR: &str = "BLOCKDB_XTASK_LINTS";
 /// The engine's library is optimised a little, which speeds up all tests except its own unit tests. A profile cannot do
 /// this: it would also apply to these unit tests, which then take minutes longer to compile. Optimisation switches assertions
 /// off by default. All suites wait for this crate, so it has several units. Optimising across them would take half as long again.
-const OPTIMISED: [&str; 5] = [
+const OPTIMISATION_FLAGS: [&str; 5] = [
     "-Copt-level=1",
     "-Ccodegen-units=4",
     "-Clto=off",
@@ -40,72 +40,72 @@ pub const CLIPPY_ARGS: &str = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
 
 /// When the lints and the documentation of a crate are checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Lints {
+pub enum LintTiming {
     /// While it is compiled.
     Now,
-    /// Before the next build with `Now` ([`postponed`]).
+    /// Before the next build with `Now` ([`deferred_lints`]).
     Later,
 }
 
 /// The environment variables that make cargo compile through this program.
-pub fn environment(lints: Lints) -> anyhow::Result<[(&'static str, OsString); 5]> {
+pub fn environment(lints: LintTiming) -> anyhow::Result<[(&'static str, OsString); 5]> {
     // Use a copy, because a build of the workspace briefly removes the program itself.
-    let own = std::env::current_exe()?;
+    let executable = std::env::current_exe()?;
     let tools = workspace::target().join("tools");
     let copy = tools.join(format!("compiler{}", std::env::consts::EXE_SUFFIX));
-    if !is_copy(&own, &copy) {
+    if !is_up_to_date(&executable, &copy) {
         std::fs::create_dir_all(tools)?;
-        let fresh = copy.with_extension(std::process::id().to_string());
-        std::fs::copy(&own, &fresh).with_context(|| workspace::word(&copy))?;
-        std::fs::rename(&fresh, &copy)?;
+        let temporary = copy.with_extension(std::process::id().to_string());
+        std::fs::copy(&executable, &temporary).with_context(|| workspace::path_arg(&copy))?;
+        std::fs::rename(&temporary, &copy)?;
     }
     Ok([
         ("RUSTC_WORKSPACE_WRAPPER", copy.into()),
         ("CLIPPY_ARGS", CLIPPY_ARGS.into()),
         // These builds are rarely repeated, and incremental compilation slows down the first one.
         ("CARGO_INCREMENTAL", "0".into()),
-        (TARGET, workspace::target().into()),
-        (LINTS, if lints == Lints::Later { "later" } else { "now" }.into()),
+        (TARGET_ENV_VAR, workspace::target().into()),
+        (LINTS_ENV_VAR, if lints == LintTiming::Later { "later" } else { "now" }.into()),
     ])
 }
 
-/// Whether `copy` is at least as new as `own`.
-fn is_copy(own: &Path, copy: &Path) -> bool {
+/// Whether `copy` is at least as new as `executable`.
+fn is_up_to_date(executable: &Path, copy: &Path) -> bool {
     let modified = |path: &Path| std::fs::metadata(path).and_then(|file| file.modified()).ok();
-    modified(copy).is_some_and(|copied| Some(copied) >= modified(own))
+    modified(copy).is_some_and(|copied| Some(copied) >= modified(executable))
 }
 
 /// Runs the compiler if cargo started this program as the wrapper. The first argument is then the path of rustc.
 pub fn run_as_compiler() -> Option<ExitCode> {
-    let target = PathBuf::from(std::env::var_os(TARGET)?);
-    let mut words = std::env::args_os().skip(1);
-    let rustc = words
+    let target = PathBuf::from(std::env::var_os(TARGET_ENV_VAR)?);
+    let mut args = std::env::args_os().skip(1);
+    let rustc = args
         .next()
         .map(PathBuf::from)
         .filter(|path| path.file_stem() == Some(OsStr::new("rustc")))?;
-    Some(compile(&target, &rustc, words.collect()).unwrap_or_else(|error| {
+    Some(compile(&target, &rustc, args.collect()).unwrap_or_else(|error| {
         eprintln!("{error:#}");
         ExitCode::FAILURE
     }))
 }
 
-fn compile(target: &Path, rustc: &Path, mut words: Vec<OsString>) -> anyhow::Result<ExitCode> {
-    if is_engine(&words) {
-        words.extend(OPTIMISED.map(OsString::from));
+fn compile(target: &Path, rustc: &Path, mut args: Vec<OsString>) -> anyhow::Result<ExitCode> {
+    if is_engine(&args) {
+        args.extend(OPTIMISATION_FLAGS.map(OsString::from));
     }
-    if cfg!(all(target_os = "linux", target_arch = "x86_64")) && is_program(&words) {
-        words.push(FIXED_ADDRESS.into());
+    if cfg!(all(target_os = "linux", target_arch = "x86_64")) && is_program(&args) {
+        args.push(FIXED_ADDRESS.into());
     }
     // No test runs a benchmark, so its code is not generated.
     if std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == BENCHMARKS) {
-        let emit = words.iter_mut().filter(|word| *word == "--emit=dep-info,link");
-        emit.for_each(|word| *word = "--emit=dep-info,metadata".into());
+        let emit = args.iter_mut().filter(|arg| *arg == "--emit=dep-info,link");
+        emit.for_each(|arg| *arg = "--emit=dep-info,metadata".into());
     }
-    let commands = if std::env::var_os(LINTS).is_some_and(|value| value == "later") {
-        postponed::store(target, rustc, &words)?;
-        vec![command(rustc, &words)]
+    let commands = if std::env::var_os(LINTS_ENV_VAR).is_some_and(|value| value == "later") {
+        deferred_lints::store(target, rustc, &args)?;
+        vec![command(rustc, &args)]
     } else {
-        with_lints(target, rustc, &words)?
+        commands_with_lints(target, rustc, &args)?
     };
     for mut command in commands {
         let status =
@@ -118,114 +118,123 @@ fn compile(target: &Path, rustc: &Path, mut words: Vec<OsString>) -> anyhow::Res
 }
 
 /// The commands that do what `rustc` would do with `words`, and run all checks of this crate.
-pub fn with_lints(target: &Path, rustc: &Path, words: &[OsString]) -> anyhow::Result<Vec<Command>> {
+pub fn commands_with_lints(
+    target: &Path,
+    rustc: &Path,
+    args: &[OsString],
+) -> anyhow::Result<Vec<Command>> {
     let mut clippy = Command::new(rustc.with_file_name("clippy-driver"));
-    clippy.arg(rustc).args(words);
-    let rustdoc = documented(words).map(|words| {
-        let mut rustdoc = command(&rustc.with_file_name("rustdoc"), &words);
+    clippy.arg(rustc).args(args);
+    let rustdoc = rustdoc_args(args).map(|args| {
+        let mut rustdoc = command(&rustc.with_file_name("rustdoc"), &args);
         rustdoc.arg("-Dwarnings").arg("--out-dir").arg(target.join("doc"));
         rustdoc
     });
-    let small = target.join("embedded");
-    let checks = embedded::checks(words, &small).with_context(|| workspace::word(&small))?;
-    let checks = checks.iter().map(|words| command(rustc, words));
+    let embedded_folder = target.join("embedded");
+    let checks = embedded::checks(args, &embedded_folder)
+        .with_context(|| workspace::path_arg(&embedded_folder))?;
+    let checks = checks.iter().map(|args| command(rustc, args));
     Ok(std::iter::once(clippy).chain(rustdoc).chain(checks).collect())
 }
 
-fn command(program: &Path, words: &[OsString]) -> Command {
+fn command(program: &Path, args: &[OsString]) -> Command {
     let mut command = Command::new(program);
-    command.args(words);
+    command.args(args);
     command
 }
 
 /// Whether these arguments compile the library of the engine or of its verifier. The command has the engine's name.
-fn is_engine(words: &[OsString]) -> bool {
-    let is_named = |name| has_option(words, "--crate-name", name);
-    (is_named("blockdb") || is_named("blockdb_verifier"))
-        && has_option(words, "--crate-type", "lib")
+fn is_engine(args: &[OsString]) -> bool {
+    let is_named = |name| has_option(args, "--crate-name", name);
+    (is_named("blockdb") || is_named("blockdb_verifier")) && has_option(args, "--crate-type", "lib")
 }
 
 /// Whether these arguments compile a program or tests. Cargo also asks the compiler about all types of crates, without a folder
 /// for results.
-fn is_program(words: &[OsString]) -> bool {
-    let has = |wanted: &str| words.iter().any(|word| word == wanted);
-    has("--out-dir") && (has("--test") || has_option(words, "--crate-type", "bin"))
+fn is_program(args: &[OsString]) -> bool {
+    let has = |flag: &str| args.iter().any(|arg| arg == flag);
+    has("--out-dir") && (has("--test") || has_option(args, "--crate-type", "bin"))
 }
 
-fn has_option(words: &[OsString], option: &str, value: &str) -> bool {
-    words.windows(2).any(|pair| pair[0] == option && pair[1] == value)
+fn has_option(args: &[OsString], option: &str, value: &str) -> bool {
+    args.windows(2).any(|pair| pair[0] == option && pair[1] == value)
 }
 
 /// Returns the arguments of `rustdoc` if `cargo doc` would document this crate: libraries and programs, but no tests,
 /// examples or build scripts.
-fn documented(words: &[OsString]) -> Option<Vec<OsString>> {
+fn rustdoc_args(args: &[OsString]) -> Option<Vec<OsString>> {
     let value = |name: &str| {
-        let place = words.iter().position(|word| word == name)?;
-        words.get(place + 1)?.to_str()
+        let index = args.iter().position(|arg| arg == name)?;
+        args.get(index + 1)?.to_str()
     };
     let name = value("--crate-name")?;
     let kind = value("--crate-type")?;
-    let is_test = words.iter().any(|word| word == "--test");
+    let is_test = args.iter().any(|arg| arg == "--test");
     let is_example = value("--out-dir").is_some_and(|folder| folder.ends_with("examples"));
     if is_test || is_example || name == "build_script_build" || name == "___" {
         return None;
     }
-    let mut kept = Vec::new();
-    let mut rest = words.iter();
-    while let Some(word) = rest.next() {
-        match word.to_str().unwrap_or_default() {
+    let mut doc_args = Vec::new();
+    let mut rest = args.iter();
+    while let Some(arg) = rest.next() {
+        match arg.to_str().unwrap_or_default() {
             // These options apply to the compiler's output.
             "--out-dir" | "-C" => drop(rest.next()),
             text if text.starts_with("--emit") || text.starts_with("-C") => {}
             text if text.starts_with("--json") => {
-                kept.push("--json=diagnostic-rendered-ansi".into())
+                doc_args.push("--json=diagnostic-rendered-ansi".into())
             }
-            _ => kept.push(word.clone()),
+            _ => doc_args.push(arg.clone()),
         }
     }
     // Programs have no public items, so document private ones, as cargo does.
     if kind == "bin" {
-        kept.push("--document-private-items".into());
+        doc_args.push("--document-private-items".into());
     }
-    Some(kept)
+    Some(doc_args)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn words(line: &str) -> Vec<OsString> {
+    fn split_args(line: &str) -> Vec<OsString> {
         line.split(' ').map(OsString::from).collect()
     }
 
     #[test]
     fn only_the_library_of_the_engine_is_optimised() {
-        assert!(is_engine(&words("--crate-name blockdb core/src/lib.rs --crate-type lib")));
-        assert!(is_engine(&words("--crate-name blockdb_verifier src/lib.rs --crate-type lib")));
-        assert!(!is_engine(&words("--crate-name blockdb core/src/lib.rs --test")));
-        assert!(!is_engine(&words("--crate-name blockdb cli/src/main.rs --crate-type bin")));
-        assert!(!is_engine(&words("--crate-name blockdb_server src/lib.rs --crate-type lib")));
+        assert!(is_engine(&split_args("--crate-name blockdb core/src/lib.rs --crate-type lib")));
+        assert!(is_engine(&split_args(
+            "--crate-name blockdb_verifier src/lib.rs --crate-type lib"
+        )));
+        assert!(!is_engine(&split_args("--crate-name blockdb core/src/lib.rs --test")));
+        assert!(!is_engine(&split_args("--crate-name blockdb cli/src/main.rs --crate-type bin")));
+        assert!(!is_engine(&split_args("--crate-name blockdb_server src/lib.rs --crate-type lib")));
     }
 
     #[test]
     fn only_programs_and_tests_get_a_fixed_address() {
-        assert!(is_program(&words("src/main.rs --crate-type bin --out-dir deps")));
-        assert!(is_program(&words("src/lib.rs --test --out-dir deps")));
-        assert!(!is_program(&words("src/lib.rs --crate-type cdylib --out-dir deps")));
-        assert!(!is_program(&words("- --crate-type bin --crate-type cdylib --print=cfg")));
+        assert!(is_program(&split_args("src/main.rs --crate-type bin --out-dir deps")));
+        assert!(is_program(&split_args("src/lib.rs --test --out-dir deps")));
+        assert!(!is_program(&split_args("src/lib.rs --crate-type cdylib --out-dir deps")));
+        assert!(!is_program(&split_args("- --crate-type bin --crate-type cdylib --print=cfg")));
     }
 
     #[test]
     fn libraries_and_programs_are_documented_and_tests_are_not() {
         let line = "--crate-name a --edition=2024 src/lib.rs --json=artifacts --crate-type lib --emit=link -C metadata=1 --out-dir x -L y";
-        let kept = "--crate-name a --edition=2024 src/lib.rs --json=diagnostic-rendered-ansi --crate-type lib -L y";
-        assert_eq!(documented(&words(line)), Some(words(kept)));
+        let doc_args = "--crate-name a --edition=2024 src/lib.rs --json=diagnostic-rendered-ansi --crate-type lib -L y";
+        assert_eq!(rustdoc_args(&split_args(line)), Some(split_args(doc_args)));
         assert_eq!(
-            documented(&words(&line.replace("lib ", "bin "))).map(|words| words.len()),
+            rustdoc_args(&split_args(&line.replace("lib ", "bin "))).map(|args| args.len()),
             Some(10)
         );
-        assert_eq!(documented(&words(&format!("{line} --test"))), None);
-        assert_eq!(documented(&words(&line.replace("dir x", "dir x/examples"))), None);
-        assert_eq!(documented(&words(&line.replace("-name a", "-name build_script_build"))), None);
+        assert_eq!(rustdoc_args(&split_args(&format!("{line} --test"))), None);
+        assert_eq!(rustdoc_args(&split_args(&line.replace("dir x", "dir x/examples"))), None);
+        assert_eq!(
+            rustdoc_args(&split_args(&line.replace("-name a", "-name build_script_build"))),
+            None
+        );
     }
 }

@@ -7,18 +7,17 @@
 pub mod bugs;
 pub mod clients;
 pub mod compiler;
+pub mod deferred_lints;
 pub mod embedded;
 pub mod foreign;
-pub mod leftovers;
-mod loaded;
-pub mod needs;
+pub mod leaked_processes;
 pub mod network;
 mod nextest;
 pub mod openapi;
 pub mod otlp;
 mod parts;
 pub mod plan;
-pub mod postponed;
+pub mod prerequisites;
 pub mod quick;
 pub mod schema;
 pub mod scratch;
@@ -27,105 +26,114 @@ pub mod sql;
 pub mod storage;
 pub mod suites;
 pub mod summary;
-mod types;
+mod type_checks;
+mod under_load;
 pub mod upgrade;
 
 use std::process::Command;
 use std::time::Instant;
 
-pub use self::parts::Part;
-use self::plan::Plan;
-use self::summary::table::{self, Outcome, Spent, spend};
+pub use self::parts::CiPart;
+use self::plan::CiPlan;
+use self::summary::table::{self, PartOutcome, PartResult, measure_part};
 use self::summary::{failed, skipped, slowest};
-use crate::parallel::each;
-use crate::{products, terminal, workspace};
+use crate::parallel::parallel_map;
+use crate::{artifacts, terminal, workspace};
 
 /// Runs the chosen parts one at a time, and prints a table. Returns an error if a part failed.
-pub fn run_only(only: &[Part]) -> anyhow::Result<()> {
+pub fn run_only(only: &[CiPart]) -> anyhow::Result<()> {
     let started = Instant::now();
-    let parts: Vec<Part> = only.iter().flat_map(|part| part.expanded()).collect();
-    let spent = scratch::during(|| in_turn(&parts, Part::run))?;
-    finish(&spent, skipped::take(), started)
+    let parts: Vec<CiPart> = only.iter().flat_map(|part| part.expanded()).collect();
+    let results = scratch::with_tmpfs_folder(|| run_sequentially(&parts, CiPart::run))?;
+    print_summary(&results, skipped::take(), started)
 }
 
 /// Runs all parts of `plan`, and prints a table that also names the checks that did not run. Returns an error if a part failed.
-pub fn run(plan: &Plan) -> anyhow::Result<()> {
+pub fn run(plan: &CiPlan) -> anyhow::Result<()> {
     let started = Instant::now();
-    needs::check(&plan.parts())?;
-    let spent = scratch::during(|| run_parts(plan))??;
+    prerequisites::check(&plan.parts())?;
+    let results = scratch::with_tmpfs_folder(|| run_parts(plan))??;
     let mut not_run = skipped::take();
-    let unreached = plan.parts().into_iter().filter(|part| spent.iter().all(|it| it.part != *part));
+    let unreached =
+        plan.parts().into_iter().filter(|part| results.iter().all(|it| it.part != *part));
     not_run.extend(unreached.map(|part| (part.name(), "the build has failed".to_owned())));
     not_run.extend(plan.not_run());
     slowest::print();
-    finish(&spent, not_run, started)
+    print_summary(&results, not_run, started)
 }
 
-fn run_parts(plan: &Plan) -> anyhow::Result<Vec<Spent>> {
-    let mut spent = in_turn(plan.first, |part| match part {
-        Part::Build => build_and_install(plan),
+fn run_parts(plan: &CiPlan) -> anyhow::Result<Vec<PartResult>> {
+    let mut results = run_sequentially(plan.first, |part| match part {
+        CiPart::Build => build_and_install(plan),
         part => part.run(),
     });
-    if !spent.iter().any(is_hopeless) {
-        spent.extend(in_pairs(plan.queue)?);
-        spent.extend(in_turn(plan.last, Part::run));
+    if !results.iter().any(is_failed_build) {
+        results.extend(run_in_parallel(plan.parallel)?);
+        results.extend(run_sequentially(plan.last, CiPart::run));
     }
-    Ok(spent)
+    Ok(results)
 }
 
 /// Prints the last table and the failed tests. Returns an error if a part failed.
-fn finish(spent: &[Spent], not_run: Vec<(String, String)>, started: Instant) -> anyhow::Result<()> {
-    table::print(spent, &not_run, started.elapsed());
+fn print_summary(
+    results: &[PartResult],
+    not_run: Vec<(String, String)>,
+    started: Instant,
+) -> anyhow::Result<()> {
+    table::print(results, &not_run, started.elapsed());
     failed::take().iter().for_each(|test| terminal::row(false, test));
-    let failed = spent.iter().filter(|spent| spent.outcome == Outcome::Failed);
-    let failed: Vec<String> = failed.map(|spent| spent.part.name()).collect();
+    let failed = results.iter().filter(|results| results.outcome == PartOutcome::Failed);
+    let failed: Vec<String> = failed.map(|results| results.part.name()).collect();
     anyhow::ensure!(failed.is_empty(), "{} failed; see the errors above", failed.join(", "));
     Ok(())
 }
 
 /// Whether later parts would fail too.
-fn is_hopeless(spent: &Spent) -> bool {
-    spent.part == Part::Build && spent.outcome == Outcome::Failed
+fn is_failed_build(result: &PartResult) -> bool {
+    result.part == CiPart::Build && result.outcome == PartOutcome::Failed
 }
 
 /// Runs parts one at a time, until a build fails.
-fn in_turn(parts: &[Part], work: impl Fn(Part) -> anyhow::Result<()>) -> Vec<Spent> {
-    let mut spent = Vec::new();
+fn run_sequentially(
+    parts: &[CiPart],
+    work: impl Fn(CiPart) -> anyhow::Result<()>,
+) -> Vec<PartResult> {
+    let mut results = Vec::new();
     for part in parts {
-        spent.push(spend(*part, &work));
-        if spent.last().is_some_and(is_hopeless) {
+        results.push(measure_part(*part, &work));
+        if results.last().is_some_and(is_failed_build) {
             break;
         }
     }
-    spent
+    results
 }
 
 /// Runs parts two at a time. The output of each is printed at its end.
-fn in_pairs(parts: &[Part]) -> anyhow::Result<Vec<Spent>> {
+fn run_in_parallel(parts: &[CiPart]) -> anyhow::Result<Vec<PartResult>> {
     let folder = workspace::target().join("output");
     std::fs::create_dir_all(&folder)?;
-    each(parts, |part| {
+    parallel_map(parts, |part| {
         let file = folder.join(part.name()).with_extension("txt");
         let note = format!("(its output follows at its end; until then see {})", file.display());
         terminal::begin(&part.name(), &note);
-        let spent = terminal::collect(&file, || spend(*part, Part::run))?;
+        let results = terminal::capture(&file, || measure_part(*part, CiPart::run))?;
         let output = String::from_utf8_lossy(&std::fs::read(&file)?).into_owned();
-        for test in skipped::of_pytest(&output) {
-            skipped::note(&format!("in {}", part.name()), test);
+        for test in skipped::parse_pytest_skips(&output) {
+            skipped::record(&format!("in {}", part.name()), test);
         }
-        if spent.outcome == Outcome::Failed {
-            failed::note_part(&part.name(), &output);
+        if results.outcome == PartOutcome::Failed {
+            failed::record_part(&part.name(), &output);
         }
-        Ok(spent)
+        Ok(results)
     })
 }
 
 /// Runs the part `build`. Downloads wait for the network, so the packages of later parts are installed at the same time.
-fn build_and_install(plan: &Plan) -> anyhow::Result<()> {
+fn build_and_install(plan: &CiPlan) -> anyhow::Result<()> {
     let parts = plan.parts();
-    let packages = std::thread::spawn(move || parts.into_iter().try_for_each(Part::install));
+    let packages = std::thread::spawn(move || parts.into_iter().try_for_each(CiPart::install));
     // Parts that run at the same time then do not wait for each other's compiler.
-    let built = Part::Build.run().and_then(|()| products::build());
+    let built = CiPart::Build.run().and_then(|()| artifacts::build());
     let installed = packages.join().map_err(|_| anyhow::anyhow!("the installation panicked"));
     if let Err(error) = installed.flatten() {
         terminal::row(false, &format!("{error:#}\nThe parts that need these packages try again."));
@@ -141,14 +149,14 @@ fn is_ci() -> bool {
 /// The seed for random cases and thread schedules. It is derived from the git hash of the engine's sources: each version
 /// of the engine tests other cases, and the same sources repeat the same cases.
 fn seed() -> u64 {
-    let asked = std::env::var("BLOCKDB_SEED").ok().and_then(|seed| seed.parse().ok());
-    let of_engine = || {
-        let answer = Command::new("git")
+    let from_env = std::env::var("BLOCKDB_SEED").ok().and_then(|seed| seed.parse().ok());
+    let from_engine_hash = || {
+        let output = Command::new("git")
             .args(["rev-parse", "HEAD:core"])
             .current_dir(workspace::root())
             .output();
-        let hash = String::from_utf8(answer.ok()?.stdout).ok()?;
+        let hash = String::from_utf8(output.ok()?.stdout).ok()?;
         u64::from_str_radix(hash.get(..6)?, 16).ok()
     };
-    asked.or_else(of_engine).unwrap_or(1)
+    from_env.or_else(from_engine_hash).unwrap_or(1)
 }

@@ -5,26 +5,26 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use super::summary::{failed, skipped, slowest};
-use super::{needs, quick, seed};
-use crate::step::Step;
+use super::{prerequisites, quick, seed};
+use crate::step::TaskStep;
 use crate::{tools, workspace};
 
 /// The package that compiles the engine's unit tests once more, with other synchronisation primitives (`host::sync`).
 /// Only the tests of thread schedules run on them.
-const ENGINE_AGAIN: &str = "package(blockdb-schedules)";
+const SCHEDULES_PACKAGE: &str = "package(blockdb-schedules)";
 
 /// Selects the tests of thread schedules.
-const EXPLORED: &str = "(package(blockdb-schedules) and test(schedules::))";
+const SCHEDULE_TESTS: &str = "(package(blockdb-schedules) and test(schedules::))";
 
 /// Runs the tests that `cargo xtask test` leaves out.
 pub fn rest() -> anyhow::Result<()> {
-    let filter = format!("not ({ENGINE_AGAIN} or {}) or {EXPLORED}", quick::filter());
+    let filter = format!("not ({SCHEDULES_PACKAGE} or {}) or {SCHEDULE_TESTS}", quick::filter());
     run("tests", "default", &["-E", &filter])
 }
 
 /// Runs the tests of all crates except the suites.
 pub fn unit() -> anyhow::Result<()> {
-    run("unit", "default", &["-E", &format!("not (package(blockdb-tests) or {ENGINE_AGAIN})")])
+    run("unit", "default", &["-E", &format!("not (package(blockdb-tests) or {SCHEDULES_PACKAGE})")])
 }
 
 /// Runs the suites in `tests/`.
@@ -34,7 +34,7 @@ pub fn suites() -> anyhow::Result<()> {
 
 /// Runs the tests of thread schedules.
 pub fn schedules() -> anyhow::Result<()> {
-    run("schedules", "default", &["-E", EXPLORED])
+    run("schedules", "default", &["-E", SCHEDULE_TESTS])
 }
 
 /// Runs the tests that start the command, or a server on a real port.
@@ -44,10 +44,12 @@ pub fn processes() -> anyhow::Result<()> {
 }
 
 /// Runs the ignored tests whose prerequisite this machine meets.
-pub fn with_needs() -> anyhow::Result<()> {
-    let names = needs::tests()?;
+pub fn with_prerequisites() -> anyhow::Result<()> {
+    let names = prerequisites::runnable_tests()?;
     if names.is_empty() {
-        return Err(skipped::Skipped("this machine can run none of its tests".to_owned()).into());
+        return Err(
+            skipped::PartSkipped("this machine can run none of its tests".to_owned()).into()
+        );
     }
     let filter = format!("test(/(^|::)({})$/)", names.join("|"));
     run("machine", "machine", &["--run-ignored=only", "-E", &filter])
@@ -57,38 +59,38 @@ pub fn with_needs() -> anyhow::Result<()> {
 /// the same time need different profiles, because each profile has one report.
 fn run(name: &str, profile: &str, selection: &[&str]) -> anyhow::Result<()> {
     let targets = ["--lib", "--bins", "--tests", "--keep-going"];
-    Step::tree(&format!("{name}: compile"), ["build"], targets).compiles().run()?;
+    TaskStep::cargo_workspace(&format!("{name}: compile"), ["build"], targets).compiles().run()?;
 
-    let report = report_of(profile);
+    let report = report_path(profile);
     match std::fs::remove_file(&report) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
         _ => {}
     }
     // `--tests` includes the unit tests of libraries and programs. `--lib` would also build test programs for the native parts
     // of the Python and Node packages, which have no tests.
-    let threads = tests_at_once().to_string();
+    let threads = test_threads().to_string();
     let options = ["--tests", "--no-tests=fail", "--profile", profile, "--test-threads", &threads];
-    let ran = Step::tree(name, ["nextest", "run"], options)
-        .args(selection.iter().map(|word| (*word).to_owned()))
+    let result = TaskStep::cargo_workspace(name, ["nextest", "run"], options)
+        .args(selection.iter().map(|arg| (*arg).to_owned()))
         .program(tools::tool("cargo-nextest")?)
         .env("BLOCKDB_SEED", seed().to_string())
         .run();
 
-    // Without a report, no test has run, and `ran` has the reason.
+    // Without a report, no test has run, and `result` has the reason.
     if let Ok(text) = std::fs::read_to_string(report) {
-        failed::note_tests(&text);
-        slowest::note(&text);
+        failed::record_tests(&text);
+        slowest::record(&text);
     }
-    ran
+    result
 }
 
 /// The JUnit report of a profile. Its path does not depend on the build folder.
-fn report_of(profile: &str) -> PathBuf {
+fn report_path(profile: &str) -> PathBuf {
     workspace::root().join("target/nextest").join(profile).join("junit.xml")
 }
 
 /// Three tests for two processors, because tests of servers and clusters wait for timers most of the time.
-fn tests_at_once() -> usize {
+fn test_threads() -> usize {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     processors + processors.div_ceil(2)
 }

@@ -1,25 +1,25 @@
 //! `openapi`: sends valid and invalid requests, generated from the server's OpenAPI document, to the server
 //! (`tests/openapi`). The server uses a temporary database and is stopped after the step.
 
-use crate::server::Server;
-use crate::step::Step;
+use crate::server::CheckServer;
+use crate::step::TaskStep;
 use crate::workspace;
 
 /// Limits in CI: examples per operation and phase, and the total time in seconds.
-const BOUNDS: [&str; 4] = ["--max-examples", "30", "--max-time", "45"];
+const LIMIT_ARGS: [&str; 4] = ["--max-examples", "30", "--max-time", "45"];
 
-fn script(name: &str) -> Step {
+fn script(name: &str) -> TaskStep {
     let script = workspace::root().join("tests/openapi/run.sh");
-    Step::cargo(name, []).program("sh").arg(script.to_string_lossy())
+    TaskStep::cargo(name, []).program("sh").arg(script.to_string_lossy())
 }
 
 /// Installs the packages of the tests.
-pub fn packages() -> anyhow::Result<()> {
+pub fn install_packages() -> anyhow::Result<()> {
     script("openapi packages").arg("install").run()
 }
 
 /// Builds the command, starts the server and runs the tests.
 pub fn run() -> anyhow::Result<()> {
-    let server = Server::start("openapi-data")?;
-    script("openapi").arg(&server.url).args(BOUNDS.map(str::to_owned)).run()
+    let server = CheckServer::start("openapi-data")?;
+    script("openapi").arg(&server.url).args(LIMIT_ARGS.map(str::to_owned)).run()
 }

@@ -6,34 +6,34 @@
 use std::path::PathBuf;
 
 use super::summary::skipped;
-use crate::step::Step;
-use crate::workspace::word;
-use crate::{packages, products, workspace};
+use crate::step::TaskStep;
+use crate::workspace::path_arg;
+use crate::{artifacts, packages, workspace};
 
 /// The environment variable with the number of records.
-const RECORDS: &str = "BLOCKDB_OTLP_RECORDS";
+const RECORDS_ENV_VAR: &str = "BLOCKDB_OTLP_RECORDS";
 
-fn source() -> PathBuf {
+fn source_folder() -> PathBuf {
     workspace::root().join("tests/otlp")
 }
 
 fn python() -> anyhow::Result<PathBuf> {
-    packages::python_with("otlp/python", &source().join("requirements.txt"))
+    packages::python_venv("otlp/python", &source_folder().join("requirements.txt"))
 }
 
 fn node() -> anyhow::Result<PathBuf> {
-    packages::node_with("otlp/node", &source().join("node"))
+    packages::install_npm_packages("otlp/node", &source_folder().join("node"))
 }
 
 /// Builds the program with the SDK for Go, and returns its path.
-fn go() -> anyhow::Result<PathBuf> {
+fn build_go_sender() -> anyhow::Result<PathBuf> {
     let folder = workspace::target().join("otlp");
     let program = folder.join(format!("send{}", std::env::consts::EXE_SUFFIX));
-    Step::cargo("go otlp", ["build", "-gcflags=all=-N -l", "-o"])
+    TaskStep::cargo("go otlp", ["build", "-gcflags=all=-N -l", "-o"])
         .program("go")
-        .arg(word(&program))
-        .within(&source().join("go"))
-        .env("GOMODCACHE", word(&folder.join("go")))
+        .arg(path_arg(&program))
+        .current_dir(&source_folder().join("go"))
+        .env("GOMODCACHE", path_arg(&folder.join("go")))
         .env("GOFLAGS", "-modcacherw -mod=readonly -buildvcs=false")
         .env("GOTOOLCHAIN", "local")
         .run()?;
@@ -41,22 +41,25 @@ fn go() -> anyhow::Result<PathBuf> {
 }
 
 /// Installs the SDKs for Python and Node.
-pub fn packages() -> anyhow::Result<()> {
+pub fn install_packages() -> anyhow::Result<()> {
     python()?;
     node().map(drop)
 }
 
 /// Builds the command and runs the tests, which start their own servers.
 pub fn run() -> anyhow::Result<()> {
-    products::build()?;
-    let tests = Step::cargo("otlp", ["-m", "pytest", "-q", "-rfE", "-p", "no:cacheprovider"])
+    artifacts::build()?;
+    let tests = TaskStep::cargo("otlp", ["-m", "pytest", "-q", "-rfE", "-p", "no:cacheprovider"])
         .program(python()?)
-        .arg(word(&source()))
-        .env("BLOCKDB_COMMAND", word(&products::command()))
-        .env("NODE_PATH", word(&node()?.join("node_modules")));
-    if std::env::var_os(RECORDS).is_some() {
-        return tests.env("BLOCKDB_OTLP_GO", word(&go()?)).run();
+        .arg(path_arg(&source_folder()))
+        .env("BLOCKDB_COMMAND", path_arg(&artifacts::command_path()))
+        .env("NODE_PATH", path_arg(&node()?.join("node_modules")));
+    if std::env::var_os(RECORDS_ENV_VAR).is_some() {
+        return tests.env("BLOCKDB_OTLP_GO", path_arg(&build_go_sender()?)).run();
     }
-    skipped::note("in otlp", &format!("the SDK for Go is slow to build; set {RECORDS}=100000"));
+    skipped::record(
+        "in otlp",
+        &format!("the SDK for Go is slow to build; set {RECORDS_ENV_VAR}=100000"),
+    );
     tests.run()
 }

@@ -2,14 +2,14 @@
 
 use clap::ValueEnum;
 
-use super::{clients, foreign, network, nextest, openapi, otlp, sql, storage, types};
+use super::{clients, foreign, network, nextest, openapi, otlp, sql, storage, type_checks};
 use crate::languages::{console, kotlin, node, python, verifier};
-use crate::step::Step;
+use crate::step::TaskStep;
 use crate::{tools, workspace};
 
 /// A check that `cargo xtask test --only` can run alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Part {
+pub enum CiPart {
     /// fmt, deny and clippy
     Lint,
     /// Formatting of the Rust code
@@ -69,38 +69,40 @@ pub enum Part {
 }
 
 /// The parts of `--only lint` and `cargo xtask lint`.
-const LINT: [Part; 3] = [Part::Fmt, Part::Deny, Part::Clippy];
+const LINT: [CiPart; 3] = [CiPart::Fmt, CiPart::Deny, CiPart::Clippy];
 
-impl Part {
+impl CiPart {
     /// The name on the command line.
     pub fn name(self) -> String {
         format!("{self:?}").to_lowercase()
     }
 
     /// The parts that this name selects.
-    pub fn expanded(self) -> Vec<Part> {
+    pub fn expanded(self) -> Vec<CiPart> {
         match self {
-            Part::Lint => LINT.to_vec(),
+            CiPart::Lint => LINT.to_vec(),
             part => vec![part],
         }
     }
 
-    /// Installs the tools and packages of this part ahead of time. Otherwise [`Part::run`] installs them.
+    /// Installs the tools and packages of this part ahead of time. Otherwise [`CiPart::run`] installs them.
     pub fn install(self) -> anyhow::Result<()> {
         match self {
-            Part::Tests | Part::Machine | Part::Processes => tools::tool("cargo-nextest").map(drop),
-            Part::Deny => tools::tool("cargo-deny").map(drop),
-            Part::Python => python::python().and_then(|_| storage::python()).map(drop),
-            Part::Node => node::tools().and_then(|()| storage::python()).map(drop),
-            Part::Verifier | Part::Wasm => node::tools(),
-            Part::Storage => storage::python().map(drop),
-            Part::Console => console::packages(),
-            Part::Otlp => otlp::packages(),
-            Part::Openapi => openapi::packages(),
-            Part::Clients => clients::python().map(drop),
-            Part::Foreign => foreign::steps().map(drop),
-            Part::Kotlin => kotlin::packages(),
-            Part::Cross => types::library(),
+            CiPart::Tests | CiPart::Machine | CiPart::Processes => {
+                tools::tool("cargo-nextest").map(drop)
+            }
+            CiPart::Deny => tools::tool("cargo-deny").map(drop),
+            CiPart::Python => python::python().and_then(|_| storage::python()).map(drop),
+            CiPart::Node => node::install_tools().and_then(|()| storage::python()).map(drop),
+            CiPart::Verifier | CiPart::Wasm => node::install_tools(),
+            CiPart::Storage => storage::python().map(drop),
+            CiPart::Console => console::install_packages(),
+            CiPart::Otlp => otlp::install_packages(),
+            CiPart::Openapi => openapi::install_packages(),
+            CiPart::Clients => clients::python().map(drop),
+            CiPart::Foreign => foreign::steps().map(drop),
+            CiPart::Kotlin => kotlin::download_packages(),
+            CiPart::Cross => type_checks::install_std(),
             _ => Ok(()),
         }
     }
@@ -108,58 +110,62 @@ impl Part {
     /// Runs this part.
     pub fn run(self) -> anyhow::Result<()> {
         match self {
-            Part::Lint => LINT.into_iter().try_for_each(Part::run),
-            Part::Fmt => {
-                Step::cargo("fmt", ["fmt", "--all", "--check"]).run()?;
+            CiPart::Lint => LINT.into_iter().try_for_each(CiPart::run),
+            CiPart::Fmt => {
+                TaskStep::cargo("fmt", ["fmt", "--all", "--check"]).run()?;
                 sql::format().run()
             }
-            Part::Deny => Step::cargo("deny", ["--locked", "check", "bans", "licenses", "sources"])
-                .program(tools::tool("cargo-deny")?)
-                .run(),
-            Part::Build => Step::tree(
+            CiPart::Deny => {
+                TaskStep::cargo("deny", ["--locked", "check", "bans", "licenses", "sources"])
+                    .program(tools::tool("cargo-deny")?)
+                    .run()
+            }
+            CiPart::Build => TaskStep::cargo_workspace(
                 "build",
                 ["build", "--keep-going"],
                 ["--lib", "--bins", "--tests", "--examples"],
             )
             .compiles()
             .run(),
-            Part::Clippy => Step::cargo("clippy", ["clippy"])
-                .args(workspace::TREE.map(str::to_owned))
+            CiPart::Clippy => TaskStep::cargo("clippy", ["clippy"])
+                .args(workspace::WORKSPACE_ARGS.map(str::to_owned))
                 .args(["--all-targets", "--", "-D", "warnings"].map(str::to_owned))
                 .compiles()
                 .run(),
-            Part::Doc => Step::cargo("doc", ["doc", "--no-deps"])
-                .args(workspace::TREE.map(str::to_owned))
+            CiPart::Doc => TaskStep::cargo("doc", ["doc", "--no-deps"])
+                .args(workspace::WORKSPACE_ARGS.map(str::to_owned))
                 .env("RUSTDOCFLAGS", "-D warnings")
                 .compiles()
                 .run(),
             // A full run checks only our own crates without the server (`embedded.rs`). This also compiles the dependencies
             // with the features that remain.
-            Part::Demo => Step::cargo("demo", ["check"])
-                .args(workspace::DEMO.map(str::to_owned))
+            CiPart::Demo => TaskStep::cargo("demo", ["check"])
+                .args(workspace::DEMO_ARGS.map(str::to_owned))
                 .compiles()
                 .run(),
-            Part::Sql => types::sql(),
-            Part::Cross => types::windows_and_arm(),
-            Part::Tests => nextest::rest(),
-            Part::Processes => nextest::processes(),
-            Part::Machine => nextest::with_needs(),
-            Part::Unit => nextest::unit(),
-            Part::Suites => nextest::suites(),
-            Part::Schedules => nextest::schedules(),
-            Part::Doctest => Step::tree("doctest", ["test"], ["--doc"]).compiles().run(),
-            Part::Foreign => foreign::steps()?.iter().try_for_each(Step::run),
-            Part::Openapi => openapi::run(),
-            Part::Clients => clients::run(),
-            Part::Python => python::steps()?.iter().try_for_each(Step::run),
-            Part::Node => node::run(),
-            Part::Verifier => verifier::run(),
-            Part::Wasm => verifier::compare_with_sources(),
-            Part::Console => console::run(),
-            Part::Otlp => otlp::run(),
-            Part::Kotlin => kotlin::run(),
-            Part::Storage => storage::run(),
-            Part::Network => network::run(),
+            CiPart::Sql => type_checks::sql(),
+            CiPart::Cross => type_checks::windows_and_arm(),
+            CiPart::Tests => nextest::rest(),
+            CiPart::Processes => nextest::processes(),
+            CiPart::Machine => nextest::with_prerequisites(),
+            CiPart::Unit => nextest::unit(),
+            CiPart::Suites => nextest::suites(),
+            CiPart::Schedules => nextest::schedules(),
+            CiPart::Doctest => {
+                TaskStep::cargo_workspace("doctest", ["test"], ["--doc"]).compiles().run()
+            }
+            CiPart::Foreign => foreign::steps()?.iter().try_for_each(TaskStep::run),
+            CiPart::Openapi => openapi::run(),
+            CiPart::Clients => clients::run(),
+            CiPart::Python => python::steps()?.iter().try_for_each(TaskStep::run),
+            CiPart::Node => node::run(),
+            CiPart::Verifier => verifier::run(),
+            CiPart::Wasm => verifier::compare_with_sources(),
+            CiPart::Console => console::run(),
+            CiPart::Otlp => otlp::run(),
+            CiPart::Kotlin => kotlin::run(),
+            CiPart::Storage => storage::run(),
+            CiPart::Network => network::run(),
         }
     }
 }

@@ -1,70 +1,70 @@
 //! Which command runs which parts, and in which order.
 
-use super::Part;
-use super::summary::skipped::ON_REQUEST;
+use super::CiPart;
+use super::summary::skipped::MANUAL_CHECKS;
 
 /// The parts of one command.
-pub struct Plan {
+pub struct CiPlan {
     /// The option of `cargo xtask test` that runs it.
     option: &'static str,
     /// These run one at a time. They begin with the cheapest, so that a formatting error is reported before minutes of compilation.
-    pub first: &'static [Part],
+    pub first: &'static [CiPart],
     /// Then two of these run at a time. They are sorted by duration, so that both workers end at about the same time.
-    pub queue: &'static [Part],
+    pub parallel: &'static [CiPart],
     /// These use what parts of the queue have built.
-    pub last: &'static [Part],
+    pub last: &'static [CiPart],
 }
 
 /// What CI runs after the quick tests.
-pub const REST: Plan = Plan {
+pub const REST: CiPlan = CiPlan {
     option: "--rest",
-    first: &[Part::Fmt, Part::Build],
-    queue: &[
-        Part::Tests,
-        Part::Python,
-        Part::Console,
-        Part::Node,
-        Part::Machine,
-        Part::Clients,
-        Part::Storage,
-        Part::Verifier,
-        Part::Wasm,
-        Part::Doctest,
-        Part::Openapi,
-        Part::Foreign,
-        Part::Otlp,
-        Part::Deny,
+    first: &[CiPart::Fmt, CiPart::Build],
+    parallel: &[
+        CiPart::Tests,
+        CiPart::Python,
+        CiPart::Console,
+        CiPart::Node,
+        CiPart::Machine,
+        CiPart::Clients,
+        CiPart::Storage,
+        CiPart::Verifier,
+        CiPart::Wasm,
+        CiPart::Doctest,
+        CiPart::Openapi,
+        CiPart::Foreign,
+        CiPart::Otlp,
+        CiPart::Deny,
     ],
-    last: &[Part::Network],
+    last: &[CiPart::Network],
 };
 
 /// The checks of other platforms and of the program for SQL. They depend on little but the public API, and each needs a long build
 /// of its own. CI leaves them out to end in time.
-pub const COMPATIBILITY: Plan = Plan {
+pub const COMPATIBILITY: CiPlan = CiPlan {
     option: "--compatibility",
-    first: &[Part::Build],
-    queue: &[Part::Sql, Part::Kotlin, Part::Cross],
+    first: &[CiPart::Build],
+    parallel: &[CiPart::Sql, CiPart::Kotlin, CiPart::Cross],
     last: &[],
 };
 
-const ALL: [&Plan; 2] = [&REST, &COMPATIBILITY];
+const ALL: [&CiPlan; 2] = [&REST, &COMPATIBILITY];
 
-impl Plan {
+impl CiPlan {
     /// All parts, in the order in which they begin.
-    pub fn parts(&self) -> Vec<Part> {
-        [self.first, self.queue, self.last].concat()
+    pub fn parts(&self) -> Vec<CiPart> {
+        [self.first, self.parallel, self.last].concat()
     }
 
     /// The checks that this plan leaves to other commands, each with the command that runs it.
     pub fn not_run(&self) -> Vec<(String, String)> {
-        let own = self.parts();
+        let included = self.parts();
         let mut checks = Vec::new();
         for other in ALL {
             let advice = format!("not run; run `cargo xtask test {}`", other.option);
-            let parts = other.parts().into_iter().filter(|part| !own.contains(part));
+            let parts = other.parts().into_iter().filter(|part| !included.contains(part));
             checks.extend(parts.map(|part| (part.name(), advice.clone())));
         }
-        checks.extend(ON_REQUEST.map(|(check, why)| (check.to_owned(), why.to_owned())));
+        checks.extend(MANUAL_CHECKS.map(|(check, reason)| (check.to_owned(), reason.to_owned())));
         checks
     }
 }
@@ -76,19 +76,19 @@ mod tests {
     use super::*;
 
     /// The part of a plan that does the work of `part`.
-    fn covering(part: Part) -> Part {
+    fn covering_part(part: CiPart) -> CiPart {
         match part {
-            Part::Lint | Part::Clippy | Part::Doc | Part::Demo => Part::Build,
-            Part::Unit | Part::Suites | Part::Schedules | Part::Processes => Part::Tests,
+            CiPart::Lint | CiPart::Clippy | CiPart::Doc | CiPart::Demo => CiPart::Build,
+            CiPart::Unit | CiPart::Suites | CiPart::Schedules | CiPart::Processes => CiPart::Tests,
             part => part,
         }
     }
 
     #[test]
     fn each_check_is_in_exactly_one_plan() {
-        let planned = ALL.map(Plan::parts).concat();
-        for part in Part::value_variants().iter().copied().map(covering) {
-            let expected = if part == Part::Build { ALL.len() } else { 1 };
+        let planned = ALL.map(CiPlan::parts).concat();
+        for part in CiPart::value_variants().iter().copied().map(covering_part) {
+            let expected = if part == CiPart::Build { ALL.len() } else { 1 };
             let count = planned.iter().filter(|other| **other == part).count();
             assert_eq!(count, expected, "{part:?}");
         }
@@ -97,10 +97,10 @@ mod tests {
     #[test]
     fn ci_names_each_check_that_it_leaves_out() {
         let not_run = REST.not_run();
-        for part in COMPATIBILITY.queue {
+        for part in COMPATIBILITY.parallel {
             let row = (part.name(), "not run; run `cargo xtask test --compatibility`".to_owned());
             assert!(not_run.contains(&row), "{part:?}");
         }
-        assert_eq!(not_run.len(), COMPATIBILITY.queue.len() + ON_REQUEST.len());
+        assert_eq!(not_run.len(), COMPATIBILITY.parallel.len() + MANUAL_CHECKS.len());
     }
 }

@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use anyhow::{Context, ensure};
 
-use super::compiler::Lints;
-use crate::parallel::each;
-use crate::step::Step;
+use super::compiler::LintTiming;
+use crate::parallel::parallel_map;
+use crate::step::TaskStep;
 use crate::{terminal, workspace};
 
 const PACKAGES: [&str; 7] =
@@ -29,32 +29,32 @@ const PROGRAMS: [&str; 9] = [
 
 /// How many tests have ended in each way.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Counts {
+struct TestCounts {
     passed: u64,
     failed: u64,
     skipped: u64,
 }
 
-impl Counts {
+impl TestCounts {
     /// Adds up the closing lines of the test programs in `output`.
-    fn of(output: &str) -> Counts {
+    fn parse(output: &str) -> TestCounts {
         let lines = output.lines().filter_map(|line| line.strip_prefix("test result: "));
         let counts = lines.map(|line| {
             let count = |word: &str| {
                 let before = line.split_once(word).map(|(before, _)| before);
                 before.and_then(|it| it.rsplit(' ').next()?.parse().ok()).unwrap_or(0)
             };
-            Counts {
+            TestCounts {
                 passed: count(" passed;"),
                 failed: count(" failed;"),
                 skipped: count(" ignored;"),
             }
         });
-        counts.fold(Counts::default(), Counts::plus)
+        counts.fold(TestCounts::default(), TestCounts::plus)
     }
 
-    fn plus(self, other: Counts) -> Counts {
-        Counts {
+    fn plus(self, other: TestCounts) -> TestCounts {
+        TestCounts {
             passed: self.passed + other.passed,
             failed: self.failed + other.failed,
             skipped: self.skipped + other.skipped,
@@ -62,9 +62,9 @@ impl Counts {
     }
 }
 
-impl fmt::Display for Counts {
+impl fmt::Display for TestCounts {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counts { passed, failed, skipped } = self;
+        let TestCounts { passed, failed, skipped } = self;
         write!(formatter, "{passed} passed, {failed} failed, {skipped} skipped")
     }
 }
@@ -75,13 +75,14 @@ pub fn run() -> anyhow::Result<()> {
     build().run()?;
     let seed = super::seed();
     terminal::begin("tests", &format!("{} programs, two at a time, seed {seed}", PROGRAMS.len()));
-    let results = each(&PROGRAMS, |program| run_program(program, seed))?;
-    let sum = results.iter().map(|(counts, _)| *counts).fold(Counts::default(), Counts::plus);
+    let results = parallel_map(&PROGRAMS, |program| run_program(program, seed))?;
+    let sum =
+        results.iter().map(|(counts, _)| *counts).fold(TestCounts::default(), TestCounts::plus);
     let failures: Vec<String> = results.into_iter().filter_map(|(_, failure)| failure).collect();
     terminal::text(&format!(
         "\n{sum}\n\nThis took {}. The skipped tests are measurements and generators of files.\n\
          Not run: lints, the server, the command, clusters and the packages. To run them: cargo xtask test --rest",
-        terminal::seconds(started.elapsed())
+        terminal::format_duration(started.elapsed())
     ));
     ensure!(
         failures.is_empty(),
@@ -92,8 +93,8 @@ pub fn run() -> anyhow::Result<()> {
 }
 
 /// The step that compiles the tests.
-pub fn build() -> Step {
-    cargo_test("build").arg("--no-run").args(PROGRAMS.into_iter().flat_map(selection)).compiles()
+pub fn build() -> TaskStep {
+    cargo_test("build").arg("--no-run").args(PROGRAMS.into_iter().flat_map(target_args)).compiles()
 }
 
 /// The filter of nextest for the same tests.
@@ -107,35 +108,35 @@ pub fn filter() -> String {
 }
 
 /// Runs one program. Returns its counts, and the command that repeats it if it has failed.
-fn run_program(program: &str, seed: u64) -> anyhow::Result<(Counts, Option<String>)> {
-    let step = cargo_test(program).arg("--no-fail-fast").args(selection(program));
+fn run_program(program: &str, seed: u64) -> anyhow::Result<(TestCounts, Option<String>)> {
+    let step = cargo_test(program).arg("--no-fail-fast").args(target_args(program));
     let step = step.env("BLOCKDB_SEED", seed.to_string());
     let folder = workspace::target().join("output");
     std::fs::create_dir_all(&folder)?;
     let path = folder.join(format!("quick-{program}.txt"));
-    let file = std::fs::File::create(&path).with_context(|| workspace::word(&path))?;
+    let file = std::fs::File::create(&path).with_context(|| workspace::path_arg(&path))?;
     let started = Instant::now();
     let status = step.command()?.stdout(file.try_clone()?).stderr(file).status();
-    let status = status.with_context(|| step.line())?;
+    let status = status.with_context(|| step.shell_line())?;
     let output = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
-    let counts = Counts::of(&output);
+    let counts = TestCounts::parse(&output);
     let has_passed = status.success() && counts.passed > 0;
     if !has_passed {
         let others = output.lines().filter(|line| !line.ends_with(" ... ok"));
         terminal::text(&others.collect::<Vec<_>>().join("\n"));
     }
-    let took = terminal::seconds(started.elapsed());
-    terminal::row(has_passed, &format!("{program:<12} {took:>12}  ({counts})"));
-    Ok((counts, (!has_passed).then(|| step.line())))
+    let elapsed = terminal::format_duration(started.elapsed());
+    terminal::row(has_passed, &format!("{program:<12} {elapsed:>12}  ({counts})"));
+    Ok((counts, (!has_passed).then(|| step.shell_line())))
 }
 
-fn cargo_test(name: &str) -> Step {
+fn cargo_test(name: &str) -> TaskStep {
     // CI has the right version of clippy, and saves a second pass over these crates.
-    let lints = if super::is_ci() { Lints::Now } else { Lints::Later };
-    Step::cargo(name, ["test"]).args(PACKAGES.map(str::to_owned)).linted(lints)
+    let lints = if super::is_ci() { LintTiming::Now } else { LintTiming::Later };
+    TaskStep::cargo(name, ["test"]).args(PACKAGES.map(str::to_owned)).with_lints(lints)
 }
 
-fn selection(program: &str) -> Vec<String> {
+fn target_args(program: &str) -> Vec<String> {
     match program {
         "lib" => vec!["--lib".to_owned()],
         program => vec!["--test".to_owned(), program.to_owned()],
@@ -152,7 +153,7 @@ mod tests {
             test result: ok. 12 passed; 0 failed; 3 ignored; 0 measured; 0 filtered out\n\
             7 passed; 7 failed;\n\
             test result: FAILED. 100 passed; 2 failed; 0 ignored; 0 measured; 0 filtered out\n";
-        assert_eq!(Counts::of(output).to_string(), "112 passed, 2 failed, 3 skipped");
+        assert_eq!(TestCounts::parse(output).to_string(), "112 passed, 2 failed, 3 skipped");
     }
 
     #[test]

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
-use crate::server::Server;
-use crate::step::Step;
+use crate::server::CheckServer;
+use crate::step::TaskStep;
 use crate::workspace;
-use crate::workspace::word;
+use crate::workspace::path_arg;
 
 /// Runs the cases for draft 2020-12 in `suite`.
 pub fn run(suite: &Path) -> anyhow::Result<()> {
@@ -17,11 +17,11 @@ pub fn run(suite: &Path) -> anyhow::Result<()> {
         "{} is missing; name a copy of github.com/json-schema-org/JSON-Schema-Test-Suite",
         cases.display()
     );
-    let server = Server::start("schema-data")?;
-    Step::cargo("schema", [])
+    let server = CheckServer::start("schema-data")?;
+    TaskStep::cargo("schema", [])
         .program("python3")
-        .arg(word(&workspace::root().join("tests/schema/run.py")))
+        .arg(path_arg(&workspace::root().join("tests/schema/run.py")))
         .arg(&server.url)
-        .arg(word(&cases))
+        .arg(path_arg(&cases))
         .run()
 }

@@ -11,34 +11,36 @@ use std::sync::{Mutex, PoisonError};
 use crate::terminal;
 
 /// The file system in memory that Linux systems have.
-const MEMORY: &str = "/dev/shm";
+const TMPFS_PATH: &str = "/dev/shm";
 
-/// The temporary folder of the steps, while [`during`] runs.
+/// The temporary folder of the steps, while [`with_tmpfs_folder`] runs.
 static FOLDER: Mutex<Option<PathBuf>> = Mutex::new(None);
 
 /// Runs `work`, whose steps get a temporary folder in memory if the machine has one. Deletes the folder afterwards.
-pub fn during<T>(work: impl FnOnce() -> T) -> anyhow::Result<T> {
-    if !is_usable(Path::new(MEMORY)) {
-        terminal::text(&format!("{MEMORY} is missing, small or noexec, so tests use the disk.\n"));
+pub fn with_tmpfs_folder<T>(work: impl FnOnce() -> T) -> anyhow::Result<T> {
+    if !is_usable(Path::new(TMPFS_PATH)) {
+        terminal::text(&format!(
+            "{TMPFS_PATH} is missing, small or noexec, so tests use the disk.\n"
+        ));
         return Ok(work());
     }
-    let folder = tempfile::Builder::new().prefix("tests-").tempdir_in(MEMORY)?;
+    let folder = tempfile::Builder::new().prefix("tests-").tempdir_in(TMPFS_PATH)?;
     open_to_all(folder.path())?;
-    set(Some(folder.path().to_owned()));
+    set_folder(Some(folder.path().to_owned()));
     let result = work();
-    set(None);
+    set_folder(None);
     folder.close()?;
     Ok(result)
 }
 
 /// Gives `command` the temporary folder of the run, if there is one.
-pub fn assign(command: &mut Command) {
+pub fn set_tmpdir(command: &mut Command) {
     if let Some(folder) = &*FOLDER.lock().unwrap_or_else(PoisonError::into_inner) {
         command.env("TMPDIR", folder);
     }
 }
 
-fn set(folder: Option<PathBuf>) {
+fn set_folder(folder: Option<PathBuf>) {
     *FOLDER.lock().unwrap_or_else(PoisonError::into_inner) = folder;
 }
 
@@ -47,9 +49,9 @@ fn set(folder: Option<PathBuf>) {
 fn is_usable(memory: &Path) -> bool {
     /// Servers warn of a full disk well before it is full.
     const FREE_BYTES_MIN: u64 = 8 << 30;
-    rustix::fs::statvfs(memory).is_ok_and(|found| {
-        let runs_programs = !found.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC);
-        runs_programs && found.f_bavail * found.f_frsize >= FREE_BYTES_MIN
+    rustix::fs::statvfs(memory).is_ok_and(|stats| {
+        let runs_programs = !stats.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC);
+        runs_programs && stats.f_bavail * stats.f_frsize >= FREE_BYTES_MIN
     })
 }
 
@@ -60,5 +62,5 @@ fn is_usable(_: &Path) -> bool {
 
 /// Gives the folder the permissions of `/tmp`, because tests run PostgreSQL as another user.
 fn open_to_all(folder: &Path) -> std::io::Result<()> {
-    std::fs::set_permissions(folder, std::fs::metadata(MEMORY)?.permissions())
+    std::fs::set_permissions(folder, std::fs::metadata(TMPFS_PATH)?.permissions())
 }

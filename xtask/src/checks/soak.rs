@@ -4,11 +4,11 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::{bugs, loaded, suites};
+use super::{bugs, suites, under_load};
 
 /// Arguments of `soak`.
 #[derive(clap::Args)]
-pub struct Arguments {
+pub struct SoakArgs {
     /// A suite of tests/ or cli/tests/ (crash, kill, model, …), `unit`, `schedules`, `tenants`, `bugs`, or `processes`
     suite: String,
     /// Duration; without it, `bugs` uses the default counts of the suites, and `processes` runs ten rounds
@@ -25,14 +25,14 @@ pub struct Arguments {
 const SECONDS_DEFAULT: u64 = 600;
 
 /// Runs the suite, or all defects.
-pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
+pub fn run(arguments: &SoakArgs) -> anyhow::Result<()> {
     if arguments.suite == "bugs" {
         return bugs::run(&arguments.only, arguments.seconds, arguments.seed);
     }
     anyhow::ensure!(arguments.only.is_empty(), "--only can only be used with `bugs`");
     if arguments.suite == "processes" {
         anyhow::ensure!(arguments.seed.is_none(), "`processes` has no --seed; set BLOCKDB_SEED");
-        return loaded::run(arguments.seconds.map(Duration::from_secs));
+        return under_load::run(arguments.seconds.map(Duration::from_secs));
     }
     suites::step(&arguments.suite)?
         .env("BLOCKDB_SOAK_SECONDS", arguments.seconds.unwrap_or(SECONDS_DEFAULT).to_string())

@@ -6,38 +6,41 @@
 use std::path::PathBuf;
 
 use crate::checks::compiler;
-use crate::step::Step;
-use crate::workspace::word;
-use crate::{packages, products, tools, workspace};
+use crate::step::TaskStep;
+use crate::workspace::path_arg;
+use crate::{artifacts, packages, tools, workspace};
 
 pub const MANIFEST: &str = "sql/Cargo.toml";
 
 /// Checks the formatting, which compiles nothing.
-pub fn format() -> Step {
-    Step::cargo("fmt sql", ["fmt", "--check", "--manifest-path", MANIFEST])
+pub fn format() -> TaskStep {
+    TaskStep::cargo("fmt sql", ["fmt", "--check", "--manifest-path", MANIFEST])
 }
 
 /// Checks formatting, licences and lints, and runs all tests.
 pub fn run() -> anyhow::Result<()> {
     format().run()?;
-    Step::cargo("deny sql", ["--locked", "--manifest-path", MANIFEST, "--config", "deny.toml"])
+    TaskStep::cargo("deny sql", ["--locked", "--manifest-path", MANIFEST, "--config", "deny.toml"])
         .args(["check", "licenses", "sources"].map(str::to_owned))
         .program(tools::tool("cargo-deny")?)
         .run()?;
-    products::build()?;
-    let python = packages::python_with("sql/python", &clients().join("requirements.txt"))?;
+    artifacts::build()?;
+    let python = packages::python_venv("sql/python", &clients_folder().join("requirements.txt"))?;
     // `cargo clippy` would compile all dependencies once more.
-    Step::cargo("sql", ["test", "--locked", "--manifest-path", MANIFEST, "--", "--include-ignored"])
-        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
-        .env("CLIPPY_ARGS", compiler::CLIPPY_ARGS)
-        .env("BLOCKDB_TEST_COMMAND", word(&products::command()))
-        .env("BLOCKDB_TEST_PYTHON", word(&python))
-        .env("BLOCKDB_TEST_JDBC", word(&jdbc()?))
-        .env("BLOCKDB_TEST_GRAFANA", word(&grafana()?))
-        .run()
+    TaskStep::cargo(
+        "sql",
+        ["test", "--locked", "--manifest-path", MANIFEST, "--", "--include-ignored"],
+    )
+    .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
+    .env("CLIPPY_ARGS", compiler::CLIPPY_ARGS)
+    .env("BLOCKDB_TEST_COMMAND", path_arg(&artifacts::command_path()))
+    .env("BLOCKDB_TEST_PYTHON", path_arg(&python))
+    .env("BLOCKDB_TEST_JDBC", path_arg(&fetch_jdbc_driver()?))
+    .env("BLOCKDB_TEST_GRAFANA", path_arg(&build_grafana_client()?))
+    .run()
 }
 
-fn clients() -> PathBuf {
+fn clients_folder() -> PathBuf {
     workspace::root().join("sql/tests/clients")
 }
 
@@ -46,30 +49,30 @@ fn folder() -> PathBuf {
 }
 
 /// Fetches the JDBC driver of PostgreSQL, and returns its path.
-fn jdbc() -> anyhow::Result<PathBuf> {
+fn fetch_jdbc_driver() -> anyhow::Result<PathBuf> {
     let group = "org.postgresql";
     let version = "42.7.15";
     let jar = folder().join(format!("postgresql-{version}.jar"));
     if !jar.exists() {
         let goal = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy";
-        Step::cargo("jdbc driver", ["--batch-mode", "--quiet", "--no-transfer-progress", goal])
+        TaskStep::cargo("jdbc driver", ["--batch-mode", "--quiet", "--no-transfer-progress", goal])
             .program("mvn")
             .arg(format!("-Dartifact={group}:postgresql:{version}"))
-            .arg(format!("-DoutputDirectory={}", word(&folder())))
-            .arg(format!("-Dmaven.repo.local={}", word(&folder().join("repository"))))
+            .arg(format!("-DoutputDirectory={}", path_arg(&folder())))
+            .arg(format!("-Dmaven.repo.local={}", path_arg(&folder().join("repository"))))
             .run()?;
     }
     Ok(jar)
 }
 
 /// Builds the program that sends Grafana's statements with its drivers, and returns its path.
-fn grafana() -> anyhow::Result<PathBuf> {
+fn build_grafana_client() -> anyhow::Result<PathBuf> {
     let program = folder().join(format!("grafana{}", std::env::consts::EXE_SUFFIX));
-    Step::cargo("go grafana", ["build", "-o"])
+    TaskStep::cargo("go grafana", ["build", "-o"])
         .program("go")
-        .arg(word(&program))
-        .within(&clients().join("grafana"))
-        .env("GOMODCACHE", word(&folder().join("go")))
+        .arg(path_arg(&program))
+        .current_dir(&clients_folder().join("grafana"))
+        .env("GOMODCACHE", path_arg(&folder().join("go")))
         .env("GOFLAGS", "-modcacherw -mod=readonly -buildvcs=false")
         .env("GOTOOLCHAIN", "local")
         .run()?;

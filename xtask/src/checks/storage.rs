@@ -4,14 +4,14 @@
 
 use std::path::PathBuf;
 
-use crate::packages::python_with;
-use crate::step::Step;
+use crate::packages::python_venv;
+use crate::step::TaskStep;
 use crate::workspace;
-use crate::workspace::word;
+use crate::workspace::path_arg;
 
 /// Installs moto, and returns its Python interpreter.
 pub fn python() -> anyhow::Result<PathBuf> {
-    python_with("storage", &workspace::root().join("libs/storage/tests/moto/requirements.txt"))
+    python_venv("storage", &workspace::root().join("libs/storage/tests/moto/requirements.txt"))
 }
 
 /// Runs the tests.
@@ -20,8 +20,8 @@ pub fn run() -> anyhow::Result<()> {
     // Other parts run these ignored tests. That of `liar` writes a committed file.
     let others = ["witness::", "follow::", "following::", "liar::"];
     let others = others.map(|module| format!("--skip={module}"));
-    Step::tree("storage", ["test"], tests)
+    TaskStep::cargo_workspace("storage", ["test"], tests)
         .args(others)
-        .env("BLOCKDB_MOTO_PYTHON", word(&python()?))
+        .env("BLOCKDB_MOTO_PYTHON", path_arg(&python()?))
         .run()
 }

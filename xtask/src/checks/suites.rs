@@ -3,18 +3,18 @@
 
 use std::path::Path;
 
-use crate::step::Step;
+use crate::step::TaskStep;
 use crate::workspace;
 
 /// The packages with suites: their folder and their name.
 const PACKAGES: [(&str, &str); 2] = [("tests", "blockdb-tests"), ("cli", "blockdb-cli")];
 
 /// Common part of the names of the schedule tests.
-const SCHEDULES: &str = "schedules::";
+const SCHEDULES_FILTER: &str = "schedules::";
 
 /// The test programs that contain a suite.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Selection {
+pub struct SuiteSelection {
     /// The package and the name of each program.
     pub programs: Vec<(&'static str, String)>,
     /// The arguments that make these programs run only the tests of the suite.
@@ -22,13 +22,13 @@ pub struct Selection {
 }
 
 /// Finds the programs with this name. If there are none, finds the modules with this name.
-pub fn find(name: &str) -> anyhow::Result<Selection> {
+pub fn find(name: &str) -> anyhow::Result<SuiteSelection> {
     if name == "schedules" {
         let programs = vec![("blockdb-schedules", name.to_owned())];
-        return Ok(Selection { programs, filter: vec![SCHEDULES.to_owned()] });
+        return Ok(SuiteSelection { programs, filter: vec![SCHEDULES_FILTER.to_owned()] });
     }
-    let mut whole = Vec::new();
-    let mut shared = Vec::new();
+    let mut program_matches = Vec::new();
+    let mut module_matches = Vec::new();
     for (folder, package) in PACKAGES {
         for entry in std::fs::read_dir(workspace::root().join(folder).join("tests"))? {
             let path = entry?.path();
@@ -37,22 +37,25 @@ pub fn find(name: &str) -> anyhow::Result<Selection> {
                 continue;
             }
             if program == name {
-                whole.push((package, program));
+                program_matches.push((package, program));
             } else if has_tests(&path.join(format!("{name}.rs"))) {
-                shared.push((package, program));
+                module_matches.push((package, program));
             }
         }
     }
-    if !whole.is_empty() {
-        return Ok(Selection { programs: whole, filter: Vec::new() });
+    if !program_matches.is_empty() {
+        return Ok(SuiteSelection { programs: program_matches, filter: Vec::new() });
     }
     anyhow::ensure!(
-        !shared.is_empty(),
+        !module_matches.is_empty(),
         "there is no suite {name:?}; tests/lib.rs lists the suites"
     );
     // A filter matches any part of a test's name, so `kill::` also matches `server_kill::`.
     let filter = format!("{name}:: --skip _{name}:: --skip ::{name}::");
-    Ok(Selection { programs: shared, filter: filter.split(' ').map(str::to_owned).collect() })
+    Ok(SuiteSelection {
+        programs: module_matches,
+        filter: filter.split(' ').map(str::to_owned).collect(),
+    })
 }
 
 fn has_tests(file: &Path) -> bool {
@@ -61,13 +64,13 @@ fn has_tests(file: &Path) -> bool {
 
 /// Runs the suite `name` of each package that has one, with large counts and its full output. `unit` runs the unit tests
 /// of the engine with all random cases. `tenants` measures how much one tenant of a server delays the others.
-pub fn step(name: &str) -> anyhow::Result<Step> {
+pub fn step(name: &str) -> anyhow::Result<TaskStep> {
     if name == "tenants" {
         let tests = ["--test", "access", "one_tenant", "--", "--ignored", "--nocapture"];
-        let step = Step::cargo(name, ["test", "--release", "--locked", "-p", "blockdb-server"]);
+        let step = TaskStep::cargo(name, ["test", "--release", "--locked", "-p", "blockdb-server"]);
         return Ok(step.args(tests.map(str::to_owned)));
     }
-    let step = Step::cargo(name, ["test", "--profile", "suites", "--locked", "--no-fail-fast"])
+    let step = TaskStep::cargo(name, ["test", "--profile", "suites", "--locked", "--no-fail-fast"])
         .env("BLOCKDB_FULL", "1");
     if name == "unit" {
         let tests = [
@@ -81,7 +84,7 @@ pub fn step(name: &str) -> anyhow::Result<Step> {
         ];
         return Ok(step.args(tests.map(str::to_owned)));
     }
-    let Selection { programs, filter } = find(name)?;
+    let SuiteSelection { programs, filter } = find(name)?;
     let programs =
         programs.iter().flat_map(|(package, program)| ["-p", package, "--test", program]);
     Ok(step.args(programs.map(str::to_owned)).arg("--").arg("--nocapture").args(filter))
@@ -105,7 +108,7 @@ mod tests {
                 "-p blockdb-cli --test commands -- --nocapture kill:: --skip _kill:: --skip ::kill::",
             ),
         ] {
-            let line = step(name).unwrap().line();
+            let line = step(name).unwrap().shell_line();
             assert!(line.ends_with(&format!("--no-fail-fast {end}")), "{line}");
         }
     }

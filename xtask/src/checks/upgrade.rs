@@ -3,20 +3,22 @@
 
 use std::path::PathBuf;
 
-use crate::step::Step;
-use crate::workspace::word;
+use crate::step::TaskStep;
+use crate::workspace::path_arg;
 use crate::{folders, workspace};
 
 /// Upgrades from `revision`, which is anything that git takes for a commit.
 pub fn run(revision: &str) -> anyhow::Result<()> {
     let older = build(revision)?;
     let tests = ["--test", "cluster", "--", "--ignored", "--nocapture", "upgrade::"];
-    Step::tree("upgrade", ["test"], tests).env("BLOCKDB_OLDER", word(&older)).run()
+    TaskStep::cargo_workspace("upgrade", ["test"], tests)
+        .env("BLOCKDB_OLDER", path_arg(&older))
+        .run()
 }
 
 /// Builds the command of `revision` below the build folder, unless this was done before. Returns its path.
 fn build(revision: &str) -> anyhow::Result<PathBuf> {
-    let find = Step::cargo("find the commit", ["rev-parse", "--verify", "--end-of-options"]);
+    let find = TaskStep::cargo("find the commit", ["rev-parse", "--verify", "--end-of-options"]);
     let commit = find.program("git").arg(format!("{revision}^{{commit}}")).output()?;
     let commit = commit.trim();
     let folder = workspace::target().join("older");
@@ -26,13 +28,17 @@ fn build(revision: &str) -> anyhow::Result<PathBuf> {
         return Ok(program);
     }
     let (source, archive) = (folder.join("source"), folder.join("source.tar"));
-    folders::fresh(&source)?;
-    let pack = Step::cargo("pack the commit", ["archive", "--output"]).program("git");
-    pack.arg(word(&archive)).arg(commit).run()?;
+    folders::recreate(&source)?;
+    let pack = TaskStep::cargo("pack the commit", ["archive", "--output"]).program("git");
+    pack.arg(path_arg(&archive)).arg(commit).run()?;
     // With `m`, the files are new. Otherwise cargo would take the results of another commit for theirs.
-    Step::cargo("unpack it", ["-xmf"]).program("tar").arg(word(&archive)).within(&source).run()?;
+    TaskStep::cargo("unpack it", ["-xmf"])
+        .program("tar")
+        .arg(path_arg(&archive))
+        .current_dir(&source)
+        .run()?;
     let build = ["build", "--locked", "-p", "blockdb-cli", "--target-dir"];
-    Step::cargo("older command", build).arg(word(&folder)).within(&source).run()?;
+    TaskStep::cargo("older command", build).arg(path_arg(&folder)).current_dir(&source).run()?;
     std::fs::rename(folder.join("debug").join(name), &program)?;
     Ok(program)
 }

@@ -5,42 +5,43 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 
-use crate::checks::needs::Need;
+use crate::checks::prerequisites::Prerequisite;
 use crate::languages::{node, verifier};
 use crate::packages::npm_program;
-use crate::step::Step;
-use crate::workspace::word;
-use crate::{products, workspace};
+use crate::step::TaskStep;
+use crate::workspace::path_arg;
+use crate::{artifacts, workspace};
 
-fn source() -> PathBuf {
+fn source_folder() -> PathBuf {
     workspace::root().join("console")
 }
 
 /// Installs the libraries and tools, unless the versions of the lock file are already installed.
-pub fn packages() -> anyhow::Result<()> {
-    let pins = std::fs::read_to_string(source().join("package-lock.json"))?;
-    let stamp = source().join("node_modules").join("installed");
-    if std::fs::read_to_string(&stamp).is_ok_and(|found| found == pins) {
+pub fn install_packages() -> anyhow::Result<()> {
+    let lock_file = std::fs::read_to_string(source_folder().join("package-lock.json"))?;
+    let stamp = source_folder().join("node_modules").join("installed");
+    if std::fs::read_to_string(&stamp).is_ok_and(|found| found == lock_file) {
         return Ok(());
     }
     npm("console packages")
         .args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"].map(str::to_owned))
         .run()?;
-    Ok(std::fs::write(stamp, pins)?)
+    Ok(std::fs::write(stamp, lock_file)?)
 }
 
 /// Runs all checks. A machine without Chromium skips the tests.
 pub fn run() -> anyhow::Result<()> {
-    packages()?;
+    install_packages()?;
     npm("console lint").args(["run", "--silent", "lint"].map(str::to_owned)).run()?;
-    let build = Step::cargo("console pages", []).program("node");
-    build.arg(word(&source().join("build.mjs"))).arg("--check").run()?;
+    let build = TaskStep::cargo("console pages", []).program("node");
+    build.arg(path_arg(&source_folder().join("build.mjs"))).arg("--check").run()?;
     let Some(chromium) = verifier::chromium() else {
-        return Need::Chromium.lacking();
+        return Prerequisite::Chromium.report_missing();
     };
-    products::build()?;
-    let test = verifier::tests("console tests", &source())?.env("CHROMIUM", word(&chromium));
-    test.env("BLOCKDB_COMMAND", word(&products::command())).run()
+    artifacts::build()?;
+    let test =
+        verifier::tests("console tests", &source_folder())?.env("CHROMIUM", path_arg(&chromium));
+    test.env("BLOCKDB_COMMAND", path_arg(&artifacts::command_path())).run()
 }
 
 /// Builds the pages and the command incrementally, and runs Node's test runner with `arguments`.
@@ -48,12 +49,14 @@ pub fn test(arguments: Vec<String>) -> anyhow::Result<()> {
     let chromium = verifier::chromium();
     let chromium =
         chromium.context("Chromium is missing; install it, or set CHROMIUM to its path")?;
-    packages()?;
+    install_packages()?;
     npm("console pages").args(["run", "--silent", "build"].map(str::to_owned)).run()?;
-    products::build_for_loop()?;
-    node::runner("console tests", &source(), arguments)?.env("CHROMIUM", word(&chromium)).run()
+    artifacts::build_incrementally()?;
+    node::runner("console tests", &source_folder(), arguments)?
+        .env("CHROMIUM", path_arg(&chromium))
+        .run()
 }
 
-fn npm(name: &str) -> Step {
-    Step::cargo(name, ["--prefix"]).program(npm_program("npm")).arg(word(&source()))
+fn npm(name: &str) -> TaskStep {
+    TaskStep::cargo(name, ["--prefix"]).program(npm_program("npm")).arg(path_arg(&source_folder()))
 }

@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{bail, ensure};
 
-use crate::step::Step;
-use crate::workspace::word;
-use crate::{folders, products, workspace};
+use crate::step::TaskStep;
+use crate::workspace::path_arg;
+use crate::{artifacts, folders, workspace};
 
 /// The folder for the SDK, its sources and Maven's downloads.
-fn sdk() -> PathBuf {
+fn sdk_folder() -> PathBuf {
     workspace::target().join("sdk")
 }
 
@@ -26,33 +26,36 @@ fn pom() -> PathBuf {
 }
 
 /// Downloads the packages before the first build. Later builds only download new versions, and need no preparation.
-pub fn packages() -> anyhow::Result<()> {
-    if sdk().join("repository").exists() {
+pub fn download_packages() -> anyhow::Result<()> {
+    if sdk_folder().join("repository").exists() {
         return Ok(());
     }
-    maven("kotlin packages", &pom(), &sdk()).arg("dependency:go-offline").run()
+    maven("kotlin packages", &pom(), &sdk_folder()).arg("dependency:go-offline").run()
 }
 
 /// Builds, tests and installs the SDK, then runs the example with the installed version.
 pub fn run() -> anyhow::Result<()> {
-    products::build()?;
+    artifacts::build()?;
     let library = library();
-    let folder = sdk();
+    let folder = sdk_folder();
 
     let sources = folder.join("generated/kotlin");
-    folders::fresh(&sources)?;
+    folders::recreate(&sources)?;
     bindgen("kotlin", &library, &sources)?.run()?;
-    let resources = folder.join("resources").join(platform()?);
-    folders::fresh(&resources)?;
+    let resources = folder.join("resources").join(jna_platform()?);
+    folders::recreate(&resources)?;
     // Debug information is more than half of the file, which JNA unpacks at every start.
     let shipped = resources.join(library_name());
     std::fs::copy(&library, &shipped)?;
-    Step::cargo("kotlin strip", ["-S"]).program("strip").arg(word(&shipped)).quietly()?;
+    TaskStep::cargo("kotlin strip", ["-S"])
+        .program("strip")
+        .arg(path_arg(&shipped))
+        .run_quietly()?;
 
-    let tested = maven("kotlin", &pom(), &folder).arg("install");
-    let build = format!("-Dblockdb.build={}", word(&folder));
-    tested.arg(build).env("BLOCKDB_COMMAND", word(&products::command())).run()?;
-    example(&folder)
+    let install = maven("kotlin", &pom(), &folder).arg("install");
+    let build = format!("-Dblockdb.build={}", path_arg(&folder));
+    install.arg(build).env("BLOCKDB_COMMAND", path_arg(&artifacts::command_path())).run()?;
+    run_example(&folder)
 }
 
 /// The path of the native library after the build.
@@ -61,21 +64,21 @@ pub fn library() -> PathBuf {
 }
 
 /// Builds the example as a separate project in an empty folder, which has no reference to the source tree.
-fn example(folder: &Path) -> anyhow::Result<()> {
-    let elsewhere = std::env::temp_dir().join(format!("blockdb-kotlin-{}", std::process::id()));
-    folders::fresh(&elsewhere)?;
+fn run_example(folder: &Path) -> anyhow::Result<()> {
+    let project = std::env::temp_dir().join(format!("blockdb-kotlin-{}", std::process::id()));
+    folders::recreate(&project)?;
     let source = workspace::root().join("bindings/mobile/kotlin/example");
-    folders::copy(&source, &elsewhere)?;
-    let pom = elsewhere.join("pom.xml");
-    let ran = maven("kotlin example", &pom, folder).arg("compile").arg("exec:java").run();
-    let proven = ran.and_then(|()| prove(&elsewhere, folder));
-    std::fs::remove_dir_all(&elsewhere)?;
-    proven
+    folders::copy(&source, &project)?;
+    let pom = project.join("pom.xml");
+    let result = maven("kotlin example", &pom, folder).arg("compile").arg("exec:java").run();
+    let proof_result = result.and_then(|()| prove(&project, folder));
+    std::fs::remove_dir_all(&project)?;
+    proof_result
 }
 
 /// Lets the example store a note, prove it and check the proof. It prints the key of the proven record, or the code of an error.
 fn prove(example: &Path, folder: &Path) -> anyhow::Result<()> {
-    let app = maven("kotlin proof", &example.join("pom.xml"), folder).within(example);
+    let app = maven("kotlin proof", &example.join("pom.xml"), folder).current_dir(example);
     let steps = "-Dexec.args=data write=milk pack=backup prove=backup";
     let printed = app.arg("exec:java").arg(steps).output()?;
     ensure!(printed.contains("milk"), "the example has printed {printed:?} instead of \"milk\"");
@@ -83,29 +86,29 @@ fn prove(example: &Path, folder: &Path) -> anyhow::Result<()> {
 }
 
 /// Builds the generator, and returns the step that generates the sources for a language.
-pub fn bindgen(language: &str, library: &Path, out: &Path) -> anyhow::Result<Step> {
+pub fn bindgen(language: &str, library: &Path, out: &Path) -> anyhow::Result<TaskStep> {
     let generator = ["--features", "blockdb-mobile/bindgen", "--bin", "uniffi-bindgen"];
-    Step::tree("uniffi-bindgen", ["build"], generator).compiles().run()?;
+    TaskStep::cargo_workspace("uniffi-bindgen", ["build"], generator).compiles().run()?;
     let program = workspace::target().join("debug").join("uniffi-bindgen");
     let name = format!("{language} sources");
-    let step = Step::cargo(&name, ["generate", "--no-format", "--language"]).program(program);
-    Ok(step.args([language.to_owned(), "--out-dir".to_owned(), word(out), word(library)]))
+    let step = TaskStep::cargo(&name, ["generate", "--no-format", "--language"]).program(program);
+    Ok(step.args([language.to_owned(), "--out-dir".to_owned(), path_arg(out), path_arg(library)]))
 }
 
-fn maven(name: &str, pom: &Path, folder: &Path) -> Step {
-    let repository = format!("-Dmaven.repo.local={}", word(&folder.join("repository")));
+fn maven(name: &str, pom: &Path, folder: &Path) -> TaskStep {
+    let repository = format!("-Dmaven.repo.local={}", path_arg(&folder.join("repository")));
     let quiet = ["--batch-mode", "--quiet", "--no-transfer-progress", "--file"];
     // Without this option, the compiler daemon would keep running.
-    let ends = "-Dkotlin.compiler.daemon=false";
+    let no_daemon = "-Dkotlin.compiler.daemon=false";
     // These runs are too short for the optimising compiler of the JVM to pay off.
-    let own = std::env::var("MAVEN_OPTS").unwrap_or_default();
-    let options = format!("{own} -XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m");
-    let maven = Step::cargo(name, quiet).program("mvn").env("MAVEN_OPTS", options.trim());
-    maven.arg(word(pom)).arg(repository).arg(ends)
+    let user_options = std::env::var("MAVEN_OPTS").unwrap_or_default();
+    let options = format!("{user_options} -XX:TieredStopAtLevel=1 -XX:ReservedCodeCacheSize=240m");
+    let maven = TaskStep::cargo(name, quiet).program("mvn").env("MAVEN_OPTS", options.trim());
+    maven.arg(path_arg(pom)).arg(repository).arg(no_daemon)
 }
 
 /// The folder in which JNA expects a native library within a jar.
-fn platform() -> anyhow::Result<&'static str> {
+fn jna_platform() -> anyhow::Result<&'static str> {
     Ok(match (std::env::consts::OS, std::env::consts::ARCH) {
         ("linux", "x86_64") => "linux-x86-64",
         ("linux", "aarch64") => "linux-aarch64",

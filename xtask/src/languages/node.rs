@@ -8,64 +8,73 @@ use anyhow::{Context, ensure};
 use serde_json::{Map, Value, json};
 
 use crate::packages::npm_program;
-use crate::release::target::Target;
-use crate::step::Step;
-use crate::workspace::word;
-use crate::{folders, products, release, terminal, workspace};
+use crate::release::target::ReleaseTarget;
+use crate::step::TaskStep;
+use crate::workspace::path_arg;
+use crate::{artifacts, folders, release, terminal, workspace};
 
-fn source() -> PathBuf {
+fn source_folder() -> PathBuf {
     workspace::root().join("node")
 }
 
 /// Builds, tests and packs the package, and tests the result in an empty project.
 pub fn run() -> anyhow::Result<()> {
     build()?;
-    let ignored = word(&source().join(".prettierignore"));
-    let format = Step::cargo("node format", ["--log-level", "warn", "--check", "--ignore-path"]);
-    let format = format.program(tool("prettier")).arg(ignored).arg(word(&source()));
-    format.arg(word(&workspace::root().join("examples/express/src"))).run()?;
+    let ignored = path_arg(&source_folder().join(".prettierignore"));
+    let format =
+        TaskStep::cargo("node format", ["--log-level", "warn", "--check", "--ignore-path"]);
+    let format = format.program(tool("prettier")).arg(ignored).arg(path_arg(&source_folder()));
+    format.arg(path_arg(&workspace::root().join("examples/express/src"))).run()?;
     let options = ["--test", "--test-reporter=spec", "--test-timeout=600000"];
-    let test = Step::cargo("node tests", options).program("node");
-    let test = test.env("BLOCKDB_MOTO_PYTHON", word(&crate::checks::storage::python()?));
-    test.args(test_files(&source())?).env("BLOCKDB_COMMAND", word(&products::command())).run()?;
+    let test = TaskStep::cargo("node tests", options).program("node");
+    let test = test.env("BLOCKDB_MOTO_PYTHON", path_arg(&crate::checks::storage::python()?));
+    test.args(test_files(&source_folder())?)
+        .env("BLOCKDB_COMMAND", path_arg(&artifacts::command_path()))
+        .run()?;
     pack_unoptimised().map(drop)
 }
 
 /// Builds the package incrementally, and runs Node's test runner with `arguments`.
 pub fn test(arguments: Vec<String>) -> anyhow::Result<()> {
-    tools()?;
-    products::build_for_loop()?;
-    take_own(&products::library("debug", "blockdb-node"), &products::command())?;
+    install_tools()?;
+    artifacts::build_incrementally()?;
+    copy_host_binaries(
+        &artifacts::library_path("debug", "blockdb-node"),
+        &artifacts::command_path(),
+    )?;
     compile()?;
-    runner("node tests", &source(), arguments)?.run()
+    runner("node tests", &source_folder(), arguments)?.run()
 }
 
 /// Runs Node's test runner with `arguments`. If they name no file, it runs all test programs of the package in `folder`.
-pub fn runner(name: &str, folder: &Path, mut arguments: Vec<String>) -> anyhow::Result<Step> {
+pub fn runner(name: &str, folder: &Path, mut arguments: Vec<String>) -> anyhow::Result<TaskStep> {
     if !arguments.iter().any(|argument| argument.ends_with(".mjs")) {
         arguments.extend(test_files(folder)?);
     }
-    let step = Step::cargo(name, ["--test", "--test-reporter=spec"]).program("node");
-    Ok(step.args(arguments).env("BLOCKDB_COMMAND", word(&products::command())))
+    let step = TaskStep::cargo(name, ["--test", "--test-reporter=spec"]).program("node");
+    Ok(step.args(arguments).env("BLOCKDB_COMMAND", path_arg(&artifacts::command_path())))
 }
 
 /// The test programs of the package in `folder`.
 pub fn test_files(folder: &Path) -> anyhow::Result<Vec<String>> {
-    let files = files(&folder.join("test"))?.into_iter().map(|file| word(&file));
+    let files = files(&folder.join("test"))?.into_iter().map(|file| path_arg(&file));
     Ok(files.filter(|file| file.ends_with(".test.mjs")).collect())
 }
 
 /// Builds the packages without testing them. Returns their files.
-pub fn packages() -> anyhow::Result<Vec<PathBuf>> {
+pub fn build_packages() -> anyhow::Result<Vec<PathBuf>> {
     build()?;
     pack_unoptimised()
 }
 
 /// Builds the package in the source tree.
 fn build() -> anyhow::Result<()> {
-    tools()?;
-    products::build()?;
-    take_own(&products::library("debug", "blockdb-node"), &products::command())?;
+    install_tools()?;
+    artifacts::build()?;
+    copy_host_binaries(
+        &artifacts::library_path("debug", "blockdb-node"),
+        &artifacts::command_path(),
+    )?;
     compile()
 }
 
@@ -77,127 +86,136 @@ fn pack_unoptimised() -> anyhow::Result<Vec<PathBuf>> {
 /// Builds the release packages in `dist/node` below the build folder. Native code built on other machines is included
 /// if it is in `node/native`.
 pub fn package() -> anyhow::Result<()> {
-    tools()?;
-    let (command, library) = products::release("blockdb-node")?;
-    take_own(&library, &command)?;
+    install_tools()?;
+    let (command, library) = artifacts::build_release("blockdb-node")?;
+    copy_host_binaries(&library, &command)?;
     compile()?;
-    pack(&out(), true, &[])?;
-    release::describe(&out(), &CRATES, &[])
+    pack(&output_folder(), true, &[])?;
+    release::write_manifests(&output_folder(), &CRATES, &[])
 }
 
 /// The crates that the packages contain.
 const CRATES: [&str; 2] = ["blockdb-node", "blockdb-cli"];
 
 /// The folder for release packages.
-pub fn out() -> PathBuf {
+pub fn output_folder() -> PathBuf {
     workspace::target().join("dist").join("node")
 }
 
 /// Like [`package`], but with the native code of `platforms`.
-pub fn package_for(platforms: &[Target]) -> anyhow::Result<()> {
+pub fn package_for(platforms: &[ReleaseTarget]) -> anyhow::Result<()> {
     ensure!(
-        cfg!(windows) || !platforms.contains(&Target::WindowsX64),
+        cfg!(windows) || !platforms.contains(&ReleaseTarget::WindowsX64),
         "the Node package for Windows needs Microsoft's linker; build it on Windows or with .github/workflows/packages.yml"
     );
-    tools()?;
+    install_tools()?;
     let mut names = Vec::new();
     for target in platforms {
-        let (system, processor) = target.machine();
+        let (system, processor) = target.os_and_arch();
         let platform = platform_name(system, processor);
-        take_native(&target.node_library()?, &platform)?;
-        take_command(&target.command()?, &platform)?;
+        copy_library(&target.node_library()?, &platform)?;
+        copy_command(&target.build_command()?, &platform)?;
         names.push(platform);
     }
     compile()?;
-    pack(&out(), true, &names)?;
+    pack(&output_folder(), true, &names)?;
     let triples: Vec<&str> = platforms.iter().map(|platform| platform.triple()).collect();
-    release::describe(&out(), &CRATES, &triples)
+    release::write_manifests(&output_folder(), &CRATES, &triples)
 }
 
 /// Adds the package `blockdb` to a folder with the packages of the platforms, which it lists as optional dependencies.
-pub fn package_of(folder: &Path) -> anyhow::Result<()> {
-    tools()?;
+pub fn add_main_package(folder: &Path) -> anyhow::Result<()> {
+    install_tools()?;
     compile()?;
     let packages = files(folder)?;
     let names: Vec<&str> = packages
         .iter()
         .filter_map(|path| path.file_name().and_then(|name| name.to_str()))
         .collect();
-    let platforms = platforms_of(&names, &loader()?);
+    let platforms = platforms_of(&names, &loader_source()?);
     ensure!(!platforms.is_empty(), "{} has no Node package of a platform", folder.display());
     let staged = tempfile::tempdir()?;
     stage(staged.path(), &platforms)?;
     npm_pack(folder, &[staged.path().to_owned()])?;
-    try_out(&files(folder)?, true)
+    smoke_test(&files(folder)?, true)
 }
 
 /// The platforms whose packages are among the files `names`, and that the package can load.
 fn platforms_of(names: &[&str], loader: &str) -> Vec<String> {
-    let ending = format!("-{}.tgz", env!("CARGO_PKG_VERSION"));
+    let suffix = format!("-{}.tgz", env!("CARGO_PKG_VERSION"));
     let platforms = names.iter().filter_map(|name| {
-        name.strip_prefix("blockdb-").and_then(|name| name.strip_suffix(ending.as_str()))
+        name.strip_prefix("blockdb-").and_then(|name| name.strip_suffix(suffix.as_str()))
     });
-    platforms.filter(|platform| loads(loader, platform)).map(str::to_owned).collect()
+    platforms.filter(|platform| supports_platform(loader, platform)).map(str::to_owned).collect()
 }
 
 /// The compiled `src/native.ts`.
-fn loader() -> anyhow::Result<String> {
-    Ok(std::fs::read_to_string(source().join("dist").join("native.js"))?)
+fn loader_source() -> anyhow::Result<String> {
+    Ok(std::fs::read_to_string(source_folder().join("dist").join("native.js"))?)
 }
 
-/// Whether [`loader`] knows the package of a platform.
-fn loads(loader: &str, platform: &str) -> bool {
+/// Whether [`loader_source`] knows the package of a platform.
+fn supports_platform(loader: &str, platform: &str) -> bool {
     loader.contains(&format!("require('@blockdb/{platform}')"))
 }
 
 /// Installs compiler, type definitions and formatter, unless the versions of the lock file are already installed.
-pub fn tools() -> anyhow::Result<()> {
-    let pins = std::fs::read_to_string(source().join("package-lock.json"))?;
-    let stamp = source().join("node_modules").join("installed");
-    if std::fs::read_to_string(&stamp).is_ok_and(|found| found == pins) {
+pub fn install_tools() -> anyhow::Result<()> {
+    let lock_file = std::fs::read_to_string(source_folder().join("package-lock.json"))?;
+    let stamp = source_folder().join("node_modules").join("installed");
+    if std::fs::read_to_string(&stamp).is_ok_and(|found| found == lock_file) {
         return Ok(());
     }
     let install = ["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix"];
-    Step::cargo("node tools", install).program(npm_program("npm")).arg(word(&source())).run()?;
-    Ok(std::fs::write(stamp, pins)?)
+    TaskStep::cargo("node tools", install)
+        .program(npm_program("npm"))
+        .arg(path_arg(&source_folder()))
+        .run()?;
+    Ok(std::fs::write(stamp, lock_file)?)
 }
 
 /// Copies what was built for this machine, without symbols, because they are a large part of the files.
-fn take_own(library: &Path, command: &Path) -> anyhow::Result<()> {
-    let native = take_native(library, &platform())?;
-    let command = take_command(command, &platform())?;
+fn copy_host_binaries(library: &Path, command: &Path) -> anyhow::Result<()> {
+    let native = copy_library(library, &host_platform())?;
+    let command = copy_command(command, &host_platform())?;
     // On Windows, debug information is in a separate file.
     if cfg!(unix) {
-        Step::cargo("node strip", ["-x"]).program("strip").arg(word(&native)).quietly()?;
-        Step::cargo("node strip", ["-s"]).program("strip").arg(word(&command)).quietly()?;
+        TaskStep::cargo("node strip", ["-x"])
+            .program("strip")
+            .arg(path_arg(&native))
+            .run_quietly()?;
+        TaskStep::cargo("node strip", ["-s"])
+            .program("strip")
+            .arg(path_arg(&command))
+            .run_quietly()?;
     }
     Ok(())
 }
 
 /// Copies a native library to the folder where the package looks for it. Returns the path of the copy.
-fn take_native(built: &Path, platform: &str) -> anyhow::Result<PathBuf> {
-    let folder = source().join("native");
+fn copy_library(built: &Path, platform: &str) -> anyhow::Result<PathBuf> {
+    let folder = source_folder().join("native");
     std::fs::create_dir_all(&folder)?;
-    let own = folder.join(format!("blockdb.{platform}.node"));
+    let destination = folder.join(format!("blockdb.{platform}.node"));
     // A running program may use the old file, so delete it instead of overwriting it.
-    if own.exists() {
-        std::fs::remove_file(&own)?;
+    if destination.exists() {
+        std::fs::remove_file(&destination)?;
     }
-    std::fs::copy(built, &own).with_context(|| word(built))?;
-    Ok(own)
+    std::fs::copy(built, &destination).with_context(|| path_arg(built))?;
+    Ok(destination)
 }
 
 /// Copies a command to the folder where the package looks for it. Returns the path of the copy.
-fn take_command(command: &Path, platform: &str) -> anyhow::Result<PathBuf> {
-    let folder = source().join("native").join(platform).join("bin");
-    folders::fresh(&folder)?;
-    let own = folder.join(command.file_name().context("the command has a name")?);
-    std::fs::copy(command, &own).with_context(|| word(command))?;
-    Ok(own)
+fn copy_command(command: &Path, platform: &str) -> anyhow::Result<PathBuf> {
+    let folder = source_folder().join("native").join(platform).join("bin");
+    folders::recreate(&folder)?;
+    let destination = folder.join(command.file_name().context("the command has a name")?);
+    std::fs::copy(command, &destination).with_context(|| path_arg(command))?;
+    Ok(destination)
 }
 
 /// The name of this machine's platform in Node's terms.
-fn platform() -> String {
+fn host_platform() -> String {
     let musl = if cfg!(target_env = "musl") { "-musl" } else { "" };
     platform_name(std::env::consts::OS, std::env::consts::ARCH) + musl
 }
@@ -219,11 +237,14 @@ fn platform_name(system: &str, processor: &str) -> String {
 
 /// The program of an installed tool.
 pub fn tool(name: &str) -> PathBuf {
-    source().join("node_modules").join(".bin").join(npm_program(name))
+    source_folder().join("node_modules").join(".bin").join(npm_program(name))
 }
 
 fn compile() -> anyhow::Result<()> {
-    Step::cargo("node compile", ["-p"]).program(tool("tsc")).arg(word(&source())).run()
+    TaskStep::cargo("node compile", ["-p"])
+        .program(tool("tsc"))
+        .arg(path_arg(&source_folder()))
+        .run()
 }
 
 /// Builds the packages in `out` and tests them: those for the platforms in `only`, by default for all whose native code is
@@ -234,25 +255,28 @@ fn pack(out: &Path, with_command: bool, only: &[String]) -> anyhow::Result<Vec<P
         std::fs::remove_dir_all(out)?;
     }
     std::fs::create_dir_all(&staged)?;
-    let license = description()?["license"].clone();
+    let license = source_manifest()?["license"].clone();
     let mut folders = Vec::new();
     let mut platforms = Vec::new();
-    let loader = loader()?;
-    for native in files(&source().join("native"))? {
+    let loader = loader_source()?;
+    for native in files(&source_folder().join("native"))? {
         let name = native.file_name().context("a file has a name")?.to_string_lossy().into_owned();
         let platform = name.trim_start_matches("blockdb.").trim_end_matches(".node").to_owned();
         if !only.is_empty() && !only.contains(&platform) {
             continue;
         }
-        ensure!(loads(&loader, &platform), "node/src/native.ts does not load @blockdb/{platform}");
+        ensure!(
+            supports_platform(&loader, &platform),
+            "node/src/native.ts does not load @blockdb/{platform}"
+        );
         let folder = staged.join(&platform);
         std::fs::create_dir(&folder)?;
         std::fs::copy(&native, folder.join(&name))?;
-        let command = source().join("native").join(&platform).join("bin");
+        let command = source_folder().join("native").join(&platform).join("bin");
         if with_command && command.exists() {
             folders::copy(&command, &folder.join("bin"))?;
         }
-        write(&folder, &of_platform(&platform, &name, &license))?;
+        write_manifest(&folder, &platform_manifest(&platform, &name, &license))?;
         platforms.push(platform);
         folders.push(folder);
     }
@@ -262,48 +286,52 @@ fn pack(out: &Path, with_command: bool, only: &[String]) -> anyhow::Result<Vec<P
     npm_pack(out, &folders)?;
     std::fs::remove_dir_all(staged)?;
     let packages = files(out)?;
-    try_out(&packages, with_command)?;
-    Ok(for_here(&packages))
+    smoke_test(&packages, with_command)?;
+    Ok(host_packages(&packages))
 }
 
 /// Collects the files of the package `blockdb` in `folder`. It depends on the packages of `platforms`.
 fn stage(folder: &Path, platforms: &[String]) -> anyhow::Result<()> {
     std::fs::create_dir_all(folder.join("dist"))?;
-    for file in files(&source().join("dist"))? {
+    for file in files(&source_folder().join("dist"))? {
         let name = file.file_name().context("a file has a name")?;
         std::fs::copy(&file, folder.join("dist").join(name))?;
     }
-    std::fs::copy(source().join("README.md"), folder.join("README.md"))?;
+    std::fs::copy(source_folder().join("README.md"), folder.join("README.md"))?;
     std::fs::copy(workspace::root().join("LICENSE"), folder.join("LICENSE"))?;
     let dependency = |platform: &String| {
         (format!("@blockdb/{platform}"), Value::from(env!("CARGO_PKG_VERSION")))
     };
-    write(folder, &published(description()?, platforms.iter().map(dependency).collect()))
+    write_manifest(
+        folder,
+        &published_manifest(source_manifest()?, platforms.iter().map(dependency).collect()),
+    )
 }
 
 /// Packs each folder, and writes the packages to `out`.
 fn npm_pack(out: &Path, folders: &[PathBuf]) -> anyhow::Result<()> {
-    let pack = Step::cargo("node pack", ["pack", "--silent", "--pack-destination"]);
-    let pack = pack.program(npm_program("npm")).arg(word(out));
-    pack.args(folders.iter().map(|folder| word(folder))).run()
+    let pack = TaskStep::cargo("node pack", ["pack", "--silent", "--pack-destination"]);
+    let pack = pack.program(npm_program("npm")).arg(path_arg(out));
+    pack.args(folders.iter().map(|folder| path_arg(folder))).run()
 }
 
 /// The packages that npm installs on this machine: `blockdb`, and the one with the native code. npm refuses a file for
 /// another platform.
-fn for_here(packages: &[PathBuf]) -> Vec<PathBuf> {
+fn host_packages(packages: &[PathBuf]) -> Vec<PathBuf> {
     let version = env!("CARGO_PKG_VERSION");
-    let names = [format!("blockdb-{version}.tgz"), format!("blockdb-{}-{version}.tgz", platform())];
-    let is_for_here = |path: &&PathBuf| names.iter().any(|name| path.ends_with(name));
-    packages.iter().filter(is_for_here).cloned().collect()
+    let names =
+        [format!("blockdb-{version}.tgz"), format!("blockdb-{}-{version}.tgz", host_platform())];
+    let is_for_host = |path: &&PathBuf| names.iter().any(|name| path.ends_with(name));
+    packages.iter().filter(is_for_host).cloned().collect()
 }
 
 /// The `package.json` of the source folder.
-fn description() -> anyhow::Result<Value> {
-    Ok(serde_json::from_str(&std::fs::read_to_string(source().join("package.json"))?)?)
+fn source_manifest() -> anyhow::Result<Value> {
+    Ok(serde_json::from_str(&std::fs::read_to_string(source_folder().join("package.json"))?)?)
 }
 
 /// The description of the published package, which depends on those for `platforms`.
-fn published(mut package: Value, platforms: Map<String, Value>) -> Value {
+fn published_manifest(mut package: Value, platforms: Map<String, Value>) -> Value {
     if let Some(fields) = package.as_object_mut() {
         fields.retain(|name, _| {
             !["private", "scripts", "devDependencies", "prettier"].contains(&name.as_str())
@@ -314,10 +342,10 @@ fn published(mut package: Value, platforms: Map<String, Value>) -> Value {
     package
 }
 
-fn of_platform(platform: &str, native: &str, license: &Value) -> Value {
-    let mut words = platform.split('-');
-    let system = words.next();
-    let processor = words.next();
+fn platform_manifest(platform: &str, native: &str, license: &Value) -> Value {
+    let mut parts = platform.split('-');
+    let system = parts.next();
+    let processor = parts.next();
     let mut package = json!({
         "name": format!("@blockdb/{platform}"),
         "version": env!("CARGO_PKG_VERSION"),
@@ -328,13 +356,13 @@ fn of_platform(platform: &str, native: &str, license: &Value) -> Value {
         "cpu": [processor],
     });
     if system == Some("linux") {
-        package["libc"] = json!([words.next().unwrap_or("glibc")]);
+        package["libc"] = json!([parts.next().unwrap_or("glibc")]);
     }
     package
 }
 
 /// Writes the `package.json` of a package.
-pub fn write(folder: &Path, package: &Value) -> anyhow::Result<()> {
+pub fn write_manifest(folder: &Path, package: &Value) -> anyhow::Result<()> {
     Ok(std::fs::write(folder.join("package.json"), serde_json::to_string_pretty(package)?)?)
 }
 
@@ -348,7 +376,7 @@ fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// A program that tests the installed package.
-const SMOKE: &str = "\
+const SMOKE_SCRIPT: &str = "\
 import { check, open } from 'blockdb'
 import { createRequire } from 'node:module'
 const db = await open(process.argv[2])
@@ -365,30 +393,33 @@ console.log('the installed package works')
 /// Creates a project in `folder`, and returns the path of its program. The argument of the program is a new database.
 pub fn smoke_project(folder: &Path) -> anyhow::Result<PathBuf> {
     std::fs::create_dir_all(folder)?;
-    write(folder, &json!({ "private": true }))?;
+    write_manifest(folder, &json!({ "private": true }))?;
     let program = folder.join("smoke.mjs");
-    std::fs::write(&program, SMOKE)?;
+    std::fs::write(&program, SMOKE_SCRIPT)?;
     Ok(program)
 }
 
 /// Installs the packages for this machine into an empty project, without access to a registry, and runs a program there.
-fn try_out(packages: &[PathBuf], with_command: bool) -> anyhow::Result<()> {
-    let packages = for_here(packages);
+fn smoke_test(packages: &[PathBuf], with_command: bool) -> anyhow::Result<()> {
+    let packages = host_packages(packages);
     if packages.len() < 2 {
-        terminal::row(true, &format!("not tried: the packages have no code for {}", platform()));
+        terminal::row(
+            true,
+            &format!("not tried: the packages have no code for {}", host_platform()),
+        );
         return Ok(());
     }
     let project = tempfile::tempdir()?;
     let program = smoke_project(project.path())?;
     let install = ["install", "--offline", "--silent", "--no-audit", "--no-fund", "--prefix"];
-    let install = Step::cargo("node install", install).program(npm_program("npm"));
-    let install = install.arg(word(project.path()));
-    let smoke = Step::cargo("node smoke", []).program("node").arg(word(&program));
-    install.args(packages.iter().map(|package| word(package))).run()?;
-    smoke.arg(word(&project.path().join("data"))).run()?;
+    let install = TaskStep::cargo("node install", install).program(npm_program("npm"));
+    let install = install.arg(path_arg(project.path()));
+    let smoke = TaskStep::cargo("node smoke", []).program("node").arg(path_arg(&program));
+    install.args(packages.iter().map(|package| path_arg(package))).run()?;
+    smoke.arg(path_arg(&project.path().join("data"))).run()?;
     if with_command {
         let command = project.path().join("node_modules/.bin").join(npm_program("blockdb"));
-        Step::cargo("node command", ["--version"]).program(command).run()?;
+        TaskStep::cargo("node command", ["--version"]).program(command).run()?;
     }
     Ok(())
 }
@@ -420,7 +451,8 @@ mod tests {
         let mut root: Value = serde_json::from_str(&root).unwrap();
         assert_eq!(root["scripts"], json!({ "prepare": "node node/prepare.mjs" }));
         root["scripts"] = Value::Null;
-        let mut expected = from_root(&published(description().unwrap(), Default::default()));
+        let mut expected =
+            from_root(&published_manifest(source_manifest().unwrap(), Default::default()));
         expected["scripts"] = Value::Null;
         expected["optionalDependencies"] = Value::Null;
         root["optionalDependencies"] = Value::Null;
@@ -441,18 +473,20 @@ mod tests {
     #[test]
     fn only_packages_for_this_machine_are_installed() {
         let version = env!("CARGO_PKG_VERSION");
-        let names =
-            [format!("blockdb-{version}.tgz"), format!("blockdb-{}-{version}.tgz", platform())];
+        let names = [
+            format!("blockdb-{version}.tgz"),
+            format!("blockdb-{}-{version}.tgz", host_platform()),
+        ];
         let here = names.map(|name| Path::new("out").join(name));
         let mut packages = here.to_vec();
         packages.push(format!("out/blockdb-other-{version}.tgz").into());
-        assert_eq!(for_here(&packages), here);
+        assert_eq!(host_packages(&packages), here);
     }
 
     #[test]
     fn platforms_have_the_names_that_node_gives_them() {
-        let names = Target::value_variants().iter().map(|target| {
-            let (system, processor) = target.machine();
+        let names = ReleaseTarget::value_variants().iter().map(|target| {
+            let (system, processor) = target.os_and_arch();
             platform_name(system, processor)
         });
         let expected = ["linux-x64", "linux-arm64", "win32-x64", "darwin-x64", "darwin-arm64"];
@@ -461,10 +495,10 @@ mod tests {
 
     #[test]
     fn types_come_first_in_the_conditions_of_the_published_package() {
-        let published = published(description().unwrap(), Default::default());
+        let published = published_manifest(source_manifest().unwrap(), Default::default());
         for entry in [".", "./sync"] {
-            for way in ["import", "require"] {
-                let conditions = published["exports"][entry][way].as_object().unwrap();
+            for condition in ["import", "require"] {
+                let conditions = published["exports"][entry][condition].as_object().unwrap();
                 assert_eq!(conditions.keys().collect::<Vec<_>>(), ["types", "default"]);
             }
         }

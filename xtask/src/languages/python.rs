@@ -6,20 +6,20 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-use crate::release::target::Target;
-use crate::step::Step;
-use crate::workspace::word;
-use crate::{folders, packages, products, release, workspace};
+use crate::release::target::ReleaseTarget;
+use crate::step::TaskStep;
+use crate::workspace::path_arg;
+use crate::{artifacts, folders, packages, release, workspace};
 
 /// The name of the native library in the package.
-const NATIVE: &str = "_native.abi3.so";
+const NATIVE_LIBRARY: &str = "_native.abi3.so";
 
-fn words<const N: usize>(words: [&str; N]) -> impl Iterator<Item = String> {
-    words.into_iter().map(str::to_owned)
+fn owned_args<const N: usize>(args: [&str; N]) -> impl Iterator<Item = String> {
+    args.into_iter().map(str::to_owned)
 }
 
 /// The source folder of the package.
-fn source() -> PathBuf {
+fn source_folder() -> PathBuf {
     workspace::root().join("python")
 }
 
@@ -30,34 +30,34 @@ fn folder() -> PathBuf {
 
 /// The interpreter of the environment with the tools pinned in `requirements.txt`.
 pub fn python() -> anyhow::Result<PathBuf> {
-    packages::python_with("python", &source().join("requirements.txt"))
+    packages::python_venv("python", &source_folder().join("requirements.txt"))
 }
 
 /// The interpreter of an environment with only the tools that pack a wheel.
-fn packer() -> anyhow::Result<PathBuf> {
+fn packing_python() -> anyhow::Result<PathBuf> {
     std::fs::create_dir_all(folder())?;
-    packages::python_with_tools("tools/wheels", &source().join("requirements-packing.txt"))
+    packages::tools_venv("tools/wheels", &source_folder().join("requirements-packing.txt"))
 }
 
 /// Runs a module with `python`, outside the source tree.
-fn module(name: &str, python: &Path, module: &str) -> Step {
-    Step::cargo(name, ["-m", module]).program(python).within(&folder())
+fn module_step(name: &str, python: &Path, module: &str) -> TaskStep {
+    TaskStep::cargo(name, ["-m", module]).program(python).current_dir(&folder())
 }
 
 /// Copies the sources, the native library and the command to one folder, as an installation has them. Returns this folder.
 fn stage(library: &Path, command: &Path) -> anyhow::Result<PathBuf> {
     let staged = stage_sources()?;
     let package = staged.join("blockdb");
-    strip(library, &package.join(NATIVE))?;
-    strip(command, &command_in(&package, command)?)?;
+    strip(library, &package.join(NATIVE_LIBRARY))?;
+    strip(command, &command_path(&package, command)?)?;
     Ok(staged)
 }
 
 /// The first half of [`stage`], which copies only the sources.
 fn stage_sources() -> anyhow::Result<PathBuf> {
     let staged = folder().join("staged");
-    folders::fresh(&staged)?;
-    folders::copy(&source().join("src"), &staged)?;
+    folders::recreate(&staged)?;
+    folders::copy(&source_folder().join("src"), &staged)?;
     let package = staged.join("blockdb");
     for entry in std::fs::read_dir(&package)? {
         let path = entry?.path();
@@ -78,41 +78,41 @@ fn stage_sources() -> anyhow::Result<PathBuf> {
 /// Packs a folder of [`stage`] as a wheel in `out`, with metadata from maturin. Maturin alone would compile the server
 /// again: it builds a single crate, for which cargo selects other features.
 fn wheel(python: &Path, staged: &Path, out: &Path) -> anyhow::Result<()> {
-    add_metadata(python, staged, &source())?;
-    close_wheel(python, staged, out)
+    add_metadata(python, staged, &source_folder())?;
+    pack_wheel(python, staged, out)
 }
 
 /// Writes the metadata of the `pyproject.toml` in the folder `project` to `staged`.
 fn add_metadata(python: &Path, staged: &Path, project: &Path) -> anyhow::Result<()> {
-    module("python metadata", python, "maturin")
-        .args(words(["pep517", "write-dist-info", "--interpreter"]))
-        .args([word(python), "--metadata-directory".to_owned(), word(staged)])
-        .within(project)
-        .quietly()
+    module_step("python metadata", python, "maturin")
+        .args(owned_args(["pep517", "write-dist-info", "--interpreter"]))
+        .args([path_arg(python), "--metadata-directory".to_owned(), path_arg(staged)])
+        .current_dir(project)
+        .run_quietly()
 }
 
 /// The path of the command in the package, where `python -m blockdb` finds it. Creates its folder.
-fn command_in(package: &Path, command: &Path) -> anyhow::Result<PathBuf> {
+fn command_path(package: &Path, command: &Path) -> anyhow::Result<PathBuf> {
     let folder = package.join("command");
     std::fs::create_dir(&folder)?;
     Ok(folder.join(command.file_name().context("the command has a name")?))
 }
 
 /// Copies a program or a library without the symbols that only debuggers need.
-fn strip(built: &Path, own: &Path) -> anyhow::Result<()> {
+fn strip(built: &Path, destination: &Path) -> anyhow::Result<()> {
     let options = if cfg!(target_os = "linux") { "-s" } else { "-x" };
-    let strip = Step::cargo("python strip", [options, "-o"]).program("strip");
-    strip.args([word(own), word(built)]).quietly()
+    let strip = TaskStep::cargo("python strip", [options, "-o"]).program("strip");
+    strip.args([path_arg(destination), path_arg(built)]).run_quietly()
 }
 
 /// Builds the wheel for free-threaded Python, which needs its own native library. Returns its folder.
 fn free_threaded_wheel(python: &Path, profile: &str) -> anyhow::Result<PathBuf> {
     let built = folder().join("built");
-    folders::fresh(&built)?;
-    module("python wheel", python, "maturin")
-        .args(words(["build", "--quiet", "--locked", "--profile", profile, "--interpreter"]))
-        .args([word(python), "--out".to_owned(), word(&built)])
-        .within(&source())
+    folders::recreate(&built)?;
+    module_step("python wheel", python, "maturin")
+        .args(owned_args(["build", "--quiet", "--locked", "--profile", profile, "--interpreter"]))
+        .args([path_arg(python), "--out".to_owned(), path_arg(&built)])
+        .current_dir(&source_folder())
         .run()?;
     Ok(built)
 }
@@ -125,22 +125,22 @@ fn only_file(folder: &Path) -> anyhow::Result<PathBuf> {
 /// Installs a wheel into the environment of `python`.
 fn install(python: &Path, wheel: &Path) -> anyhow::Result<()> {
     let install = ["install", "--quiet", "--disable-pip-version-check", "--no-deps"];
-    module("python install", python, "pip")
-        .args(words(install))
-        .args(["--force-reinstall".to_owned(), word(wheel)])
+    module_step("python install", python, "pip")
+        .args(owned_args(install))
+        .args(["--force-reinstall".to_owned(), path_arg(wheel)])
         .run()
 }
 
 /// The tests, run with the installed package.
-fn tests(python: &Path) -> Step {
-    pytest(python).arg(word(&source().join("tests")))
+fn tests(python: &Path) -> TaskStep {
+    pytest(python).arg(path_arg(&source_folder().join("tests")))
 }
 
-fn pytest(python: &Path) -> Step {
-    module("python tests", python, "pytest")
-        .args(words(["-q", "-rfEs", "-p", "no:cacheprovider", "-c"]))
-        .arg(word(&source().join("pyproject.toml")))
-        .env("BLOCKDB_COMMAND", word(&products::command()))
+fn pytest(python: &Path) -> TaskStep {
+    module_step("python tests", python, "pytest")
+        .args(owned_args(["-q", "-rfEs", "-p", "no:cacheprovider", "-c"]))
+        .arg(path_arg(&source_folder().join("pyproject.toml")))
+        .env("BLOCKDB_COMMAND", path_arg(&artifacts::command_path()))
 }
 
 /// `test --free-threaded`: builds and tests the package in free-threaded Python. Few machines have it, so it is not
@@ -149,22 +149,23 @@ pub fn free_threaded() -> anyhow::Result<()> {
     let python = free_threaded_python()?;
     let python =
         python.context("python3.14t or python3.15t is required, but neither is in PATH")?;
-    products::build()?;
+    artifacts::build()?;
     install(&python, &only_file(&free_threaded_wheel(&python, "dev")?)?)?;
     tests(&python).run()
 }
 
 fn free_threaded_python() -> anyhow::Result<Option<PathBuf>> {
-    let pins = source().join("requirements-free-threaded.txt");
-    packages::free_threaded_python_with("python-free-threaded", &pins)
+    let pins = source_folder().join("requirements-free-threaded.txt");
+    packages::free_threaded_venv("python-free-threaded", &pins)
 }
 
 /// Installs the package with the results of the last unoptimised build. Returns the interpreter.
 fn install_unoptimised() -> anyhow::Result<PathBuf> {
     let python = python()?;
     let wheels = folder().join("wheels");
-    let staged = stage(&products::library("debug", "blockdb-python"), &products::command())?;
-    folders::fresh(&wheels)?;
+    let staged =
+        stage(&artifacts::library_path("debug", "blockdb-python"), &artifacts::command_path())?;
+    folders::recreate(&wheels)?;
     wheel(&python, &staged, &wheels)?;
     install(&python, &only_file(&wheels)?)?;
     Ok(python)
@@ -174,57 +175,59 @@ fn install_unoptimised() -> anyhow::Result<PathBuf> {
 /// longer than most tests.
 pub fn test(arguments: Vec<String>) -> anyhow::Result<()> {
     let python = python()?;
-    products::build_for_loop()?;
-    let staged = stage(&products::library("debug", "blockdb-python"), &products::command())?;
+    artifacts::build_incrementally()?;
+    let staged =
+        stage(&artifacts::library_path("debug", "blockdb-python"), &artifacts::command_path())?;
     let names_files = arguments.iter().any(|argument| argument.contains(".py"));
-    let all = (!names_files).then(|| word(&source().join("tests")));
-    let pytest = pytest(&python).within(&workspace::root()).env("PYTHONPATH", word(&staged));
-    pytest.args(arguments).args(all).run()
+    let all_tests = (!names_files).then(|| path_arg(&source_folder().join("tests")));
+    let pytest =
+        pytest(&python).current_dir(&workspace::root()).env("PYTHONPATH", path_arg(&staged));
+    pytest.args(arguments).args(all_tests).run()
 }
 
 /// Builds and installs the package. Returns the steps that test and check it.
-pub fn steps() -> anyhow::Result<Vec<Step>> {
-    products::build()?;
+pub fn steps() -> anyhow::Result<Vec<TaskStep>> {
+    artifacts::build()?;
     let python = install_unoptimised()?;
-    let settings = word(&source().join("pyproject.toml"));
+    let settings = path_arg(&source_folder().join("pyproject.toml"));
     let parts = ["src/blockdb", "tests", "examples", "../examples/fastapi"]
-        .map(|part| word(&source().join(part)));
-    let verifier = word(&source().join("../tests/foreign/python/answers"));
+        .map(|part| path_arg(&source_folder().join(part)));
+    let verifier = path_arg(&source_folder().join("../tests/foreign/python/answers"));
     let [archive, clients, ledger] =
         ["../tests/archive", "../tests/clients", "../examples/fastapi"]
-            .map(|part| word(&source().join(part)));
+            .map(|part| path_arg(&source_folder().join(part)));
     let scripts = [settings.clone(), archive, clients, ledger, verifier.clone()];
     Ok(vec![
-        module("python ruff", &python, "ruff").arg("check").arg(word(&source())),
-        module("python format", &python, "ruff")
-            .args(words(["format", "--check"]))
-            .arg(word(&source())),
-        module("scripts ruff", &python, "ruff")
-            .args(words(["check", "--config"]))
+        module_step("python ruff", &python, "ruff").arg("check").arg(path_arg(&source_folder())),
+        module_step("python format", &python, "ruff")
+            .args(owned_args(["format", "--check"]))
+            .arg(path_arg(&source_folder())),
+        module_step("scripts ruff", &python, "ruff")
+            .args(owned_args(["check", "--config"]))
             .args(scripts.clone()),
-        module("scripts format", &python, "ruff")
-            .args(words(["format", "--check", "--config"]))
+        module_step("scripts format", &python, "ruff")
+            .args(owned_args(["format", "--check", "--config"]))
             .args(scripts),
         // Its libraries are in the environment of the part `foreign`.
-        module("scripts mypy", &python, "mypy")
-            .args(words(["--strict", "--ignore-missing-imports"]))
+        module_step("scripts mypy", &python, "mypy")
+            .args(owned_args(["--strict", "--ignore-missing-imports"]))
             .arg(verifier),
-        module("python mypy", &python, "mypy")
+        module_step("python mypy", &python, "mypy")
             .args(["--config-file".to_owned(), settings.clone()])
             .args(parts),
-        module("python stubs", &python, "mypy.stubtest").arg("blockdb._native"),
-        module("python types", &python, "basedpyright").args([
+        module_step("python stubs", &python, "mypy.stubtest").arg("blockdb._native"),
+        module_step("python types", &python, "basedpyright").args([
             "--project".to_owned(),
             settings,
             "--pythonpath".to_owned(),
-            word(&python),
+            path_arg(&python),
         ]),
-        tests(&python).env("BLOCKDB_MOTO_PYTHON", word(&crate::checks::storage::python()?)),
+        tests(&python).env("BLOCKDB_MOTO_PYTHON", path_arg(&crate::checks::storage::python()?)),
     ])
 }
 
 /// A program that tests the installed package.
-pub const SMOKE: &str = "\
+pub const SMOKE_SCRIPT: &str = "\
 import blockdb, sys
 with blockdb.open(sys.argv[1]) as db:
     db['default'].insert({'hello': 'world'}, key='a')
@@ -237,60 +240,60 @@ print('blockdb', blockdb.__version__, 'works')";
 const CRATES: [&str; 2] = ["blockdb-python", "blockdb-cli"];
 
 /// The folder for release packages.
-pub fn out() -> PathBuf {
+pub fn output_folder() -> PathBuf {
     workspace::target().join("dist").join("python")
 }
 
 /// Builds the wheel for this machine in `dist/python` below the build folder, and tests it in a fresh environment. If
 /// free-threaded Python is installed, it gets a wheel too.
 pub fn package() -> anyhow::Result<()> {
-    let python = packer()?;
-    let out = out();
-    let (command, library) = products::release("blockdb-python")?;
-    folders::fresh(&out)?;
+    let python = packing_python()?;
+    let out = output_folder();
+    let (command, library) = artifacts::build_release("blockdb-python")?;
+    folders::recreate(&out)?;
     wheel(&python, &stage(&library, &command)?, &out)?;
     if let Some(python) = free_threaded_python()? {
-        let staged = open_wheel(&python, &free_threaded_wheel(&python, "release")?)?;
-        strip(&command, &command_in(&staged.join("blockdb"), &command)?)?;
-        close_wheel(&python, &staged, &out)?;
+        let staged = unpack_wheel(&python, &free_threaded_wheel(&python, "release")?)?;
+        strip(&command, &command_path(&staged.join("blockdb"), &command)?)?;
+        pack_wheel(&python, &staged, &out)?;
     }
-    try_out(&python, &out)?;
-    release::describe(&out, &CRATES, &[])
+    smoke_test(&python, &out)?;
+    release::write_manifests(&out, &CRATES, &[])
 }
 
 /// Writes the source distribution to the folder `out`.
 pub fn source_distribution(out: &Path) -> anyhow::Result<()> {
-    module("python sdist", &packer()?, "maturin")
-        .args(words(["sdist", "--out"]))
-        .arg(word(out))
-        .within(&source())
+    module_step("python sdist", &packing_python()?, "maturin")
+        .args(owned_args(["sdist", "--out"]))
+        .arg(path_arg(out))
+        .current_dir(&source_folder())
         .run()
 }
 
 /// Builds a wheel for each platform in `dist/python` below the build folder, and tests the one for this machine.
-pub fn package_for(platforms: &[Target]) -> anyhow::Result<()> {
-    let python = packer()?;
-    let out = out();
-    folders::fresh(&out)?;
+pub fn package_for(platforms: &[ReleaseTarget]) -> anyhow::Result<()> {
+    let python = packing_python()?;
+    let out = output_folder();
+    folders::recreate(&out)?;
     for platform in platforms {
         let build = if platform.is_linux() { linux_wheel } else { platform_wheel };
         build(&python, *platform, &out)?;
     }
-    if platforms.iter().any(|platform| platform.runs_here()) {
-        try_out(&python, &out)?;
+    if platforms.iter().any(|platform| platform.is_host()) {
+        smoke_test(&python, &out)?;
     }
     let triples: Vec<&str> = platforms.iter().map(|platform| platform.triple()).collect();
-    release::describe(&out, &CRATES, &triples)
+    release::write_manifests(&out, &CRATES, &triples)
 }
 
 /// Builds the wheel for Linux from the build of the command. The linker has removed the symbols.
-fn linux_wheel(python: &Path, platform: Target, out: &Path) -> anyhow::Result<()> {
-    let command = platform.command()?;
+fn linux_wheel(python: &Path, platform: ReleaseTarget, out: &Path) -> anyhow::Result<()> {
+    let command = platform.build_command()?;
     let library = platform.python_library()?;
     let staged = stage_sources()?;
     let package = staged.join("blockdb");
-    std::fs::copy(library, package.join(NATIVE))?;
-    std::fs::copy(&command, command_in(&package, &command)?)?;
+    std::fs::copy(library, package.join(NATIVE_LIBRARY))?;
+    std::fs::copy(&command, command_path(&package, &command)?)?;
     add_metadata(python, &staged, &workspace::root())?;
     // Maturin has described a wheel for this machine.
     let tag = format!("cp310-abi3-{}", platform.wheel_tag());
@@ -298,60 +301,60 @@ fn linux_wheel(python: &Path, platform: Target, out: &Path) -> anyhow::Result<()
         format!("Wheel-Version: 1.0\nGenerator: xtask\nRoot-Is-Purelib: false\nTag: {tag}\n");
     let file = staged.join(concat!("blockdb-", env!("CARGO_PKG_VERSION"), ".dist-info/WHEEL"));
     std::fs::write(file, text)?;
-    close_wheel(python, &staged, out)
+    pack_wheel(python, &staged, out)
 }
 
 /// Builds the wheel for Windows or macOS with maturin, which knows how to link with their Python, and adds the command.
-fn platform_wheel(python: &Path, platform: Target, out: &Path) -> anyhow::Result<()> {
+fn platform_wheel(python: &Path, platform: ReleaseTarget, out: &Path) -> anyhow::Result<()> {
     let built = folder().join("built");
-    folders::fresh(&built)?;
-    let build = module(&format!("{} wheel", platform.name()), python, "maturin")
-        .args(words(["build", "--profile", workspace::PACKAGES, "--locked", "--out"]))
-        .arg(word(&built))
-        .args(words(["--target", platform.triple()]))
-        .env("CARGO_TARGET_DIR", word(&workspace::target()))
+    folders::recreate(&built)?;
+    let build = module_step(&format!("{} wheel", platform.name()), python, "maturin")
+        .args(owned_args(["build", "--profile", workspace::PACKAGES_PROFILE, "--locked", "--out"]))
+        .arg(path_arg(&built))
+        .args(owned_args(["--target", platform.triple()]))
+        .env("CARGO_TARGET_DIR", path_arg(&workspace::target()))
         // In the folder `python`, LICENSE is a symbolic link, which Git for Windows may replace by a text file.
-        .within(&workspace::root());
-    platform.prepare(build)?.run()?;
-    let command = platform.command()?;
-    let staged = open_wheel(python, &built)?;
-    std::fs::copy(&command, command_in(&staged.join("blockdb"), &command)?)?;
-    close_wheel(python, &staged, out)
+        .current_dir(&workspace::root());
+    platform.with_build_env(build)?.run()?;
+    let command = platform.build_command()?;
+    let staged = unpack_wheel(python, &built)?;
+    std::fs::copy(&command, command_path(&staged.join("blockdb"), &command)?)?;
+    pack_wheel(python, &staged, out)
 }
 
 /// Installs the package from the folder `out` into a fresh environment, and runs a program there.
-fn try_out(python: &Path, out: &Path) -> anyhow::Result<()> {
-    let fresh = tempfile::tempdir()?;
-    let own = fresh.path().join("venv");
-    module("python fresh environment", python, "venv").arg(word(&own)).run()?;
-    let own = packages::interpreter(&own);
-    module("python smoke install", &own, "pip")
-        .args(words(["install", "--quiet", "--disable-pip-version-check", "--no-index"]))
-        .args(["--find-links".to_owned(), word(out), "blockdb".to_owned()])
-        .within(fresh.path())
+fn smoke_test(python: &Path, out: &Path) -> anyhow::Result<()> {
+    let temp_folder = tempfile::tempdir()?;
+    let venv = temp_folder.path().join("venv");
+    module_step("python fresh environment", python, "venv").arg(path_arg(&venv)).run()?;
+    let venv = packages::interpreter(&venv);
+    module_step("python smoke install", &venv, "pip")
+        .args(owned_args(["install", "--quiet", "--disable-pip-version-check", "--no-index"]))
+        .args(["--find-links".to_owned(), path_arg(out), "blockdb".to_owned()])
+        .current_dir(temp_folder.path())
         .run()?;
-    Step::cargo("python smoke", ["-c", SMOKE])
-        .program(&own)
-        .arg(word(&fresh.path().join("data")))
-        .within(fresh.path())
+    TaskStep::cargo("python smoke", ["-c", SMOKE_SCRIPT])
+        .program(&venv)
+        .arg(path_arg(&temp_folder.path().join("data")))
+        .current_dir(temp_folder.path())
         .run()?;
-    module("python command", &own, "blockdb").arg("--version".to_owned()).run()
+    module_step("python command", &venv, "blockdb").arg("--version".to_owned()).run()
 }
 
 /// Unpacks the only wheel in the folder `built`, and returns the folder with its content.
-fn open_wheel(python: &Path, built: &Path) -> anyhow::Result<PathBuf> {
+fn unpack_wheel(python: &Path, built: &Path) -> anyhow::Result<PathBuf> {
     let wheel = only_file(built)?;
     let opened = folder().join("opened");
-    folders::fresh(&opened)?;
-    module("python open wheel", python, "wheel")
-        .args(["unpack".to_owned(), "--dest".to_owned(), word(&opened), word(&wheel)])
-        .quietly()?;
+    folders::recreate(&opened)?;
+    module_step("python open wheel", python, "wheel")
+        .args(["unpack".to_owned(), "--dest".to_owned(), path_arg(&opened), path_arg(&wheel)])
+        .run_quietly()?;
     only_file(&opened)
 }
 
 /// Packs the content of a wheel again, and writes the wheel to the folder `out`.
-fn close_wheel(python: &Path, staged: &Path, out: &Path) -> anyhow::Result<()> {
-    module("python pack wheel", python, "wheel")
-        .args(["pack".to_owned(), "--dest-dir".to_owned(), word(out), word(staged)])
+fn pack_wheel(python: &Path, staged: &Path, out: &Path) -> anyhow::Result<()> {
+    module_step("python pack wheel", python, "wheel")
+        .args(["pack".to_owned(), "--dest-dir".to_owned(), path_arg(out), path_arg(staged)])
         .run()
 }

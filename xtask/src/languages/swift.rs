@@ -3,17 +3,17 @@
 //! this.
 
 use crate::languages::kotlin;
-use crate::step::Step;
-use crate::{folders, products, workspace};
+use crate::step::TaskStep;
+use crate::{artifacts, folders, workspace};
 
 /// Builds the library and the command on this system, and tests the package inside that Debian.
 pub fn run() -> anyhow::Result<()> {
-    products::build()?;
+    artifacts::build()?;
     let library = kotlin::library();
     let sources = workspace::target().join("sdk/generated/swift");
-    folders::fresh(&sources)?;
+    folders::recreate(&sources)?;
     kotlin::bindgen("swift", &library, &sources)?.run()?;
     let script = workspace::root().join("bindings/mobile/swift/test.sh");
-    let words = [script, workspace::target()].map(|path| path.to_string_lossy().into_owned());
-    Step::cargo("swift", []).program("sh").args(words).run()
+    let args = [script, workspace::target()].map(|path| path.to_string_lossy().into_owned());
+    TaskStep::cargo("swift", []).program("sh").args(args).run()
 }

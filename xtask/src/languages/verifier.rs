@@ -8,17 +8,17 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::checks::needs::Need;
-use crate::checks::summary::skipped::Skipped;
+use crate::checks::prerequisites::Prerequisite;
+use crate::checks::summary::skipped::PartSkipped;
 use crate::languages::{node, webassembly};
-use crate::step::Step;
-use crate::workspace::word;
-use crate::{folders, packages, products, workspace};
+use crate::step::TaskStep;
+use crate::workspace::path_arg;
+use crate::{artifacts, folders, packages, workspace};
 
 /// The name of the checker in a release.
 const CHECKER: &str = concat!("blockdb-checker-", env!("CARGO_PKG_VERSION"), ".html");
 
-fn source() -> PathBuf {
+fn source_folder() -> PathBuf {
     workspace::root().join("node").join("verifier")
 }
 
@@ -26,34 +26,35 @@ fn source() -> PathBuf {
 pub fn compare_with_sources() -> anyhow::Result<()> {
     let built = webassembly::build()?;
     if !webassembly::is_reproducible_here() {
-        return Err(Skipped("the comparison needs Linux on x86-64".to_owned()).into());
+        return Err(PartSkipped("the comparison needs Linux on x86-64".to_owned()).into());
     }
-    pages("verifier rebuilt")?.arg("--wasm").arg(word(&built)).run()
+    pages_step("verifier rebuilt")?.arg("--wasm").arg(path_arg(&built)).run()
 }
 
 /// Builds, tests and packs the package, and tests the pages in Chromium.
 pub fn run() -> anyhow::Result<()> {
-    make(&workspace::target().join("verifier"))?;
-    let types = Step::cargo("verifier page types", ["-p"]).program(node::tool("tsc"));
-    types.arg(word(&source().join("page"))).run()?;
+    build_and_pack(&workspace::target().join("verifier"))?;
+    let types = TaskStep::cargo("verifier page types", ["-p"]).program(node::tool("tsc"));
+    types.arg(path_arg(&source_folder().join("page"))).run()?;
     let Some(chromium) = chromium() else {
-        return Need::Chromium.lacking();
+        return Prerequisite::Chromium.report_missing();
     };
-    products::build()?;
-    let test = tests("verifier pages", &source().join("page"))?.env("CHROMIUM", word(&chromium));
-    test.env("BLOCKDB_COMMAND", word(&products::command())).run()
+    artifacts::build()?;
+    let test = tests("verifier pages", &source_folder().join("page"))?
+        .env("CHROMIUM", path_arg(&chromium));
+    test.env("BLOCKDB_COMMAND", path_arg(&artifacts::command_path())).run()
 }
 
 /// Builds and tests the release package in `dist/verifier` below the build folder, and adds the checker.
 pub fn package() -> anyhow::Result<()> {
     let out = workspace::target().join("dist").join("verifier");
-    make(&out)?;
-    checker(&out)
+    build_and_pack(&out)?;
+    write_checker(&out)
 }
 
 /// Writes the checker into the folder `out`.
-pub fn checker(out: &Path) -> anyhow::Result<()> {
-    pages("verifier checker")?.arg("--checker").arg(word(&out.join(CHECKER))).run()
+pub fn write_checker(out: &Path) -> anyhow::Result<()> {
+    pages_step("verifier checker")?.arg("--checker").arg(path_arg(&out.join(CHECKER))).run()
 }
 
 /// Compiles the native part and the pages, and writes them to `libs/evidence/pages`.
@@ -63,13 +64,15 @@ pub fn write_pages() -> anyhow::Result<()> {
         "CI could not reproduce a verifier from this system; run this on Linux on x86-64"
     );
     let built = webassembly::build()?;
-    pages("verifier pages")?.arg("--write").arg("--wasm").arg(word(&built)).run()
+    pages_step("verifier pages")?.arg("--write").arg("--wasm").arg(path_arg(&built)).run()
 }
 
 /// Runs the script that builds the pages. Without `--write`, it fails if a committed file is out of date.
-fn pages(name: &str) -> anyhow::Result<Step> {
-    node::tools()?;
-    Ok(Step::cargo(name, []).program("node").arg(word(&source().join("page").join("build.mjs"))))
+fn pages_step(name: &str) -> anyhow::Result<TaskStep> {
+    node::install_tools()?;
+    Ok(TaskStep::cargo(name, [])
+        .program("node")
+        .arg(path_arg(&source_folder().join("page").join("build.mjs"))))
 }
 
 /// The browser of the tests, if this machine has one.
@@ -82,49 +85,55 @@ pub fn chromium() -> Option<PathBuf> {
 }
 
 /// Runs the tests in the subfolder `test` of `folder`.
-pub fn tests(name: &str, folder: &Path) -> anyhow::Result<Step> {
+pub fn tests(name: &str, folder: &Path) -> anyhow::Result<TaskStep> {
     let options = ["--test", "--test-reporter=spec", "--test-timeout=600000"];
-    Ok(Step::cargo(name, options).program("node").args(node::test_files(folder)?))
+    Ok(TaskStep::cargo(name, options).program("node").args(node::test_files(folder)?))
 }
 
-fn make(out: &Path) -> anyhow::Result<()> {
+fn build_and_pack(out: &Path) -> anyhow::Result<()> {
     build()?;
-    tests("verifier tests", &source())?.run()?;
+    tests("verifier tests", &source_folder())?.run()?;
     pack(out)
 }
 
 /// Builds the package in the source tree.
 fn build() -> anyhow::Result<()> {
-    let dist = source().join("dist");
-    folders::fresh(&dist)?;
-    pages("verifier native")?.arg("--wasm-to").arg(word(&dist.join("verifier.wasm"))).run()?;
+    let dist = source_folder().join("dist");
+    folders::recreate(&dist)?;
+    pages_step("verifier native")?
+        .arg("--wasm-to")
+        .arg(path_arg(&dist.join("verifier.wasm")))
+        .run()?;
     bundle("index.ts", "verifier.js", "--loader:.wasm=binary")?;
     bundle("worker.ts", "worker.js", "--external:*.wasm?module")?;
-    Step::cargo("verifier types", ["-p"]).program(node::tool("tsc")).arg(word(&source())).run()
+    TaskStep::cargo("verifier types", ["-p"])
+        .program(node::tool("tsc"))
+        .arg(path_arg(&source_folder()))
+        .run()
 }
 
 /// Joins a module of the package and all that it imports into one file.
 fn bundle(entry: &str, file: &str, native: &str) -> anyhow::Result<()> {
     let options = ["--bundle", "--format=esm", "--target=es2022", "--log-level=warning", native];
-    Step::cargo(&format!("verifier {file}"), options)
+    TaskStep::cargo(&format!("verifier {file}"), options)
         .program(node::tool("esbuild"))
-        .arg(word(&source().join("src").join(entry)))
-        .arg(format!("--outfile={}", word(&source().join("dist").join(file))))
+        .arg(path_arg(&source_folder().join("src").join(entry)))
+        .arg(format!("--outfile={}", path_arg(&source_folder().join("dist").join(file))))
         .run()
 }
 
 /// Packs the built package in the folder `out`.
 fn pack(out: &Path) -> anyhow::Result<()> {
     let staged = out.join("staged");
-    folders::fresh(out)?;
-    folders::copy(&source().join("dist"), &staged.join("dist"))?;
-    std::fs::copy(source().join("README.md"), staged.join("README.md"))?;
+    folders::recreate(out)?;
+    folders::copy(&source_folder().join("dist"), &staged.join("dist"))?;
+    std::fs::copy(source_folder().join("README.md"), staged.join("README.md"))?;
     std::fs::copy(workspace::root().join("LICENSE"), staged.join("LICENSE"))?;
-    let package = std::fs::read_to_string(source().join("package.json"))?;
+    let package = std::fs::read_to_string(source_folder().join("package.json"))?;
     let mut package: Value = serde_json::from_str(&package)?;
     package["version"] = env!("CARGO_PKG_VERSION").into();
-    node::write(&staged, &package)?;
-    let pack = Step::cargo("verifier pack", ["pack", "--silent", "--pack-destination"]);
-    pack.program(packages::npm_program("npm")).arg(word(out)).arg(word(&staged)).run()?;
+    node::write_manifest(&staged, &package)?;
+    let pack = TaskStep::cargo("verifier pack", ["pack", "--silent", "--pack-destination"]);
+    pack.program(packages::npm_program("npm")).arg(path_arg(out)).arg(path_arg(&staged)).run()?;
     Ok(std::fs::remove_dir_all(staged)?)
 }

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 
 use super::emulator::Emulator;
-use crate::release::target::Target;
-use crate::step::Step;
-use crate::workspace::word;
+use crate::release::target::ReleaseTarget;
+use crate::step::TaskStep;
+use crate::workspace::path_arg;
 use crate::{folders, terminal, tools, workspace};
 
 /// Kills during imports. Each takes some seconds, because an emulated process starts slowly.
@@ -17,18 +17,22 @@ const KILLS: u32 = 8;
 const RECORDS: usize = 2_000;
 
 /// The command `blockdb` of a platform.
-pub struct Blockdb {
+pub struct PlatformCommand {
     platform: &'static str,
     program: PathBuf,
     /// Runs the program in its emulator.
     script: PathBuf,
 }
 
-impl Blockdb {
-    pub fn new(target: Target, emulator: &Emulator, program: PathBuf) -> anyhow::Result<Self> {
+impl PlatformCommand {
+    pub fn new(
+        target: ReleaseTarget,
+        emulator: &Emulator,
+        program: PathBuf,
+    ) -> anyhow::Result<Self> {
         let script = program.with_extension("sh");
-        emulator.script(&program, &script)?;
-        Ok(Blockdb { platform: target.name(), program, script })
+        emulator.write_wrapper(&program, &script)?;
+        Ok(PlatformCommand { platform: target.name(), program, script })
     }
 
     pub fn program(&self) -> &Path {
@@ -36,42 +40,44 @@ impl Blockdb {
     }
 
     /// A step that runs the command on a database, which is a folder or an address.
-    pub fn on<const N: usize>(&self, db: &str, args: [&str; N]) -> Step {
-        Step::cargo(self.platform, ["--db", db]).program(&self.script).args(args.map(str::to_owned))
+    pub fn step_on<const N: usize>(&self, db: &str, args: [&str; N]) -> TaskStep {
+        TaskStep::cargo(self.platform, ["--db", db])
+            .program(&self.script)
+            .args(args.map(str::to_owned))
     }
 
     /// Runs the demonstration, opens the golden databases, and kills imports.
-    pub fn try_out(&self, folder: &Path) -> anyhow::Result<()> {
+    pub fn smoke_test(&self, folder: &Path) -> anyhow::Result<()> {
         let platform = self.platform;
-        Step::cargo(&format!("{platform} demo"), ["demo"]).program(&self.script).run()?;
-        self.golden(&folder.join("golden")).context("the golden databases")?;
+        TaskStep::cargo(&format!("{platform} demo"), ["demo"]).program(&self.script).run()?;
+        self.check_golden(&folder.join("golden")).context("the golden databases")?;
         let filter = "binary_id(blockdb-cli::commands) and test(kill::nothing_acknowledged)";
         let options = ["--test", "commands", "--no-capture", "--no-tests", "fail", "-E", filter];
-        Step::tree(&format!("{platform} kills"), ["nextest", "run"], options)
+        TaskStep::cargo_workspace(&format!("{platform} kills"), ["nextest", "run"], options)
             .program(tools::tool("cargo-nextest")?)
-            .env("BLOCKDB_COMMAND", word(&self.script))
+            .env("BLOCKDB_COMMAND", path_arg(&self.script))
             .env("BLOCKDB_KILLS", KILLS.to_string())
             .run()
     }
 
     /// Opens a copy of each golden database, compares its records with the expected ones, and verifies it.
-    fn golden(&self, copies: &Path) -> anyhow::Result<()> {
+    fn check_golden(&self, copies: &Path) -> anyhow::Result<()> {
         let mut count = 0;
         for entry in std::fs::read_dir(workspace::root().join("tests/golden"))? {
             let entry = entry?;
             let db = copies.join(entry.file_name());
             folders::copy(&entry.path().join("db"), &db)?;
-            let db = word(&db);
+            let db = path_arg(&db);
             let expected = std::fs::read_to_string(entry.path().join("expected.jsonl"))?;
             let is_event = |line: &&str| line.starts_with(r#"{"collection":"events","#);
             let expected: Vec<&str> = expected.lines().filter(is_event).collect();
             // Without `--after`, the first line would also contain the settings.
-            let found = self.on(&db, ["export", "events", "--after", "0"]).output()?;
+            let found = self.step_on(&db, ["export", "events", "--after", "0"]).output()?;
             let found: Vec<&str> = found.lines().collect();
             ensure!(!expected.is_empty() && found == expected, "{db} has other records");
             // Only a command that writes recovers the database and converts older formats.
-            self.on(&db, ["seal", "events"]).output()?;
-            self.on(&db, ["verify"]).output()?;
+            self.step_on(&db, ["seal", "events"]).output()?;
+            self.step_on(&db, ["verify"]).output()?;
             count += 1;
         }
         ensure!(count > 0, "tests/golden is empty");
@@ -79,59 +85,65 @@ impl Blockdb {
         Ok(())
     }
 
-    /// Writes a database with each of the SHA-256 `codes`, and verifies it with all of them.
-    pub fn hash_with(&self, codes: &[&str], folder: &Path) -> anyhow::Result<()> {
-        const VARIABLE: &str = "BLOCKDB_SHA256";
-        for writer in codes {
-            let db = word(&folder.join(writer));
-            self.import(&db, writer)?.env(VARIABLE, *writer).output()?;
-            for reader in codes {
-                let stats =
-                    self.on(&db, ["--output", "json", "stats"]).env(VARIABLE, *reader).output()?;
+    /// Writes a database with each of the SHA-256 `backends`, and verifies it with all of them.
+    pub fn cross_check_sha256(&self, backends: &[&str], folder: &Path) -> anyhow::Result<()> {
+        const SHA256_ENV_VAR: &str = "BLOCKDB_SHA256";
+        for writer in backends {
+            let db = path_arg(&folder.join(writer));
+            self.import(&db, writer)?.env(SHA256_ENV_VAR, *writer).output()?;
+            for reader in backends {
+                let stats = self
+                    .step_on(&db, ["--output", "json", "stats"])
+                    .env(SHA256_ENV_VAR, *reader)
+                    .output()?;
                 ensure!(
                     stats.contains(&format!(r#""sha256":"{reader} ("#)),
                     "{reader} is not in use: {stats}"
                 );
-                self.on(&db, ["verify"]).env(VARIABLE, *reader).output()?;
+                self.step_on(&db, ["verify"]).env(SHA256_ENV_VAR, *reader).output()?;
             }
         }
-        terminal::row(true, &format!("{}: SHA-256 by {}", self.platform, codes.join(" and ")));
+        terminal::row(true, &format!("{}: SHA-256 by {}", self.platform, backends.join(" and ")));
         Ok(())
     }
 
     /// A step that imports [`RECORDS`] records, whose keys begin with `prefix`.
-    fn import(&self, db: &str, prefix: &str) -> anyhow::Result<Step> {
+    fn import(&self, db: &str, prefix: &str) -> anyhow::Result<TaskStep> {
         let file = format!("{db}-{prefix}.jsonl");
         let line = |n| format!("{{\"id\":\"{prefix}-{n}\",\"n\":{n},\"text\":\"größer 1.5\"}}\n");
         std::fs::write(&file, (0..RECORDS).map(line).collect::<String>())?;
-        Ok(self.on(db, ["import", "events", &file, "--key-field", "id"]))
+        Ok(self.step_on(db, ["import", "events", &file, "--key-field", "id"]))
     }
 }
 
 /// Each command creates a database with an index. All others verify it, query it, add records, and prove one. The creator
 /// checks their receipts.
-pub fn exchange(commands: &[Blockdb], folder: &Path) -> anyhow::Result<()> {
-    folders::fresh(folder)?;
+pub fn exchange_databases(commands: &[PlatformCommand], folder: &Path) -> anyhow::Result<()> {
+    folders::recreate(folder)?;
     for creator in commands {
-        let db = word(&folder.join(creator.platform));
+        let db = path_arg(&folder.join(creator.platform));
         creator.import(&db, creator.platform)?.output()?;
-        creator.on(&db, ["index", "create", "events", "by_n", "n"]).output()?;
-        let key = creator.on(&db, ["verifier-key"]).output()?;
+        creator.step_on(&db, ["index", "create", "events", "by_n", "n"]).output()?;
+        let key = creator.step_on(&db, ["verifier-key"]).output()?;
         let others = commands.iter().filter(|other| other.platform != creator.platform);
-        for (before, other) in (1..).zip(others) {
-            other.on(&db, ["verify"]).output()?;
-            let found = other.on(&db, ["find", "events", r#"{"n":7}"#]).output()?;
-            ensure!(found.lines().count() == before, "{} has found {found}", other.platform);
+        for (imports_so_far, other) in (1..).zip(others) {
+            other.step_on(&db, ["verify"]).output()?;
+            let found = other.step_on(&db, ["find", "events", r#"{"n":7}"#]).output()?;
+            ensure!(
+                found.lines().count() == imports_so_far,
+                "{} has found {found}",
+                other.platform
+            );
             other.import(&db, other.platform)?.output()?;
             let record = format!("{}-7", creator.platform);
             let receipt = format!("{db}.receipt");
-            other.on(&db, ["prove", "events", &record, "-o", &receipt]).output()?;
+            other.step_on(&db, ["prove", "events", &record, "-o", &receipt]).output()?;
             let check = ["check", &receipt, "--verifier-key", key.trim(), "--key", &record];
-            creator.on(&db, check).output()?;
+            creator.step_on(&db, check).output()?;
             std::fs::remove_file(receipt)?;
         }
-        creator.on(&db, ["verify"]).output()?;
-        let count = creator.on(&db, ["count", "events"]).output()?;
+        creator.step_on(&db, ["verify"]).output()?;
+        let count = creator.step_on(&db, ["count", "events"]).output()?;
         ensure!(count.trim() == (commands.len() * RECORDS).to_string(), "{db} has {count} records");
     }
     Ok(())

@@ -6,8 +6,8 @@ use std::process::Stdio;
 
 use anyhow::Context;
 
-use crate::step::{Step, quoted};
-use crate::workspace::word;
+use crate::step::{TaskStep, shell_quote};
+use crate::workspace::path_arg;
 
 /// Runs a program for ARM64 with the libraries of Debian's cross compiler.
 pub const QEMU: [&str; 3] = ["qemu-aarch64", "-L", "/usr/aarch64-linux-gnu"];
@@ -21,8 +21,8 @@ __declspec(dllexport) BOOL WINAPI ProcessPrng(PBYTE bytes, SIZE_T count) {
 "#;
 
 /// The path under which programs in wine find a file of this system.
-pub fn in_windows(path: &Path) -> String {
-    format!("Z:{}", word(path).replace('/', "\\"))
+pub fn wine_path(path: &Path) -> String {
+    format!("Z:{}", path_arg(path).replace('/', "\\"))
 }
 
 /// What runs the programs of a platform.
@@ -45,27 +45,27 @@ impl Emulator {
         if !library.exists() {
             let source = folder.join("random.c");
             std::fs::write(&source, RANDOM_LIBRARY)?;
-            Step::cargo("wine random numbers", ["-shared", "-o", &word(&library)])
+            TaskStep::cargo("wine random numbers", ["-shared", "-o", &path_arg(&library)])
                 .program("x86_64-w64-mingw32-gcc")
-                .args([word(&source), "-ladvapi32".to_owned()])
+                .args([path_arg(&source), "-ladvapi32".to_owned()])
                 .run()?;
         }
         // Tests name files of the source tree without a drive. So their own folders must be on the same one.
         let temporary = folder.join("temporary");
         std::fs::create_dir_all(&temporary)?;
-        let words = ["add", r"HKCU\Environment", "/v", "TMP", "/d", &in_windows(&temporary), "/f"];
-        wine.step("wine temporary files", "reg").args(words.map(str::to_owned)).run()?;
+        let args = ["add", r"HKCU\Environment", "/v", "TMP", "/d", &wine_path(&temporary), "/f"];
+        wine.step("wine temporary files", "reg").args(args.map(str::to_owned)).run()?;
         Ok(wine)
     }
 
-    /// Runs `act` while wine keeps running. Otherwise wine ends its services with its last program, and starts them again for
+    /// Runs `work` while wine keeps running. Otherwise wine ends its services with its last program, and starts them again for
     /// the next one.
-    pub fn while_running<T>(&self, act: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    pub fn while_running<T>(&self, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
         // This program runs until its input is closed.
         let mut shell = self.step("wine shell", "cmd").command()?;
         let mut shell = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let output = shell.stdout.as_mut().context("the shell has no output")?;
-        let outcome = output.read_exact(&mut [0]).map_err(Into::into).and_then(|()| act());
+        let outcome = output.read_exact(&mut [0]).map_err(Into::into).and_then(|()| work());
         let stopped = self.stop();
         shell.wait_with_output()?;
         outcome.and_then(|value| stopped.map(|()| value))
@@ -74,17 +74,20 @@ impl Emulator {
     /// Ends the programs of this Windows. The console of a killed program can stay behind, and would keep wine running.
     fn stop(&self) -> anyhow::Result<()> {
         let Emulator::Wine(prefix) = self else { return Ok(()) };
-        Step::cargo("wine stop", ["-k"]).program("wineserver").env("WINEPREFIX", word(prefix)).run()
+        TaskStep::cargo("wine stop", ["-k"])
+            .program("wineserver")
+            .env("WINEPREFIX", path_arg(prefix))
+            .run()
     }
 
     /// The arguments that precede a program in its command line.
-    pub fn runner(&self) -> Vec<String> {
+    pub fn runner_args(&self) -> Vec<String> {
         match self {
             Emulator::None => Vec::new(),
             Emulator::Qemu => QEMU.map(str::to_owned).to_vec(),
             // Without the overrides, wine asks whether it may install .NET and a browser.
             Emulator::Wine(prefix) => {
-                let prefix = format!("WINEPREFIX={}", word(prefix));
+                let prefix = format!("WINEPREFIX={}", path_arg(prefix));
                 ["env", &prefix, "WINEDEBUG=-all", "WINEDLLOVERRIDES=mscoree,mshtml=", "wine"]
                     .map(str::to_owned)
                     .to_vec()
@@ -93,20 +96,21 @@ impl Emulator {
     }
 
     /// The words of a command line that runs `program`.
-    fn words(&self, program: &str) -> Vec<String> {
-        [self.runner(), vec![program.to_owned()]].concat()
+    fn command_line(&self, program: &str) -> Vec<String> {
+        [self.runner_args(), vec![program.to_owned()]].concat()
     }
 
     /// A step that runs `program`.
-    pub fn step(&self, name: &str, program: &str) -> Step {
-        let mut words = self.words(program);
-        Step::cargo(name, []).program(words.remove(0)).args(words)
+    pub fn step(&self, name: &str, program: &str) -> TaskStep {
+        let mut args = self.command_line(program);
+        TaskStep::cargo(name, []).program(args.remove(0)).args(args)
     }
 
     /// Writes a script that runs `program` as if it was one of this system.
-    pub fn script(&self, program: &Path, script: &Path) -> anyhow::Result<()> {
-        let words: Vec<String> = self.words(&word(program)).iter().map(|it| quoted(it)).collect();
-        std::fs::write(script, format!("#!/bin/sh\nexec {} \"$@\"\n", words.join(" ")))?;
-        Step::cargo("script", ["+x", &word(script)]).program("chmod").quietly()
+    pub fn write_wrapper(&self, program: &Path, script: &Path) -> anyhow::Result<()> {
+        let args: Vec<String> =
+            self.command_line(&path_arg(program)).iter().map(|it| shell_quote(it)).collect();
+        std::fs::write(script, format!("#!/bin/sh\nexec {} \"$@\"\n", args.join(" ")))?;
+        TaskStep::cargo("script", ["+x", &path_arg(script)]).program("chmod").run_quietly()
     }
 }

@@ -25,13 +25,13 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use clap::ValueEnum;
 
-use self::command::Blockdb;
+use self::command::PlatformCommand;
 use self::emulator::Emulator;
-use self::runtimes::Runtimes;
+use self::runtimes::EmulatedPython;
 use crate::languages::{node, python};
 use crate::release::archives;
-use crate::release::target::Target;
-use crate::step::Step;
+use crate::release::target::ReleaseTarget;
+use crate::step::TaskStep;
 use crate::{folders, terminal, tools, workspace};
 
 /// A system with a processor, or a way to install.
@@ -92,21 +92,21 @@ impl Platform {
         let target = match self {
             Platform::Android => return "aarch64-linux-android",
             Platform::Ios => return "aarch64-apple-ios",
-            Platform::Linux | Platform::Git => Target::LinuxX64,
-            Platform::Windows | Platform::WindowsTests => Target::WindowsX64,
-            Platform::LinuxArm => Target::LinuxArm64,
-            Platform::Macos => Target::MacosArm64,
+            Platform::Linux | Platform::Git => ReleaseTarget::LinuxX64,
+            Platform::Windows | Platform::WindowsTests => ReleaseTarget::WindowsX64,
+            Platform::LinuxArm => ReleaseTarget::LinuxArm64,
+            Platform::Macos => ReleaseTarget::MacosArm64,
         };
         target.triple()
     }
 
     /// Describes each missing tool.
-    fn missing(self) -> anyhow::Result<Vec<String>> {
+    fn missing_tools(self) -> anyhow::Result<Vec<String>> {
         let absent = self.tools().iter().filter(|(program, _)| !tools::is_installed(program));
         let mut missing: Vec<_> =
-            absent.map(|(program, how)| format!("{program} is missing: {how}")).collect();
+            absent.map(|(program, remedy)| format!("{program} is missing: {remedy}")).collect();
         let triple = self.triple();
-        if !tools::has_library(triple)? {
+        if !tools::has_std(triple)? {
             missing.push(format!(
                 "the standard library for {triple} is missing: rustup target add {triple}"
             ));
@@ -115,11 +115,11 @@ impl Platform {
     }
 
     /// Builds and tries the platform. Returns its command, if it runs here.
-    fn run(self) -> anyhow::Result<Option<Blockdb>> {
-        let missing = self.missing()?;
+    fn run(self) -> anyhow::Result<Option<PlatformCommand>> {
+        let missing = self.missing_tools()?;
         ensure!(missing.is_empty(), "{}", missing.join("\n"));
         let folder = folder().join(self.name());
-        folders::fresh(&folder)?;
+        folders::recreate(&folder)?;
         match self {
             Platform::Linux => linux(&folder).map(Some),
             Platform::Windows => windows(&folder).map(Some),
@@ -140,17 +140,17 @@ fn folder() -> PathBuf {
 /// Runs the chosen platforms, or all. If one fails or lacks a tool, the others still run.
 pub fn run(only: &[Platform]) -> anyhow::Result<()> {
     ensure!(
-        Target::LinuxX64.runs_here(),
+        ReleaseTarget::LinuxX64.is_host(),
         "`platforms` emulates other systems, which needs Linux on x64; use `cargo xtask test` here"
     );
-    let chosen = if only.is_empty() { Platform::value_variants() } else { only };
+    let platforms = if only.is_empty() { Platform::value_variants() } else { only };
     let mut commands = Vec::new();
     let mut outcomes = Vec::new();
-    for platform in chosen {
+    for platform in platforms {
         outcomes.push((platform.name(), platform.run().map(|command| commands.extend(command))));
     }
     if commands.len() > 1 {
-        let exchanged = command::exchange(&commands, &folder().join("exchange"));
+        let exchanged = command::exchange_databases(&commands, &folder().join("exchange"));
         outcomes.push(("databases of other platforms".to_owned(), exchanged));
     }
     let mut failed = Vec::new();
@@ -168,47 +168,54 @@ pub fn run(only: &[Platform]) -> anyhow::Result<()> {
 }
 
 /// Builds the archive of the command, unpacks it into `folder`, and tries the command.
-fn command_of(target: Target, emulator: &Emulator, folder: &Path) -> anyhow::Result<Blockdb> {
+fn build_and_test_command(
+    target: ReleaseTarget,
+    emulator: &Emulator,
+    folder: &Path,
+) -> anyhow::Result<PlatformCommand> {
     archives::package(&[target])?;
-    let blockdb = Blockdb::new(target, emulator, archives::unpack(target, folder)?)?;
-    blockdb.try_out(folder)?;
+    let blockdb = PlatformCommand::new(target, emulator, archives::unpack(target, folder)?)?;
+    blockdb.smoke_test(folder)?;
     Ok(blockdb)
 }
 
-fn linux(folder: &Path) -> anyhow::Result<Blockdb> {
-    let target = Target::LinuxX64;
-    let blockdb = command_of(target, &Emulator::None, folder)?;
+fn linux(folder: &Path) -> anyhow::Result<PlatformCommand> {
+    let target = ReleaseTarget::LinuxX64;
+    let blockdb = build_and_test_command(target, &Emulator::None, folder)?;
     python::package_for(&[target])?;
     node::package_for(&[target])?;
     debian::run(blockdb.program())?;
     Ok(blockdb)
 }
 
-fn windows(folder: &Path) -> anyhow::Result<Blockdb> {
-    let target = Target::WindowsX64;
+fn windows(folder: &Path) -> anyhow::Result<PlatformCommand> {
+    let target = ReleaseTarget::WindowsX64;
     let wine = Emulator::wine(folder)?;
     let blockdb = wine.while_running(|| {
-        let blockdb = command_of(target, &wine, folder)?;
+        let blockdb = build_and_test_command(target, &wine, folder)?;
         service::run(&blockdb, &wine, folder).map(|()| blockdb)
     })?;
     python::package_for(&[target])?;
-    Runtimes::install(target)?.try_wheel(&wine, folder)?;
+    EmulatedPython::install(target)?.smoke_test_wheel(&wine, folder)?;
     Ok(blockdb)
 }
 
-fn linux_arm(folder: &Path) -> anyhow::Result<Blockdb> {
-    let target = Target::LinuxArm64;
+fn linux_arm(folder: &Path) -> anyhow::Result<PlatformCommand> {
+    let target = ReleaseTarget::LinuxArm64;
     let qemu = Emulator::Qemu;
     // These tests compare the backends `sha` and `neon` with the crate `sha2`.
-    Step::cargo("linux-arm64 SHA-256", ["test", "--locked", "-p", "blockdb-sha256", "--target"])
-        .arg(target.triple())
-        .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc")
-        .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER", emulator::QEMU.join(" "))
-        .run()?;
-    let blockdb = command_of(target, &qemu, folder)?;
-    blockdb.hash_with(&["sha", "neon"], folder)?;
+    TaskStep::cargo(
+        "linux-arm64 SHA-256",
+        ["test", "--locked", "-p", "blockdb-sha256", "--target"],
+    )
+    .arg(target.triple())
+    .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc")
+    .env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER", emulator::QEMU.join(" "))
+    .run()?;
+    let blockdb = build_and_test_command(target, &qemu, folder)?;
+    blockdb.cross_check_sha256(&["sha", "neon"], folder)?;
     python::package_for(&[target])?;
-    Runtimes::install(target)?.try_wheel(&qemu, folder)?;
+    EmulatedPython::install(target)?.smoke_test_wheel(&qemu, folder)?;
     node::package_for(&[target])?;
     Ok(blockdb)
 }
@@ -217,23 +224,26 @@ fn linux_arm(folder: &Path) -> anyhow::Result<Blockdb> {
 /// need its result.
 fn macos() -> anyhow::Result<()> {
     let crates = ["blockdb-cli", "blockdb-node", "blockdb-python"];
-    Step::cargo("macos check", ["check", "--locked", "--target", Target::MacosArm64.triple()])
-        .args(crates.into_iter().flat_map(|name| ["-p", name]).map(str::to_owned))
-        .env("CC_aarch64_apple_darwin", "true")
-        .env("AR_aarch64_apple_darwin", "true")
-        .run()
+    TaskStep::cargo(
+        "macos check",
+        ["check", "--locked", "--target", ReleaseTarget::MacosArm64.triple()],
+    )
+    .args(crates.into_iter().flat_map(|name| ["-p", name]).map(str::to_owned))
+    .env("CC_aarch64_apple_darwin", "true")
+    .env("AR_aarch64_apple_darwin", "true")
+    .run()
 }
 
 /// Links the library without optimisation, and checks its lock and its alignment.
 fn android() -> anyhow::Result<()> {
     let script = workspace::root().join("bindings/mobile/android-size.sh");
-    Step::cargo("android", []).program("sh").arg(workspace::word(&script)).arg("dev").run()
+    TaskStep::cargo("android", []).program("sh").arg(workspace::path_arg(&script)).arg("dev").run()
 }
 
 /// Checks the types of the library, as [`macos`] does.
 fn ios() -> anyhow::Result<()> {
     let library = ["-p", "blockdb-mobile", "--no-default-features", "--features", "client"];
-    Step::cargo("ios check", ["check", "--locked", "--target", Platform::Ios.triple()])
+    TaskStep::cargo("ios check", ["check", "--locked", "--target", Platform::Ios.triple()])
         .args(library.map(str::to_owned))
         // Without this, the build script of `ring` would ask Xcode for its SDK.
         .arg("--config=target.aarch64-apple-ios.ring_core_0_17_14_.rustc-link-lib=[]")
@@ -246,7 +256,7 @@ mod tests {
 
     #[test]
     fn a_missing_target_is_named_with_the_command_that_installs_it() {
-        let missing = Platform::Macos.missing().unwrap();
+        let missing = Platform::Macos.missing_tools().unwrap();
         assert!(
             missing.iter().all(|text| text.ends_with("rustup target add aarch64-apple-darwin"))
         );

@@ -4,16 +4,16 @@ use std::path::{Path, PathBuf};
 
 use super::emulator::Emulator;
 use crate::languages::python;
-use crate::release::target::Target;
-use crate::step::Step;
+use crate::release::target::ReleaseTarget;
+use crate::step::TaskStep;
 use crate::terminal;
-use crate::workspace::word;
+use crate::workspace::path_arg;
 
-const PYTHON: &str = "3.12";
-const NODE: &str = "20";
+const PYTHON_VERSION: &str = "3.12";
+const NODE_VERSION: &str = "20";
 
 /// Installs Python into the folder `prefix`, and for Linux on x64 also Node. Does nothing if an earlier run has done it.
-pub fn install_into(target: Target, prefix: &Path) -> anyhow::Result<()> {
+pub fn install_into(target: ReleaseTarget, prefix: &Path) -> anyhow::Result<()> {
     let stamp = prefix.join("installed");
     if stamp.exists() {
         return Ok(());
@@ -23,19 +23,19 @@ pub fn install_into(target: Target, prefix: &Path) -> anyhow::Result<()> {
         std::fs::remove_dir_all(prefix)?;
     }
     let (platform, has_node) = match target {
-        Target::WindowsX64 => ("win-64", false),
-        Target::LinuxArm64 => ("linux-aarch64", false),
-        Target::LinuxX64 => ("linux-64", true),
-        Target::MacosX64 | Target::MacosArm64 => {
+        ReleaseTarget::WindowsX64 => ("win-64", false),
+        ReleaseTarget::LinuxArm64 => ("linux-aarch64", false),
+        ReleaseTarget::LinuxX64 => ("linux-64", true),
+        ReleaseTarget::MacosX64 | ReleaseTarget::MacosArm64 => {
             anyhow::bail!("programs for macOS do not run here")
         }
     };
     let options =
         ["create", "--quiet", "--yes", "--channel", "conda-forge", "--platform", platform];
-    Step::cargo(&format!("{} runtimes", target.name()), options)
+    TaskStep::cargo(&format!("{} runtimes", target.name()), options)
         .program("micromamba")
-        .args(["--prefix".to_owned(), word(prefix), format!("python={PYTHON}")])
-        .args(has_node.then(|| format!("nodejs={NODE}")))
+        .args(["--prefix".to_owned(), path_arg(prefix), format!("python={PYTHON_VERSION}")])
+        .args(has_node.then(|| format!("nodejs={NODE_VERSION}")))
         // The oldest systems that the programs must run on.
         .env("CONDA_OVERRIDE_GLIBC", "2.31")
         .env("CONDA_OVERRIDE_WIN", "10")
@@ -44,42 +44,46 @@ pub fn install_into(target: Target, prefix: &Path) -> anyhow::Result<()> {
 }
 
 /// The installed Python of an emulated platform.
-pub struct Runtimes {
-    target: Target,
+pub struct EmulatedPython {
+    target: ReleaseTarget,
     prefix: PathBuf,
 }
 
-impl Runtimes {
-    pub fn install(target: Target) -> anyhow::Result<Self> {
+impl EmulatedPython {
+    pub fn install(target: ReleaseTarget) -> anyhow::Result<Self> {
         let prefix = super::folder().join("runtimes").join(target.name());
         install_into(target, &prefix)?;
-        Ok(Runtimes { target, prefix })
+        Ok(EmulatedPython { target, prefix })
     }
 
     /// Installs the built wheel below `folder`, and runs a program with it. The pip of this system installs it, and refuses a
     /// wheel for another platform.
-    pub fn try_wheel(&self, emulator: &Emulator, folder: &Path) -> anyhow::Result<()> {
+    pub fn smoke_test_wheel(&self, emulator: &Emulator, folder: &Path) -> anyhow::Result<()> {
         let name = self.target.name();
-        let site = word(&folder.join("site-packages"));
+        let site = path_arg(&folder.join("site-packages"));
         let (tag, program) = match self.target {
-            Target::WindowsX64 => ("win_amd64", "python.exe"),
+            ReleaseTarget::WindowsX64 => ("win_amd64", "python.exe"),
             _ => ("manylinux_2_17_aarch64", "bin/python3"),
         };
         let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-index"];
-        Step::cargo(&format!("{name} pip"), pip)
+        TaskStep::cargo(&format!("{name} pip"), pip)
             .program(python::python()?)
             .args(["--only-binary=:all:", "--platform", tag, "--target", &site].map(str::to_owned))
-            .args(["--find-links".to_owned(), word(&python::out()), "blockdb".to_owned()])
+            .args([
+                "--find-links".to_owned(),
+                path_arg(&python::output_folder()),
+                "blockdb".to_owned(),
+            ])
             .run()?;
         let python = emulator
-            .step(&format!("{name} Python"), &word(&self.prefix.join(program)))
+            .step(&format!("{name} Python"), &path_arg(&self.prefix.join(program)))
             .env("PYTHONPATH", site)
-            .within(folder);
+            .current_dir(folder);
         // Under wine, Python needs pipes as its standard streams.
-        let smoke = ["-c", python::SMOKE, "python-data"].map(str::to_owned);
+        let smoke = ["-c", python::SMOKE_SCRIPT, "python-data"].map(str::to_owned);
         terminal::row(true, &format!("{name}: {}", python.clone().args(smoke).output()?.trim()));
         // Under qemu, a program cannot start another one.
-        if self.target == Target::WindowsX64 {
+        if self.target == ReleaseTarget::WindowsX64 {
             python.args(["-m", "blockdb", "--version"].map(str::to_owned)).output()?;
         }
         Ok(())

@@ -3,26 +3,26 @@
 use std::path::Path;
 
 use super::emulator::Emulator;
-use crate::release::target::Target;
-use crate::step::Step;
+use crate::release::target::ReleaseTarget;
+use crate::step::TaskStep;
 use crate::tools;
 
 /// Tests that erase, encrypt or archive records, one per line. Wine 8 and 10 cannot replace an open file. They also change the
 /// creation time of a folder with its content, so that an archive takes its database for a copy.
-const BEYOND_WINE: &str = include_str!("beyond_wine.txt");
+const UNSUPPORTED_TESTS: &str = include_str!("beyond_wine.txt");
 
 /// Tests that start so many servers, or simulate so many years, that they take too long under wine.
-const SLOW: &str =
+const SLOW_TESTS: &str =
     "binary(lives) or (binary(cluster) and not test(dev::)) or test(/^server_kill::/)";
 
 pub fn run(folder: &Path) -> anyhow::Result<()> {
     let wine = Emulator::wine(folder)?;
-    let names = Vec::from_iter(BEYOND_WINE.lines()).join("|");
-    let filter = format!("not ({SLOW} or test(/::({names})/))");
+    let names = Vec::from_iter(UNSUPPORTED_TESTS.lines()).join("|");
+    let filter = format!("not ({SLOW_TESTS} or test(/::({names})/))");
     let options = ["nextest", "run", "--locked", "-p", "blockdb-cli", "--tests", "-E", &filter];
-    let tests = Step::cargo("windows-x64 tests", options)
+    let tests = TaskStep::cargo("windows-x64 tests", options)
         .program(tools::tool("cargo-nextest")?)
-        .args(["--target", Target::WindowsX64.triple()].map(str::to_owned))
-        .env("CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER", wine.runner().join(" "));
+        .args(["--target", ReleaseTarget::WindowsX64.triple()].map(str::to_owned))
+        .env("CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER", wine.runner_args().join(" "));
     wine.while_running(|| tests.run())
 }

@@ -15,39 +15,41 @@ use sha2::{Digest, Sha256};
 
 use crate::checks::sql;
 use crate::languages::{node, python, verifier};
-use crate::release::target::Target;
-use crate::step::Step;
-use crate::workspace::word;
+use crate::release::target::ReleaseTarget;
+use crate::step::TaskStep;
+use crate::workspace::path_arg;
 
-const COMPONENTS: &str = "blockdb.cdx.json";
+const SBOM_FILE: &str = "blockdb.cdx.json";
 /// The list for `blockdb-sql`, which has a workspace of its own.
-const SQL_COMPONENTS: &str = "blockdb-sql.cdx.json";
+const SQL_SBOM_FILE: &str = "blockdb-sql.cdx.json";
 const CHECKSUMS: &str = "SHA256SUMS";
 /// The identifier of the release itself in the list of components.
-const RELEASE: &str = "release";
+const RELEASE_REF: &str = "release";
 
 /// Completes a release whose packages were built on several machines and copied to `folder`. Adds the parts that are the
 /// same for all platforms, and describes the files.
 pub fn complete(folder: &Path) -> anyhow::Result<()> {
-    node::package_of(folder)?;
+    node::add_main_package(folder)?;
     python::source_distribution(folder)?;
-    verifier::checker(folder)?;
-    let platforms: Vec<&str> =
-        Target::value_variants().iter().map(|platform| platform.triple_of_releases()).collect();
-    describe_sql(folder, &platforms)?;
-    describe(folder, &["blockdb-cli", "blockdb-node", "blockdb-python"], &platforms)
+    verifier::write_checker(folder)?;
+    let platforms: Vec<&str> = ReleaseTarget::value_variants()
+        .iter()
+        .map(|platform| platform.triple_of_releases())
+        .collect();
+    write_sql_manifests(folder, &platforms)?;
+    write_manifests(folder, &["blockdb-cli", "blockdb-node", "blockdb-python"], &platforms)
 }
 
 /// Writes both files for the packages in `folder`, which are built from the workspace members `roots` for `platforms`, by
 /// default for this machine.
-pub fn describe(folder: &Path, roots: &[&str], platforms: &[&str]) -> anyhow::Result<()> {
-    write(folder, COMPONENTS, &components(&metadata("Cargo.toml", platforms)?, roots)?)
+pub fn write_manifests(folder: &Path, roots: &[&str], platforms: &[&str]) -> anyhow::Result<()> {
+    write(folder, SBOM_FILE, &build_sbom(&metadata("Cargo.toml", platforms)?, roots)?)
 }
 
-/// [`describe`] for the packages of `blockdb-sql`.
-pub fn describe_sql(folder: &Path, platforms: &[&str]) -> anyhow::Result<()> {
+/// [`write_manifests`] for the packages of `blockdb-sql`.
+pub fn write_sql_manifests(folder: &Path, platforms: &[&str]) -> anyhow::Result<()> {
     let metadata = metadata(sql::MANIFEST, platforms)?;
-    write(folder, SQL_COMPONENTS, &components(&metadata, &[sql_package::PROGRAM])?)
+    write(folder, SQL_SBOM_FILE, &build_sbom(&metadata, &[sql_package::PROGRAM])?)
 }
 
 fn write(folder: &Path, name: &str, components: &Value) -> anyhow::Result<()> {
@@ -57,24 +59,24 @@ fn write(folder: &Path, name: &str, components: &Value) -> anyhow::Result<()> {
 
 /// The packages of the workspace and their dependencies on `platforms`, as cargo resolves them without a compiler.
 fn metadata(manifest: &str, platforms: &[&str]) -> anyhow::Result<Value> {
-    let version = Step::cargo("release platform", ["-vV"]).program("rustc").output()?;
-    let own = version.lines().find_map(|line| line.strip_prefix("host: "));
-    let own = [own.context("`rustc -vV` names no host")?];
-    let platforms = if platforms.is_empty() { &own[..] } else { platforms };
+    let version = TaskStep::cargo("release platform", ["-vV"]).program("rustc").output()?;
+    let host = version.lines().find_map(|line| line.strip_prefix("host: "));
+    let host = [host.context("`rustc -vV` names no host")?];
+    let platforms = if platforms.is_empty() { &host[..] } else { platforms };
     let filters = platforms.iter().map(|platform| format!("--filter-platform={platform}"));
     let metadata = ["metadata", "--format-version", "1", "--locked", "--manifest-path", manifest];
-    Ok(serde_json::from_str(&Step::cargo("release crates", metadata).args(filters).output()?)?)
+    Ok(serde_json::from_str(&TaskStep::cargo("release crates", metadata).args(filters).output()?)?)
 }
 
 /// Lists `roots` and their dependencies, without those that only tests and build scripts need.
-fn components(metadata: &Value, roots: &[&str]) -> anyhow::Result<Value> {
+fn build_sbom(metadata: &Value, roots: &[&str]) -> anyhow::Result<Value> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let packages: BTreeMap<String, Value> = list(&metadata["packages"])
         .into_iter()
         .map(|package| (text(&package["id"]), package))
         .collect();
-    let uses: BTreeMap<String, Vec<String>> = list(&metadata["resolve"]["nodes"])
+    let linked_deps: BTreeMap<String, Vec<String>> = list(&metadata["resolve"]["nodes"])
         .iter()
         .map(|node| (text(&node["id"]), list(&node["deps"])))
         .map(|(id, deps)| {
@@ -83,10 +85,11 @@ fn components(metadata: &Value, roots: &[&str]) -> anyhow::Result<Value> {
             (id, deps.iter().filter(is_linked).map(|dep| text(&dep["pkg"])).collect())
         })
         .collect();
-    let mut next = Vec::new();
+    let mut pending = Vec::new();
     for root in roots {
         let found = packages.iter().find(|(_, it)| it["name"] == **root && it["source"].is_null());
-        next.push(found.with_context(|| format!("the workspace has no crate {root}"))?.0.clone());
+        pending
+            .push(found.with_context(|| format!("the workspace has no crate {root}"))?.0.clone());
     }
 
     // Walk the dependency graph from the roots.
@@ -94,25 +97,25 @@ fn components(metadata: &Value, roots: &[&str]) -> anyhow::Result<Value> {
         let package = &packages[id];
         format!("{}@{}", text(&package["name"]), text(&package["version"]))
     };
-    let own: Vec<String> = next.iter().map(name).collect();
-    let mut dependencies = vec![json!({ "ref": RELEASE, "dependsOn": own })];
+    let root_refs: Vec<String> = pending.iter().map(name).collect();
+    let mut dependencies = vec![json!({ "ref": RELEASE_REF, "dependsOn": root_refs })];
     let mut components = Vec::new();
     let mut seen = BTreeSet::new();
-    while let Some(id) = next.pop() {
+    while let Some(id) = pending.pop() {
         if !seen.insert(id.clone()) {
             continue;
         }
-        let used = uses.get(&id).cloned().unwrap_or_default();
-        let names: BTreeSet<String> = used.iter().map(name).collect();
+        let direct_deps = linked_deps.get(&id).cloned().unwrap_or_default();
+        let names: BTreeSet<String> = direct_deps.iter().map(name).collect();
         dependencies.push(json!({ "ref": name(&id), "dependsOn": names }));
         components.push(component(&packages[&id], &name(&id)));
-        next.extend(used);
+        pending.extend(direct_deps);
     }
     components.sort_by_key(|component| text(&component["bom-ref"]));
     dependencies.sort_by_key(|dependency| text(&dependency["ref"]));
     let release = json!({
         "type": "application",
-        "bom-ref": RELEASE,
+        "bom-ref": RELEASE_REF,
         "name": "blockdb",
         "version": env!("CARGO_PKG_VERSION"),
     });
@@ -152,7 +155,7 @@ fn checksums(folder: &Path) -> anyhow::Result<String> {
         let path = entry?.path();
         let name = path.file_name().context("a file has a name")?.to_string_lossy().into_owned();
         if path.is_file() && name != CHECKSUMS {
-            let bytes = std::fs::read(&path).with_context(|| word(&path))?;
+            let bytes = std::fs::read(&path).with_context(|| path_arg(&path))?;
             let hash: String =
                 Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
             lines.insert(name.clone(), format!("{hash}  {name}\n"));
@@ -189,7 +192,7 @@ mod tests {
                 { "id": "deep", "deps": [] },
             ] },
         });
-        let list = components(&metadata, &["own"]).unwrap();
+        let list = build_sbom(&metadata, &["own"]).unwrap();
         let names: Vec<&Value> =
             list["components"].as_array().unwrap().iter().map(|it| &it["name"]).collect();
         assert_eq!(names, ["deep", "linked", "own"]);
@@ -199,7 +202,7 @@ mod tests {
             list["dependencies"][2],
             json!({ "ref": "own@1.0.0", "dependsOn": ["linked@1.0.0"] })
         );
-        assert!(components(&metadata, &["linked"]).is_err());
+        assert!(build_sbom(&metadata, &["linked"]).is_err());
     }
 
     #[test]

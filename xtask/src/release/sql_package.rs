@@ -7,16 +7,16 @@ use anyhow::{Context, ensure};
 
 use crate::languages::python;
 use crate::release::archives;
-use crate::release::target::Target;
-use crate::step::Step;
-use crate::workspace::word;
+use crate::release::target::ReleaseTarget;
+use crate::step::TaskStep;
+use crate::workspace::path_arg;
 use crate::{folders, packages, release, terminal, workspace};
 
 pub const PROGRAM: &str = "blockdb-sql";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// A program that writes a wheel ("Binary distribution format" of the Python Packaging User Guide).
-const WHEEL: &str = r#"
+const WHEEL_SCRIPT: &str = r#"
 import base64, hashlib, pathlib, sys, zipfile
 program, licence, version, tag, out = sys.argv[1:]
 name, program = f'blockdb_sql-{version}', pathlib.Path(program)
@@ -47,59 +47,71 @@ with zipfile.ZipFile(f'{out}/{name}-py3-none-{tag}.whl', 'w') as archive:
 
 /// Builds the packages in `dist/sql` below the build folder, and tries the wheel for this machine. `program` was built for
 /// this machine, and replaces the release build.
-pub fn package(platforms: &[Target], program: Option<&Path>) -> anyhow::Result<()> {
-    let is_here = matches!(platforms, [platform] if platform.runs_here());
-    ensure!(program.is_none() || is_here, "--program is for this machine; leave out --platform");
+pub fn package(platforms: &[ReleaseTarget], program: Option<&Path>) -> anyhow::Result<()> {
+    let is_host = matches!(platforms, [platform] if platform.is_host());
+    ensure!(program.is_none() || is_host, "--program is for this machine; leave out --platform");
     let out = workspace::target().join("dist").join("sql");
-    folders::fresh(&out)?;
+    folders::recreate(&out)?;
     for platform in platforms {
         match program {
             Some(program) => pack(*platform, program, &local_tag(*platform), &out)?,
             None => pack(*platform, &platform.sql_program()?, platform.wheel_tag(), &out)?,
         }
     }
-    if platforms.iter().any(|platform| platform.runs_here()) {
-        try_out(&out)?;
+    if platforms.iter().any(|platform| platform.is_host()) {
+        smoke_test(&out)?;
     }
     let triples: Vec<&str> = platforms.iter().map(|platform| platform.triple()).collect();
-    release::describe_sql(&out, &triples)
+    release::write_sql_manifests(&out, &triples)
 }
 
 /// Another build can need a newer glibc, so its tag promises no version.
-fn local_tag(platform: Target) -> String {
+fn local_tag(platform: ReleaseTarget) -> String {
     platform.wheel_tag().replace("manylinux_2_17", "linux")
 }
 
-fn pack(platform: Target, program: &Path, tag: &str, out: &Path) -> anyhow::Result<()> {
+fn pack(platform: ReleaseTarget, program: &Path, tag: &str, out: &Path) -> anyhow::Result<()> {
     archives::pack(PROGRAM, platform, program, out)?;
     let licence = workspace::root().join("LICENSE");
-    packages::python_step("sql wheel", ["-c", WHEEL])?
-        .args([word(program), word(&licence), VERSION.to_owned(), tag.to_owned(), word(out)])
-        .quietly()
+    packages::python_step("sql wheel", ["-c", WHEEL_SCRIPT])?
+        .args([
+            path_arg(program),
+            path_arg(&licence),
+            VERSION.to_owned(),
+            tag.to_owned(),
+            path_arg(out),
+        ])
+        .run_quietly()
 }
 
 /// Installs the wheel into a fresh environment, and runs the program. If `package python` has run before, it installs
 /// `blockdb[sql]`, and runs a query with its command.
-fn try_out(out: &Path) -> anyhow::Result<()> {
-    let fresh = tempfile::tempdir()?;
-    let environment = fresh.path().join("venv");
-    packages::python_step("sql environment", ["-m", "venv"])?.arg(word(&environment)).quietly()?;
-    let own = packages::interpreter(&environment);
-    let run = |step: Step| step.program(&own).within(fresh.path());
+fn smoke_test(out: &Path) -> anyhow::Result<()> {
+    let temp_folder = tempfile::tempdir()?;
+    let environment = temp_folder.path().join("venv");
+    packages::python_step("sql environment", ["-m", "venv"])?
+        .arg(path_arg(&environment))
+        .run_quietly()?;
+    let venv_python = packages::interpreter(&environment);
+    let run = |step: TaskStep| step.program(&venv_python).current_dir(temp_folder.path());
     let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-index"];
-    let install = run(Step::cargo("sql install", pip)).arg(format!("--find-links={}", word(out)));
-    if !python::out().exists() {
-        install.arg(PROGRAM).quietly()?;
-        let program = own.parent().context("the interpreter has a folder")?.join(PROGRAM);
-        Step::cargo("sql program", ["--version"]).program(program).quietly()?;
+    let install =
+        run(TaskStep::cargo("sql install", pip)).arg(format!("--find-links={}", path_arg(out)));
+    if !python::output_folder().exists() {
+        install.arg(PROGRAM).run_quietly()?;
+        let program = venv_python.parent().context("the interpreter has a folder")?.join(PROGRAM);
+        TaskStep::cargo("sql program", ["--version"]).program(program).run_quietly()?;
         terminal::row(false, "`blockdb[sql]` was not tried; run `package python` first");
         return Ok(());
     }
-    install.arg(format!("--find-links={}", word(&python::out()))).arg("blockdb[sql]").run()?;
-    run(Step::cargo("sql data", ["-c", python::SMOKE, "data"])).quietly()?;
+    install
+        .arg(format!("--find-links={}", path_arg(&python::output_folder())))
+        .arg("blockdb[sql]")
+        .run()?;
+    run(TaskStep::cargo("sql data", ["-c", python::SMOKE_SCRIPT, "data"])).run_quietly()?;
     let query = ["-m", "blockdb", "--db", "data", "sql", "select hello from \"default\""];
-    let answer = run(Step::cargo("sql query", query)).output()?;
-    ensure!(answer.trim() == "world", "the query has returned {answer:?} instead of \"world\"");
+    let output = run(TaskStep::cargo("sql query", query)).output()?;
+    ensure!(output.trim() == "world", "the query has returned {output:?} instead of \"world\"");
     Ok(())
 }
 
@@ -121,7 +133,13 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let program = folder.path().join(PROGRAM);
         std::fs::write(&program, "built").unwrap();
-        pack(Target::LinuxArm64, &program, Target::LinuxArm64.wheel_tag(), folder.path()).unwrap();
+        pack(
+            ReleaseTarget::LinuxArm64,
+            &program,
+            ReleaseTarget::LinuxArm64.wheel_tag(),
+            folder.path(),
+        )
+        .unwrap();
         let list = "import sys, tarfile, zipfile; v = sys.argv[1]; n = f'blockdb-sql-{v}-linux-arm64'; \
             w = zipfile.ZipFile(f'blockdb_sql-{v}-py3-none-manylinux_2_17_aarch64.whl'); \
             s = w.getinfo(f'blockdb_sql-{v}.data/scripts/blockdb-sql'); \
@@ -129,7 +147,7 @@ mod tests {
             print(w.read(s), oct(s.external_attr >> 16), t.read())";
         let step = packages::python_step("list", ["-c", list, VERSION]).unwrap();
         assert_eq!(
-            step.within(folder.path()).output().unwrap().trim(),
+            step.current_dir(folder.path()).output().unwrap().trim(),
             "b'built' 0o100755 b'built'"
         );
     }

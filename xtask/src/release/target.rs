@@ -12,8 +12,8 @@ use anyhow::ensure;
 use clap::ValueEnum;
 
 use crate::checks::sql;
-use crate::step::Step;
-use crate::workspace::word;
+use crate::step::TaskStep;
+use crate::workspace::path_arg;
 use crate::{packages, tools, workspace};
 
 /// The oldest glibc that the packages for Linux run with. The standard library of Rust needs it too.
@@ -21,7 +21,7 @@ const GLIBC: &str = "2.17";
 
 /// A platform with release packages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Target {
+pub enum ReleaseTarget {
     /// Linux on x64, with glibc 2.17 or later
     #[value(name = "linux-x64")]
     LinuxX64,
@@ -39,43 +39,43 @@ pub enum Target {
     MacosArm64,
 }
 
-impl Target {
+impl ReleaseTarget {
     /// The name on the command line and in the names of archives.
     pub fn name(self) -> &'static str {
         match self {
-            Target::LinuxX64 => "linux-x64",
-            Target::LinuxArm64 => "linux-arm64",
-            Target::WindowsX64 => "windows-x64",
-            Target::MacosX64 => "macos-x64",
-            Target::MacosArm64 => "macos-arm64",
+            ReleaseTarget::LinuxX64 => "linux-x64",
+            ReleaseTarget::LinuxArm64 => "linux-arm64",
+            ReleaseTarget::WindowsX64 => "windows-x64",
+            ReleaseTarget::MacosX64 => "macos-x64",
+            ReleaseTarget::MacosArm64 => "macos-arm64",
         }
     }
 
     /// System and processor, as `std::env::consts` names them.
-    pub fn machine(self) -> (&'static str, &'static str) {
+    pub fn os_and_arch(self) -> (&'static str, &'static str) {
         match self {
-            Target::LinuxX64 => ("linux", "x86_64"),
-            Target::LinuxArm64 => ("linux", "aarch64"),
-            Target::WindowsX64 => ("windows", "x86_64"),
-            Target::MacosX64 => ("macos", "x86_64"),
-            Target::MacosArm64 => ("macos", "aarch64"),
+            ReleaseTarget::LinuxX64 => ("linux", "x86_64"),
+            ReleaseTarget::LinuxArm64 => ("linux", "aarch64"),
+            ReleaseTarget::WindowsX64 => ("windows", "x86_64"),
+            ReleaseTarget::MacosX64 => ("macos", "x86_64"),
+            ReleaseTarget::MacosArm64 => ("macos", "aarch64"),
         }
     }
 
     /// Whether programs for this platform run on this machine.
-    pub fn runs_here(self) -> bool {
-        self.machine() == (std::env::consts::OS, std::env::consts::ARCH)
+    pub fn is_host(self) -> bool {
+        self.os_and_arch() == (std::env::consts::OS, std::env::consts::ARCH)
             && !cfg!(target_env = "musl")
     }
 
     /// The platform of this machine, if it has release packages.
-    pub fn here() -> Option<Self> {
-        Target::value_variants().iter().copied().find(|target| target.runs_here())
+    pub fn host() -> Option<Self> {
+        ReleaseTarget::value_variants().iter().copied().find(|target| target.is_host())
     }
 
     /// Whether this is Linux, whose packages depend on glibc.
     pub fn is_linux(self) -> bool {
-        self.machine().0 == "linux"
+        self.os_and_arch().0 == "linux"
     }
 
     /// The name of the platform for the compiler of this machine.
@@ -85,23 +85,23 @@ impl Target {
 
     /// The name of the platform for the compiler of the machine that builds releases.
     pub fn triple_of_releases(self) -> &'static str {
-        self.triple_on(self.machine().0)
+        self.triple_on(self.os_and_arch().0)
     }
 
     fn triple_on(self, system: &str) -> &'static str {
         match self {
-            Target::LinuxX64 => "x86_64-unknown-linux-gnu",
-            Target::LinuxArm64 => "aarch64-unknown-linux-gnu",
-            Target::WindowsX64 if system == "windows" => "x86_64-pc-windows-msvc",
-            Target::WindowsX64 => "x86_64-pc-windows-gnu",
-            Target::MacosX64 => "x86_64-apple-darwin",
-            Target::MacosArm64 => "aarch64-apple-darwin",
+            ReleaseTarget::LinuxX64 => "x86_64-unknown-linux-gnu",
+            ReleaseTarget::LinuxArm64 => "aarch64-unknown-linux-gnu",
+            ReleaseTarget::WindowsX64 if system == "windows" => "x86_64-pc-windows-msvc",
+            ReleaseTarget::WindowsX64 => "x86_64-pc-windows-gnu",
+            ReleaseTarget::MacosX64 => "x86_64-apple-darwin",
+            ReleaseTarget::MacosArm64 => "aarch64-apple-darwin",
         }
     }
 
     /// Returns an error if this machine cannot build for the platform. The error names the missing tool.
-    pub fn check(self) -> anyhow::Result<()> {
-        let (system, _) = self.machine();
+    pub fn check_toolchain(self) -> anyhow::Result<()> {
+        let (system, _) = self.os_and_arch();
         ensure!(
             system != "macos" || cfg!(target_os = "macos"),
             "packages for macOS need Apple's SDK; build them on a Mac or with .github/workflows/packages.yml"
@@ -114,37 +114,37 @@ impl Target {
         }
         let triple = self.triple();
         ensure!(
-            tools::has_library(triple)?,
+            tools::has_std(triple)?,
             "the standard library for {triple} is missing: rustup target add {triple}"
         );
         Ok(())
     }
 
     /// Builds the command for a release, and returns its path.
-    pub fn command(self) -> anyhow::Result<PathBuf> {
+    pub fn build_command(self) -> anyhow::Result<PathBuf> {
         self.build("command", "--bins")?;
-        Ok(self.results().join(self.command_name()))
+        Ok(self.output_folder().join(self.command_name()))
     }
 
     /// Builds `blockdb-sql` for a release, and returns its path.
     pub fn sql_program(self) -> anyhow::Result<PathBuf> {
-        let folder = format!("--target-dir={}", word(&workspace::target()));
+        let folder = format!("--target-dir={}", path_arg(&workspace::target()));
         self.release_build("sql")?
             .arg(format!("--manifest-path={}", sql::MANIFEST))
             .arg(folder)
             .run()?;
-        Ok(self.results().join(self.command_name().replace("blockdb", "blockdb-sql")))
+        Ok(self.output_folder().join(self.command_name().replace("blockdb", "blockdb-sql")))
     }
 
     /// The file name of the command.
     pub fn command_name(self) -> &'static str {
-        if self == Target::WindowsX64 { "blockdb.exe" } else { "blockdb" }
+        if self == ReleaseTarget::WindowsX64 { "blockdb.exe" } else { "blockdb" }
     }
 
     /// Builds the native library of the Node package for a release, and returns its path.
     pub fn node_library(self) -> anyhow::Result<PathBuf> {
         self.build("Node library", "--lib")?;
-        Ok(self.results().join(self.library_name("blockdb-node")))
+        Ok(self.output_folder().join(self.library_name("blockdb-node")))
     }
 
     /// Builds the native library of the Python package for Linux with the engine of the command, and returns its path.
@@ -153,12 +153,12 @@ impl Target {
         let build = self.release_build("Python library")?.args(selection);
         // Otherwise the library would need a libpython.
         build.env("PYO3_BUILD_EXTENSION_MODULE", "1").run()?;
-        Ok(self.results().join(self.library_name("blockdb-python")))
+        Ok(self.output_folder().join(self.library_name("blockdb-python")))
     }
 
     fn library_name(self, package: &str) -> String {
         let name = package.replace('-', "_");
-        match self.machine().0 {
+        match self.os_and_arch().0 {
             "windows" => format!("{name}.dll"),
             "macos" => format!("lib{name}.dylib"),
             _ => format!("lib{name}.so"),
@@ -166,8 +166,8 @@ impl Target {
     }
 
     /// The folder in which cargo stores the results.
-    fn results(self) -> PathBuf {
-        workspace::target().join(self.triple()).join(workspace::PACKAGES)
+    fn output_folder(self) -> PathBuf {
+        workspace::target().join(self.triple()).join(workspace::PACKAGES_PROFILE)
     }
 
     /// Builds the command or the library, as `selection` says. Both crates are named each time, so that their dependencies
@@ -177,36 +177,37 @@ impl Target {
         self.release_build(name)?.arg(selection).args(crates).run()
     }
 
-    fn release_build(self, name: &str) -> anyhow::Result<Step> {
+    fn release_build(self, name: &str) -> anyhow::Result<TaskStep> {
         let name = format!("{} {name}", self.name());
         let step = if self.is_linux() {
             let zigbuild = zig()?.with_file_name("cargo-zigbuild");
             let target = format!("{}.{GLIBC}", self.triple());
-            let build = Step::cargo(&name, ["zigbuild", "--target"]).program(zigbuild).arg(target);
-            self.prepare(build)?
+            let build =
+                TaskStep::cargo(&name, ["zigbuild", "--target"]).program(zigbuild).arg(target);
+            self.with_build_env(build)?
         } else {
-            self.prepare(Step::cargo(&name, ["build", "--target", self.triple()]))?
+            self.with_build_env(TaskStep::cargo(&name, ["build", "--target", self.triple()]))?
         };
-        Ok(step.args(["--profile", workspace::PACKAGES, "--locked"].map(str::to_owned)))
+        Ok(step.args(["--profile", workspace::PACKAGES_PROFILE, "--locked"].map(str::to_owned)))
     }
 
     /// The systems on which a release build runs, as pip names them.
     pub fn wheel_tag(self) -> &'static str {
         match self {
-            Target::LinuxX64 => "manylinux_2_17_x86_64",
-            Target::LinuxArm64 => "manylinux_2_17_aarch64",
-            Target::WindowsX64 => "win_amd64",
-            Target::MacosX64 => "macosx_10_12_x86_64",
-            Target::MacosArm64 => "macosx_11_0_arm64",
+            ReleaseTarget::LinuxX64 => "manylinux_2_17_x86_64",
+            ReleaseTarget::LinuxArm64 => "manylinux_2_17_aarch64",
+            ReleaseTarget::WindowsX64 => "win_amd64",
+            ReleaseTarget::MacosX64 => "macosx_10_12_x86_64",
+            ReleaseTarget::MacosArm64 => "macosx_11_0_arm64",
         }
     }
 
     /// Sets the variables that every release build for the platform needs, also that of maturin.
-    pub fn prepare(self, step: Step) -> anyhow::Result<Step> {
+    pub fn with_build_env(self, step: TaskStep) -> anyhow::Result<TaskStep> {
         // The linker removes symbols, because `strip` only knows files of its own system.
         let step = step.env("CARGO_PROFILE_PACKAGES_STRIP", "symbols");
         if self.is_linux() {
-            return Ok(step.env("CARGO_ZIGBUILD_PYTHON_PATH", word(&zig()?)));
+            return Ok(step.env("CARGO_ZIGBUILD_PYTHON_PATH", path_arg(&zig()?)));
         }
         Ok(step)
     }
@@ -214,7 +215,7 @@ impl Target {
 
 /// Installs zig, and returns the Python interpreter that runs it.
 fn zig() -> anyhow::Result<PathBuf> {
-    packages::python_with_tools("tools/zig", &workspace::root().join("xtask").join("zig.txt"))
+    packages::tools_venv("tools/zig", &workspace::root().join("xtask").join("zig.txt"))
 }
 
 #[cfg(test)]
@@ -223,7 +224,7 @@ mod tests {
 
     #[test]
     fn each_platform_has_the_name_of_the_command_line() {
-        for target in Target::value_variants() {
+        for target in ReleaseTarget::value_variants() {
             let value = target.to_possible_value().unwrap();
             assert_eq!(value.get_name(), target.name());
         }
@@ -231,37 +232,40 @@ mod tests {
 
     #[test]
     fn windows_packages_are_built_with_the_compiler_of_the_system() {
-        assert_eq!(Target::WindowsX64.triple_on("linux"), "x86_64-pc-windows-gnu");
-        assert_eq!(Target::WindowsX64.triple_on("windows"), "x86_64-pc-windows-msvc");
-        assert_eq!(Target::WindowsX64.triple_of_releases(), "x86_64-pc-windows-msvc");
-        assert_eq!(Target::MacosArm64.triple_on("linux"), Target::MacosArm64.triple_of_releases());
+        assert_eq!(ReleaseTarget::WindowsX64.triple_on("linux"), "x86_64-pc-windows-gnu");
+        assert_eq!(ReleaseTarget::WindowsX64.triple_on("windows"), "x86_64-pc-windows-msvc");
+        assert_eq!(ReleaseTarget::WindowsX64.triple_of_releases(), "x86_64-pc-windows-msvc");
+        assert_eq!(
+            ReleaseTarget::MacosArm64.triple_on("linux"),
+            ReleaseTarget::MacosArm64.triple_of_releases()
+        );
     }
 
     #[test]
     fn native_libraries_are_found_under_the_name_that_each_linker_gives_them() {
-        let names = [Target::LinuxArm64, Target::WindowsX64, Target::MacosX64]
+        let names = [ReleaseTarget::LinuxArm64, ReleaseTarget::WindowsX64, ReleaseTarget::MacosX64]
             .map(|target| target.library_name("blockdb-node"));
         assert_eq!(names, ["libblockdb_node.so", "blockdb_node.dll", "libblockdb_node.dylib"]);
     }
 
     #[test]
     fn wheels_for_linux_name_the_glibc_that_they_are_linked_with() {
-        for target in [Target::LinuxX64, Target::LinuxArm64] {
-            let tag = format!("manylinux_{}_{}", GLIBC.replace('.', "_"), target.machine().1);
+        for target in [ReleaseTarget::LinuxX64, ReleaseTarget::LinuxArm64] {
+            let tag = format!("manylinux_{}_{}", GLIBC.replace('.', "_"), target.os_and_arch().1);
             assert_eq!(target.wheel_tag(), tag);
         }
     }
 
     #[test]
     fn at_most_one_platform_runs_here() {
-        let here = Target::value_variants().iter().filter(|target| target.runs_here());
+        let here = ReleaseTarget::value_variants().iter().filter(|target| target.is_host());
         assert!(here.count() <= 1);
     }
 
     #[cfg(not(target_os = "macos"))]
     #[test]
     fn packages_for_macos_are_refused_elsewhere_with_a_machine_that_builds_them() {
-        let error = Target::MacosArm64.check().unwrap_err().to_string();
+        let error = ReleaseTarget::MacosArm64.check_toolchain().unwrap_err().to_string();
         assert!(error.ends_with("with .github/workflows/packages.yml"), "{error}");
     }
 }

@@ -3,11 +3,11 @@
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
-use super::table::{Row, Rule};
+use super::table::{ReportRule, ReportSpec};
 
 /// A language with generated report types.
 #[derive(Clone, Copy, PartialEq)]
-pub enum Language {
+pub enum BindingLanguage {
     Python,
     TypeScript,
     Kotlin,
@@ -15,24 +15,24 @@ pub enum Language {
 }
 
 /// One report type.
-pub struct Report {
+pub struct ReportType {
     pub name: &'static str,
     pub doc: String,
     /// Whether the language declares a type with this name.
     pub is_declared: bool,
     /// The fields that hand-written members read.
-    pub extended: Vec<&'static str>,
+    pub extension_fields: Vec<&'static str>,
     /// The fields in the order of the constructor.
-    pub fields: Vec<Field>,
+    pub fields: Vec<ReportField>,
 }
 
 /// One field of a report.
-pub struct Field {
+pub struct ReportField {
     /// The name in JSON.
     pub name: String,
     /// The description. It can be empty.
     pub doc: String,
-    pub kind: Kind,
+    pub kind: ReportFieldKind,
     pub is_nullable: bool,
     /// Whether the current engine may leave the field out.
     pub is_optional: bool,
@@ -41,7 +41,7 @@ pub struct Field {
 }
 
 /// The type of a field.
-pub enum Kind {
+pub enum ReportFieldKind {
     Boolean,
     Integer,
     Float,
@@ -51,9 +51,9 @@ pub enum Kind {
     Time,
     /// An object with arbitrary content.
     Json,
-    List(Box<Kind>),
+    List(Box<ReportFieldKind>),
     /// An object with arbitrary names, and values of one type.
-    Map(Box<Kind>),
+    Map(Box<ReportFieldKind>),
     /// The report at this index.
     Report(usize),
     /// A type that the table gives in the syntax of the language.
@@ -61,7 +61,11 @@ pub enum Kind {
 }
 
 /// Returns one report for each row, in the same order.
-pub fn read(document: &Value, rows: &[Row], language: Language) -> anyhow::Result<Vec<Report>> {
+pub fn read(
+    document: &Value,
+    rows: &[ReportSpec],
+    language: BindingLanguage,
+) -> anyhow::Result<Vec<ReportType>> {
     let located = rows.iter().map(|(_, location, _)| {
         locate(document, location).with_context(|| format!("no object schema at {location}"))
     });
@@ -79,8 +83,8 @@ pub fn read(document: &Value, rows: &[Row], language: Language) -> anyhow::Resul
 
 /// Finds the object schema at a location of the table.
 fn locate<'d>(document: &'d Value, location: &str) -> Option<&'d Value> {
-    let mut steps = location.split('.');
-    let first = steps.next()?;
+    let mut segments = location.split('.');
+    let first = segments.next()?;
     let mut schema = document["components"]["schemas"].get(first).or_else(|| {
         let paths = document["paths"].as_object()?.values();
         let mut operations = paths.filter_map(Value::as_object).flat_map(|path| path.values());
@@ -88,8 +92,8 @@ fn locate<'d>(document: &'d Value, location: &str) -> Option<&'d Value> {
         let result = operation.pointer("/responses/200/content/application~1json/schema/$ref")?;
         document.pointer(result.as_str()?.strip_prefix('#')?)
     })?;
-    for step in steps {
-        let field = schema["properties"].get(step)?;
+    for segment in segments {
+        let field = schema["properties"].get(segment)?;
         schema = field.get("items").or(field.get("additionalProperties")).unwrap_or(field);
     }
     schema["properties"].is_object().then_some(schema)
@@ -102,11 +106,12 @@ struct Schemas<'d> {
 }
 
 impl Schemas<'_> {
-    fn report(&self, name: &'static str, schema: &Value) -> anyhow::Result<Report> {
+    fn report(&self, name: &'static str, schema: &Value) -> anyhow::Result<ReportType> {
         let mut fields = Vec::new();
         for (field, property) in schema["properties"].as_object().into_iter().flatten() {
-            let is_optional = !list(&schema["required"]).iter().any(|required| required == field);
-            fields.push(Field {
+            let is_optional =
+                !as_list(&schema["required"]).iter().any(|required| required == field);
+            fields.push(ReportField {
                 name: field.clone(),
                 doc: description(property),
                 kind: self.kind(property).with_context(|| format!("{name}.{field}"))?,
@@ -116,20 +121,20 @@ impl Schemas<'_> {
             });
         }
         fields.sort_by_key(|field| field.has_default);
-        Ok(Report {
+        Ok(ReportType {
             name,
             doc: description(schema),
             is_declared: true,
-            extended: Vec::new(),
+            extension_fields: Vec::new(),
             fields,
         })
     }
 
-    fn kind(&self, schema: &Value) -> anyhow::Result<Kind> {
+    fn kind(&self, schema: &Value) -> anyhow::Result<ReportFieldKind> {
         if let Some(pointer) = schema["$ref"].as_str().and_then(|it| it.strip_prefix('#')) {
             return self.kind(self.document.pointer(pointer).context("invalid reference")?);
         }
-        if let [value, null] = list(&schema["anyOf"])
+        if let [value, null] = as_list(&schema["anyOf"])
             && null["type"] == "null"
         {
             return self.kind(value);
@@ -137,54 +142,58 @@ impl Schemas<'_> {
         // Nested schemas have no names, and one Rust type can appear at several locations. So the fields decide.
         if let Some(fields) = schema.get("properties") {
             let index = self.reports.iter().position(|report| report["properties"] == *fields);
-            return index.map(Kind::Report).context("the nested type has no row in the table");
+            return index
+                .map(ReportFieldKind::Report)
+                .context("the nested type has no row in the table");
         }
-        let choices = list(&schema["enum"]).iter().filter_map(Value::as_str);
+        let choices = as_list(&schema["enum"]).iter().filter_map(Value::as_str);
         let choices: Vec<String> = choices.map(str::to_owned).collect();
-        let types: Vec<&str> = list(&schema["type"])
+        let types: Vec<&str> = as_list(&schema["type"])
             .iter()
             .filter_map(Value::as_str)
             .filter(|it| *it != "null")
             .collect();
         Ok(match types[..] {
-            _ if !choices.is_empty() => Kind::Choice(choices),
-            ["boolean"] => Kind::Boolean,
-            ["integer"] => Kind::Integer,
-            ["number"] => Kind::Float,
-            ["string"] if schema["format"] == "date-time" => Kind::Time,
-            ["string"] => Kind::Text,
+            _ if !choices.is_empty() => ReportFieldKind::Choice(choices),
+            ["boolean"] => ReportFieldKind::Boolean,
+            ["integer"] => ReportFieldKind::Integer,
+            ["number"] => ReportFieldKind::Float,
+            ["string"] if schema["format"] == "date-time" => ReportFieldKind::Time,
+            ["string"] => ReportFieldKind::Text,
             ["array"] if !is_nullable(&schema["items"]) => {
-                Kind::List(Box::new(self.kind(&schema["items"])?))
+                ReportFieldKind::List(Box::new(self.kind(&schema["items"])?))
             }
             ["object"] => match &schema["additionalProperties"] {
-                values @ Value::Object(_) => Kind::Map(Box::new(self.kind(values)?)),
-                _ => Kind::Json,
+                values @ Value::Object(_) => ReportFieldKind::Map(Box::new(self.kind(values)?)),
+                _ => ReportFieldKind::Json,
             },
             _ => bail!("unsupported schema {schema}"),
         })
     }
 }
 
-impl Report {
-    fn apply(&mut self, rule: &Rule, language: Language) -> anyhow::Result<()> {
+impl ReportType {
+    fn apply(&mut self, rule: &ReportRule, language: BindingLanguage) -> anyhow::Result<()> {
         match *rule {
-            Rule::Only(languages) => self.is_declared = languages.contains(&language),
-            Rule::Name(of, name) if of == language => self.name = name,
-            Rule::Doc(doc) => doc.clone_into(&mut self.doc),
-            Rule::Extended(field) => self.extended.push(self.position(field).map(|_| field)?),
-            Rule::Added(field) => {
-                let field = self.fields.remove(self.position(field)?);
-                self.fields.push(Field { has_default: true, ..field });
+            ReportRule::Only(languages) => self.is_declared = languages.contains(&language),
+            ReportRule::Name(rule_language, name) if rule_language == language => self.name = name,
+            ReportRule::Doc(doc) => doc.clone_into(&mut self.doc),
+            ReportRule::Extended(field) => {
+                self.extension_fields.push(self.position(field).map(|_| field)?)
             }
-            Rule::Time(field) => self.field(field)?.kind = Kind::Time,
-            Rule::Note(field, note) => {
+            ReportRule::Added(field) => {
+                let field = self.fields.remove(self.position(field)?);
+                self.fields.push(ReportField { has_default: true, ..field });
+            }
+            ReportRule::Time(field) => self.field(field)?.kind = ReportFieldKind::Time,
+            ReportRule::Note(field, note) => {
                 let field = self.field(field)?;
                 field.doc = format!("{} {note}", field.doc).trim_start().to_owned();
             }
-            Rule::Type(field, of, text) if of == language => {
-                self.field(field)?.kind = Kind::Verbatim(text);
+            ReportRule::Type(field, rule_language, text) if rule_language == language => {
+                self.field(field)?.kind = ReportFieldKind::Verbatim(text);
             }
-            Rule::Name(..) | Rule::Type(..) => {}
+            ReportRule::Name(..) | ReportRule::Type(..) => {}
         }
         Ok(())
     }
@@ -194,28 +203,28 @@ impl Report {
         position.with_context(|| format!("{} has no field {name}; correct its rule", self.name))
     }
 
-    fn field(&mut self, name: &str) -> anyhow::Result<&mut Field> {
+    fn field(&mut self, name: &str) -> anyhow::Result<&mut ReportField> {
         self.position(name).map(|position| &mut self.fields[position])
     }
 }
 
-impl Field {
+impl ReportField {
     /// Whether the value can be null in a language that fills in defaults. Kinds without an empty value default to null.
     pub fn is_nullable_with_default(&self) -> bool {
-        use Kind::{Boolean, Float, Integer, List, Map};
+        use ReportFieldKind::{Boolean, Float, Integer, List, Map};
         let has_empty_value = matches!(self.kind, Boolean | Integer | Float | List(_) | Map(_));
         self.is_nullable || (self.has_default && !has_empty_value)
     }
 }
 
 /// Returns the items of an array. JSON Schema also allows a single value instead of a list of types.
-fn list(value: &Value) -> &[Value] {
+fn as_list(value: &Value) -> &[Value] {
     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
 }
 
 fn is_nullable(schema: &Value) -> bool {
-    list(&schema["type"]).iter().any(|name| name == "null")
-        || list(&schema["anyOf"]).iter().any(|member| member["type"] == "null")
+    as_list(&schema["type"]).iter().any(|name| name == "null")
+        || as_list(&schema["anyOf"]).iter().any(|member| member["type"] == "null")
 }
 
 /// Returns the first paragraph of a description. Further paragraphs contain examples in Rust.
@@ -229,23 +238,23 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn read_one(rules: &'static [Rule], fields: &Value) -> anyhow::Result<Report> {
+    fn read_one(rules: &'static [ReportRule], fields: &Value) -> anyhow::Result<ReportType> {
         let schema = json!({ "description": "A.", "properties": fields, "required": ["a", "b"] });
         let document = json!({ "components": { "schemas": { "A": schema } } });
-        Ok(read(&document, &[("A", "A", rules)], Language::Kotlin)?.remove(0))
+        Ok(read(&document, &[("A", "A", rules)], BindingLanguage::Kotlin)?.remove(0))
     }
 
     #[test]
     fn an_added_field_gets_a_default_and_follows_the_others() {
         let fields = json!({ "a": { "type": "string" }, "b": { "type": "integer" } });
-        let report = read_one(&[Rule::Added("a")], &fields).unwrap();
+        let report = read_one(&[ReportRule::Added("a")], &fields).unwrap();
         let found: Vec<_> = report.fields.iter().map(|it| (&*it.name, it.has_default)).collect();
         assert_eq!(found, [("b", false), ("a", true)]);
     }
 
     #[test]
     fn a_rule_for_a_missing_field_is_an_error() {
-        let error = read_one(&[Rule::Time("c")], &json!({})).err().unwrap();
+        let error = read_one(&[ReportRule::Time("c")], &json!({})).err().unwrap();
         assert_eq!(error.to_string(), "A has no field c; correct its rule");
     }
 

@@ -1,10 +1,10 @@
 //! Prints the reports as Swift structs.
 
 use super::NOTICE;
-use super::model::{Kind, Language, Report};
-use super::text::{LINE_LENGTH_MAX, adapted, camel_case, wrapped};
+use super::model::{BindingLanguage, ReportFieldKind, ReportType};
+use super::text::{LINE_LENGTH_MAX, adapt_doc, camel_case, wrap_lines};
 
-pub fn file(reports: &[Report]) -> String {
+pub fn file(reports: &[ReportType]) -> String {
     let mut file = format!("// {NOTICE}\n");
     for report in reports.iter().filter(|report| report.is_declared) {
         file += &format!("\n{}", comment(&report.doc, ""));
@@ -13,31 +13,33 @@ pub fn file(reports: &[Report]) -> String {
             let name = camel_case(&field.name);
             let kind = type_name(&field.kind, reports);
             // The synthesized decoder has no defaults. It accepts a missing field only for an optional.
-            let is_verbatim = matches!(field.kind, Kind::Verbatim(_));
-            let mark =
+            let is_verbatim = matches!(field.kind, ReportFieldKind::Verbatim(_));
+            let optional_suffix =
                 if field.is_nullable || (field.has_default && !is_verbatim) { "?" } else { "" };
             file += &comment(&field.doc, "    ");
-            file += &format!("    public let {name}: {kind}{mark}\n");
+            file += &format!("    public let {name}: {kind}{optional_suffix}\n");
         }
         file += "}\n";
     }
     file
 }
 
-fn type_name(kind: &Kind, reports: &[Report]) -> String {
+fn type_name(kind: &ReportFieldKind, reports: &[ReportType]) -> String {
     match kind {
-        Kind::Boolean => "Bool".into(),
-        Kind::Integer => "Int64".into(),
-        Kind::Float => "Double".into(),
-        Kind::Text | Kind::Choice(_) | Kind::Time => "String".into(),
-        Kind::Json => "Value".into(),
-        Kind::List(item) => format!("[{}]", type_name(item, reports)),
-        Kind::Map(value) => format!("[String: {}]", type_name(value, reports)),
-        Kind::Report(index) => reports[*index].name.into(),
-        Kind::Verbatim(text) => (*text).into(),
+        ReportFieldKind::Boolean => "Bool".into(),
+        ReportFieldKind::Integer => "Int64".into(),
+        ReportFieldKind::Float => "Double".into(),
+        ReportFieldKind::Text | ReportFieldKind::Choice(_) | ReportFieldKind::Time => {
+            "String".into()
+        }
+        ReportFieldKind::Json => "Value".into(),
+        ReportFieldKind::List(item) => format!("[{}]", type_name(item, reports)),
+        ReportFieldKind::Map(value) => format!("[String: {}]", type_name(value, reports)),
+        ReportFieldKind::Report(index) => reports[*index].name.into(),
+        ReportFieldKind::Verbatim(text) => (*text).into(),
     }
 }
 
 fn comment(doc: &str, indent: &str) -> String {
-    wrapped(&adapted(doc, Language::Swift), &format!("{indent}/// "), LINE_LENGTH_MAX)
+    wrap_lines(&adapt_doc(doc, BindingLanguage::Swift), &format!("{indent}/// "), LINE_LENGTH_MAX)
 }

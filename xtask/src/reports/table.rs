@@ -1,22 +1,22 @@
 //! Which schemas become which public types, and where a type differs from its schema.
 //!
-//! Mark each new field of a released type as [`Rule::Added`]. Existing constructor calls and the responses of older
+//! Mark each new field of a released type as [`ReportRule::Added`]. Existing constructor calls and the responses of older
 //! servers then keep working.
 
-use super::model::Language::{self, Kotlin, Python, Swift, TypeScript};
-use Rule::{Added, Doc, Extended, Name, Note, Only, Time, Type};
+use super::model::BindingLanguage::{self, Kotlin, Python, Swift, TypeScript};
+use ReportRule::{Added, Doc, Extended, Name, Note, Only, Time, Type};
 
 /// The name of a type, the location of its schema, and its exceptions.
 ///
 /// A location begins with a schema of `components` or with an `operationId`. Field names follow, separated by dots.
-pub type Row = (&'static str, &'static str, &'static [Rule]);
+pub type ReportSpec = (&'static str, &'static str, &'static [ReportRule]);
 
 /// An exception for one type. Fields have their JSON names.
-pub enum Rule {
+pub enum ReportRule {
     /// Only these languages declare the type. TypeScript writes an undeclared type inline where it is used.
-    Only(&'static [Language]),
+    Only(&'static [BindingLanguage]),
     /// The type has another name in this language.
-    Name(Language, &'static str),
+    Name(BindingLanguage, &'static str),
     /// The description of the type. The schema of a nested type has only the description of its field.
     Doc(&'static str),
     /// The type has hand-written members that read this field.
@@ -28,17 +28,17 @@ pub enum Rule {
     /// Text to append to the description of the field.
     Note(&'static str, &'static str),
     /// The field has this type in this language.
-    Type(&'static str, Language, &'static str),
+    Type(&'static str, BindingLanguage, &'static str),
 }
 
 /// TypeScript has no name for the type.
-const INLINE: Rule = Only(&[Python, Kotlin, Swift]);
+const INLINE: ReportRule = Only(&[Python, Kotlin, Swift]);
 /// The other languages return statistics as plain JSON.
-const STATISTICS: Rule = Only(&[Python]);
+const STATISTICS: ReportRule = Only(&[Python]);
 
 /// The types, in the order of the generated files.
 #[rustfmt::skip]
-pub const REPORTS: &[Row] = &[
+pub const REPORTS: &[ReportSpec] = &[
     // Collections
     ("CollectionInfo", "Collection", &[
         Doc("A collection: identity, settings and size."),

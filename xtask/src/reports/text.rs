@@ -1,6 +1,6 @@
 //! Converts names and descriptions from the notation of Rust to that of another language.
 
-use super::model::Language;
+use super::model::BindingLanguage;
 
 /// The maximum length of a comment line, except in Python.
 pub const LINE_LENGTH_MAX: usize = 120;
@@ -18,31 +18,31 @@ pub fn camel_case(name: &str) -> String {
 }
 
 /// Adapts a description to a language: its word for null, its type for times, and its notation of field names.
-pub fn adapted(doc: &str, language: Language) -> String {
+pub fn adapt_doc(doc: &str, language: BindingLanguage) -> String {
     let null = match language {
-        Language::Python => "`None`",
-        Language::TypeScript | Language::Kotlin => "`null`",
-        Language::Swift => "`nil`",
+        BindingLanguage::Python => "`None`",
+        BindingLanguage::TypeScript | BindingLanguage::Kotlin => "`null`",
+        BindingLanguage::Swift => "`nil`",
     };
     let mut doc = doc.replace("; absent ", &format!("; {null} "));
     for word in ["Null", "Absent", "Missing"] {
         doc = doc.replace(&format!(". {word} "), &format!(". {null} "));
     }
-    if matches!(language, Language::Python | Language::TypeScript) {
+    if matches!(language, BindingLanguage::Python | BindingLanguage::TypeScript) {
         doc = doc.replace(", RFC 3339", "");
     }
-    if language == Language::Python {
+    if language == BindingLanguage::Python {
         return doc;
     }
     // Every second part is inside backticks.
     let parts = doc.split('`').enumerate();
     let parts =
-        parts.map(|(at, part)| if at % 2 == 1 { camel_case(part) } else { part.to_owned() });
+        parts.map(|(index, part)| if index % 2 == 1 { camel_case(part) } else { part.to_owned() });
     parts.collect::<Vec<_>>().join("`")
 }
 
 /// Breaks a text into lines that begin with `prefix` and have at most `length_max` bytes.
-pub fn wrapped(text: &str, prefix: &str, length_max: usize) -> String {
+pub fn wrap_lines(text: &str, prefix: &str, length_max: usize) -> String {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         match lines.last_mut() {
@@ -54,15 +54,15 @@ pub fn wrapped(text: &str, prefix: &str, length_max: usize) -> String {
 }
 
 /// Returns a `/** … */` comment, or nothing for an empty description.
-pub fn block_comment(doc: &str, language: Language, indent: &str) -> String {
+pub fn block_comment(doc: &str, language: BindingLanguage, indent: &str) -> String {
     if doc.is_empty() {
         return String::new();
     }
-    let doc = adapted(doc, language);
+    let doc = adapt_doc(doc, language);
     let line = format!("{indent}/** {doc} */");
     if line.len() <= LINE_LENGTH_MAX {
         return line + "\n";
     }
-    let lines = wrapped(&doc, &format!("{indent} * "), LINE_LENGTH_MAX);
+    let lines = wrap_lines(&doc, &format!("{indent} * "), LINE_LENGTH_MAX);
     format!("{indent}/**\n{lines}{indent} */\n")
 }

@@ -4,7 +4,7 @@
 use crate::tree::{Tree, has_ending};
 
 /// The table of the messages of released servers, and the type that owns the text.
-const ALLOWED: &[&str] = &["core/src/released.rs", "libs/verifier/src/error.rs"];
+const ALLOWED: &[&str] = &["core/src/legacy_messages.rs", "libs/verifier/src/error.rs"];
 
 /// How the languages name a message, without white space.
 const MESSAGES: &[&str] = &["detail()", "detail_with_place()", "detail", ".what"];

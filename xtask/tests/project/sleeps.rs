@@ -25,7 +25,7 @@ const EXEMPT: &[&str] = &[
     "tests/tests/cluster/",
     "tests/tests/groups/",
     // An asynchronous mock needs time for its responses.
-    "core/src/client/shared.rs",
+    "core/src/client/batching.rs",
     // These programs measure, and CI does not run them.
     "tests/archive/",
     "tests/benchmarks/",

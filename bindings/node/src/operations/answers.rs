@@ -5,37 +5,41 @@ use std::sync::Arc;
 use blockdb::hosting::system::{RealVfs, Vfs};
 use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Result, Timestamp, Trust};
 
-use crate::answer::{Answer, Items};
-use crate::request::Request;
+use crate::request::RequestDecoder;
+use crate::response::{NativeResponse, ResponseWriter};
 
-pub fn check(mut ask: Request<'_>) -> Result<Answer> {
-    let answer = ask.bytes()?;
-    let keys = ask.optional(Request::text)?;
+pub fn check(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
+    let answer = request.bytes()?;
+    let keys = request.optional(RequestDecoder::text)?;
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs::new());
     let trust = Trust::from_config(&vfs, keys, None)?;
     trust.require_key()?;
-    let log = ask.check_options()?;
-    let filter = ask.optional(Request::document)?;
-    let history = ask.flag()?;
-    let totals = ask.flag()?;
-    let sum = ask.optional(Request::text)?;
+    let log = request.check_options()?;
+    let filter = request.optional(RequestDecoder::document)?;
+    let history = request.flag()?;
+    let totals = request.flag()?;
+    let sum = request.optional(RequestDecoder::text)?;
     let options = AnswerOptions {
         log,
         filter: filter.as_ref(),
         form: None,
         sum,
-        as_of_seq: ask.optional(Request::number)?,
-        auditor: Auditor::of(ask.optional(Request::text)?, ask.optional(Request::text)?)?,
+        as_of_seq: request.optional(RequestDecoder::number)?,
+        auditor: Auditor::of(
+            request.optional(RequestDecoder::text)?,
+            request.optional(RequestDecoder::text)?,
+        )?,
         expect: None,
     };
     let options = options.with_form(history, totals)?;
-    let collection = ask.optional(Request::text)?;
-    let until = ask.optional(Request::text)?.map(Timestamp::parse).transpose()?;
-    Ok(items(&blockdb::check_answer_of(answer, trust.keys(), options, collection, until)?).into())
+    let collection = request.optional(RequestDecoder::text)?;
+    let until = request.optional(RequestDecoder::text)?.map(Timestamp::parse).transpose()?;
+    Ok(encode_checked(&blockdb::check_answer_of(answer, trust.keys(), options, collection, until)?)
+        .into())
 }
 
 /// Writes the plain fields as a report, then the filter, and then the records.
-fn items(checked: &CheckedAnswer) -> Items {
+fn encode_checked(checked: &CheckedAnswer) -> ResponseWriter {
     let report = serde_json::json!({
         "origin": checked.origin,
         "collection": checked.collection,
@@ -56,7 +60,8 @@ fn items(checked: &CheckedAnswer) -> Items {
         "replaces": checked.replaces.as_ref().map(ToString::to_string),
         "assessment": checked.assessment,
     });
-    let mut items = Items::new().info(&report).documents(std::slice::from_ref(&checked.filter));
-    checked.records.iter().for_each(|record| items.record(Some(record)));
-    items
+    let mut writer =
+        ResponseWriter::new().json(&report).documents(std::slice::from_ref(&checked.filter));
+    checked.records.iter().for_each(|record| writer.record(Some(record)));
+    writer
 }

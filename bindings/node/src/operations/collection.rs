@@ -4,187 +4,215 @@ use blockdb::api::calls::blocking;
 use blockdb::api::results::InsertMany;
 use blockdb::{
     Collection, Document, EraseOptions, ErasedRevisions, Event, FindVerifiedOptions, OnError,
-    ProveFindOptions, ProveOptions, Record, Result, Tally,
+    ProveFindOptions, ProveOptions, QueryWarnings, Record, Result,
 };
 
-use crate::answer::{Answer, Items};
-use crate::operations::cursor::{Cursor, Feed, page_or_cursor};
-use crate::operations::import::Import;
-use crate::operations::{Resource, periods, unknown};
-use crate::request::Request;
+use crate::operations::bulk_insert::BulkInsertStream;
+use crate::operations::cursor::{ResultCursor, WatchCursor, page_or_cursor};
+use crate::operations::{NativeObject, periods, unknown_operation};
+use crate::request::RequestDecoder;
+use crate::response::{NativeResponse, ResponseWriter};
 
-pub fn carry_out(events: &Collection, operation: &str, mut ask: Request<'_>) -> Result<Answer> {
-    let records = |records| Answer::Resource(Resource::Records(Cursor::new(records)));
+pub fn execute(
+    collection: &Collection,
+    operation: &str,
+    mut request: RequestDecoder<'_>,
+) -> Result<NativeResponse> {
+    let cursor_response = |cursor_response| {
+        NativeResponse::Resource(NativeObject::Records(ResultCursor::new(cursor_response)))
+    };
     Ok(match operation {
-        "insert" => events.insert(ask.item()?)?.into(),
+        "insert" => collection.insert(request.item()?)?.into(),
         "put" => {
-            let key = ask.text()?;
-            let document = ask.document()?;
-            events.put(key, document, ask.optional(Request::number)?)?.into()
+            let key = request.text()?;
+            let document = request.document()?;
+            collection.put(key, document, request.optional(RequestDecoder::number)?)?.into()
         }
         "insert_many" => {
-            let batch = ask.optional(Request::number)?;
-            let on_error = if ask.flag()? { OnError::Skip } else { OnError::Stop };
+            let batch = request.optional(RequestDecoder::number)?;
+            let on_error = if request.flag()? { OnError::Skip } else { OnError::Stop };
             let batch = batch.map_or(InsertMany::default().batch, |batch| batch as usize);
-            let import = Import::begin(events.clone(), InsertMany { batch, on_error });
-            Answer::Resource(Resource::Import(import))
+            let import =
+                BulkInsertStream::begin(collection.clone(), InsertMany { batch, on_error });
+            NativeResponse::Resource(NativeObject::BulkInsert(import))
         }
         "get" => {
-            let key = ask.text()?;
-            let revision = ask.optional(Request::number)?;
-            let as_of = ask.place()?;
-            let warnings = events.warnings_at(as_of)?;
-            let answer = Answer::from(events.get_given(key, revision, as_of)?);
-            if warnings.is_empty() { answer } else { answer.warning_of(&warnings.into()) }
+            let key = request.text()?;
+            let revision = request.optional(RequestDecoder::number)?;
+            let as_of = request.position()?;
+            let warnings = collection.warnings_at(as_of)?;
+            let response = NativeResponse::from(collection.get_given(key, revision, as_of)?);
+            if warnings.is_empty() { response } else { response.with_warnings(&warnings.into()) }
         }
         "get_many" => {
-            let keys = ask.texts()?;
+            let keys = request.texts()?;
             let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-            events.get_many(&keys)?.into_iter().collect()
+            collection.get_many(&keys)?.into_iter().collect()
         }
-        "history" => events.history(ask.text()?)?.into_iter().map(Some).collect(),
+        "history" => collection.history(request.text()?)?.into_iter().map(Some).collect(),
         // A comparison is many operations, so it cannot run again after a wait.
         "diff" => blocking(|| {
-            let after = ask.place()?;
-            let until = ask.place()?;
-            let warnings = events.warnings_between(after, until)?;
-            let changes = match ask.optional(Request::text)? {
-                Some(key) => events.diff_key(key, after, until)?,
-                None => events.diff(after, until)?,
+            let after = request.position()?;
+            let until = request.position()?;
+            let warnings = collection.warnings_between(after, until)?;
+            let changes = match request.optional(RequestDecoder::text)? {
+                Some(key) => collection.diff_key(key, after, until)?,
+                None => collection.diff(after, until)?,
             };
-            let limit = ask.optional(Request::number)?.map_or(usize::MAX, |limit| limit as usize);
+            let limit = request
+                .optional(RequestDecoder::number)?
+                .map_or(usize::MAX, |limit| limit as usize);
             let changes = changes.take(limit).map(|change| Document::from_serialize(&change?));
-            changes
-                .collect::<Result<Vec<_>>>()
-                .map(|all| Answer::from(Items::new().documents(&all)).warning_of(&warnings.into()))
+            changes.collect::<Result<Vec<_>>>().map(|documents| {
+                NativeResponse::from(ResponseWriter::new().documents(&documents))
+                    .with_warnings(&warnings.into())
+            })
         })?,
         "diff_revisions" => {
-            let key = ask.text()?;
-            let from = ask.optional(Request::number)?;
-            let to = ask.optional(Request::number)?;
-            let change = blocking(|| events.diff_revisions(key, from, to))?;
-            Items::new().documents(&[Document::from_serialize(&change)?]).into()
+            let key = request.text()?;
+            let from = request.optional(RequestDecoder::number)?;
+            let to = request.optional(RequestDecoder::number)?;
+            let change = blocking(|| collection.diff_revisions(key, from, to))?;
+            ResponseWriter::new().documents(&[Document::from_serialize(&change)?]).into()
         }
         "scan" => {
-            let mut scan = events.scan_range(ask.range()?);
-            if let Some(limit) = ask.optional(Request::number)? {
+            let mut scan = collection.scan_range(request.range()?);
+            if let Some(limit) = request.optional(RequestDecoder::number)? {
                 scan = scan.limit(limit);
             }
-            let as_of = ask.place()?;
-            let warnings = events.warnings_at(as_of)?;
-            Answer::Resource(Resource::Records(super::cursor::Cursor::warning_of(
-                scan.as_of(as_of).iter()?,
-                warnings.into(),
-            )))
+            let as_of = request.position()?;
+            let warnings = collection.warnings_at(as_of)?;
+            NativeResponse::Resource(NativeObject::Records(
+                super::cursor::ResultCursor::with_warnings(
+                    scan.as_of(as_of).iter()?,
+                    warnings.into(),
+                ),
+            ))
         }
         "find" => {
-            let tally = Tally::default();
-            let found = events.find_as(ask.query()?).tallying(&tally).iter()?;
-            page_or_cursor(found, tally)
+            let warnings_sink = QueryWarnings::default();
+            let matches = collection.find_as(request.query()?).tallying(&warnings_sink).iter()?;
+            page_or_cursor(matches, warnings_sink)
         }
         "page" => {
-            let tally = Tally::default();
-            let query = ask.query()?.tallying(&tally);
-            let limit = ask.number()?;
-            let cursor = ask.optional(Request::text)?;
-            let page = events.find_as(query).page(limit, cursor)?;
-            let mut items = Items::new().optional(page.next_cursor.as_deref());
-            page.records.iter().for_each(|record| items.record(Some(record)));
-            Answer::from(items).warning_of(&tally)
+            let warnings_sink = QueryWarnings::default();
+            let query = request.query()?.tallying(&warnings_sink);
+            let limit = request.number()?;
+            let cursor = request.optional(RequestDecoder::text)?;
+            let page = collection.find_as(query).page(limit, cursor)?;
+            let mut writer = ResponseWriter::new().optional(page.next_cursor.as_deref());
+            page.records.iter().for_each(|record| writer.record(Some(record)));
+            NativeResponse::from(writer).with_warnings(&warnings_sink)
         }
-        "explain" => Items::new().info(&events.find_as(ask.query()?).explain()?).into(),
+        "explain" => {
+            ResponseWriter::new().json(&collection.find_as(request.query()?).explain()?).into()
+        }
         "count" => {
-            let filter = ask.optional(Request::object)?.unwrap_or_default();
-            let find = events.find(filter)?.as_of(ask.place()?).all_revisions(ask.flag()?);
-            let tally = Tally::default();
-            Answer::from(Items::new().number(find.tallying(&tally).count()?)).warning_of(&tally)
+            let filter = request.optional(RequestDecoder::object)?.unwrap_or_default();
+            let find =
+                collection.find(filter)?.as_of(request.position()?).all_revisions(request.flag()?);
+            let warnings_sink = QueryWarnings::default();
+            NativeResponse::from(
+                ResponseWriter::new().number(find.tallying(&warnings_sink).count()?),
+            )
+            .with_warnings(&warnings_sink)
         }
         "aggregate" => {
-            let tally = Tally::default();
-            let groups = events.aggregate_tallying(&ask.aggregate()?, &tally)?;
-            Answer::from(Items::new().documents(&groups)).warning_of(&tally)
+            let warnings_sink = QueryWarnings::default();
+            let groups = collection.aggregate_tallying(&request.aggregate()?, &warnings_sink)?;
+            NativeResponse::from(ResponseWriter::new().documents(&groups))
+                .with_warnings(&warnings_sink)
         }
         "changes" => {
-            let found = events.changes(ask.place()?, ask.place()?)?;
-            let limit = ask.optional(Request::number)?.map_or(usize::MAX, |limit| limit as usize);
+            let matches = collection.changes(request.position()?, request.position()?)?;
+            let limit = request
+                .optional(RequestDecoder::number)?
+                .map_or(usize::MAX, |limit| limit as usize);
             let event = |record: Record| Event { cursor: record.cursor(), record };
-            let changes = found.take(limit).map(move |record| record.map(event));
-            Answer::Resource(Resource::Events(Cursor::new(Box::new(changes))))
+            let changes = matches.take(limit).map(move |record| record.map(event));
+            NativeResponse::Resource(NativeObject::Events(ResultCursor::new(Box::new(changes))))
         }
         "watch" => {
-            let after = ask.place()?;
-            let watch = match ask.optional(Request::object)? {
-                Some(filter) => events.watch_matching(after, filter)?,
-                None => events.watch(after)?,
+            let after = request.position()?;
+            let watch = match request.optional(RequestDecoder::object)? {
+                Some(filter) => collection.watch_matching(after, filter)?,
+                None => collection.watch(after)?,
             };
-            Answer::Resource(Resource::Feed(Feed::new(watch)))
+            NativeResponse::Resource(NativeObject::Feed(WatchCursor::new(watch)))
         }
         "prove" => {
-            let key = ask.text()?;
+            let key = request.text()?;
             let options = ProveOptions {
-                revision: ask.optional(Request::number)?,
-                since: ask.optional(Request::text)?.map(str::to_owned),
-                block: ask.flag()?,
-                cose: ask.flag()?,
+                revision: request.optional(RequestDecoder::number)?,
+                since: request.optional(RequestDecoder::text)?.map(str::to_owned),
+                block: request.flag()?,
+                cose: request.flag()?,
             };
-            Items::new().bytes(&events.prove_with(key, &options)?).into()
+            ResponseWriter::new().bytes(&collection.prove_with(key, &options)?).into()
         }
         "consistency" => {
-            let proof = events.consistency(ask.number()?, ask.number()?)?;
-            let items = Items::new().number(proof.held_size);
-            proof.path.iter().fold(items, |items, hash| items.bytes(hash)).into()
+            let proof = collection.consistency(request.number()?, request.number()?)?;
+            let writer = ResponseWriter::new().number(proof.held_size);
+            proof.path.iter().fold(writer, |writer, hash| writer.bytes(hash)).into()
         }
         "ask_witnesses" => {
-            let witnesses = ask.texts()?;
-            let policy = ask.optional(Request::text)?;
+            let witnesses = request.texts()?;
+            let policy = request.optional(RequestDecoder::text)?;
             let policy = policy.unwrap_or("all");
-            Items::new()
-                .info(&blockdb_audit::cosigning::ask_now(events, &witnesses, policy)?)
+            ResponseWriter::new()
+                .json(&blockdb_audit::cosigning::ask_now(collection, &witnesses, policy)?)
                 .into()
         }
-        "verify_against" => Items::new().info(&events.verify_against(ask.text()?)?).into(),
-        "get_verified" => events.get_verified(ask.text()?)?.into(),
-        "take_proof_warnings" => Items::new().info(&events.take_proof_warnings()).into(),
+        "verify_against" => {
+            ResponseWriter::new().json(&collection.verify_against(request.text()?)?).into()
+        }
+        "get_verified" => collection.get_verified(request.text()?)?.into(),
+        "take_proof_warnings" => {
+            ResponseWriter::new().json(&collection.take_proof_warnings()).into()
+        }
         "scan_verified" => {
-            let after = ask.optional(Request::number)?;
-            let until = ask.optional(Request::number)?;
-            records(events.scan_verified(after, until)?)
+            let after = request.optional(RequestDecoder::number)?;
+            let until = request.optional(RequestDecoder::number)?;
+            cursor_response(collection.scan_verified(after, until)?)
         }
         "prove_find" => {
-            let filter = ask.document()?;
+            let filter = request.document()?;
             let options = ProveFindOptions {
-                history: ask.flag()?,
-                totals: ask.flag()?,
-                sum: ask.optional(Request::text)?.map(str::to_owned),
-                as_of_seq: ask.optional(Request::number)?,
-                since: ask.optional(Request::text)?.map(str::to_owned),
-                last: ask.flag()?,
+                history: request.flag()?,
+                totals: request.flag()?,
+                sum: request.optional(RequestDecoder::text)?.map(str::to_owned),
+                as_of_seq: request.optional(RequestDecoder::number)?,
+                since: request.optional(RequestDecoder::text)?.map(str::to_owned),
+                last: request.flag()?,
             };
-            Items::new().bytes(&events.prove_find(filter, &options)?).into()
+            ResponseWriter::new().bytes(&collection.prove_find(filter, &options)?).into()
         }
         "find_verified" => {
-            let filter = ask.document()?;
-            let history = ask.flag()?;
-            let as_of_seq = ask.optional(Request::number)?;
-            records(events.find_verified(filter, FindVerifiedOptions { history, as_of_seq })?)
+            let filter = request.document()?;
+            let history = request.flag()?;
+            let as_of_seq = request.optional(RequestDecoder::number)?;
+            cursor_response(
+                collection.find_verified(filter, FindVerifiedOptions { history, as_of_seq })?,
+            )
         }
         "count_verified" => {
-            let filter = ask.document()?;
-            let sum = ask.optional(Request::text)?;
-            Items::new().info(&events.count_verified(filter, sum)?).into()
+            let filter = request.document()?;
+            let sum = request.optional(RequestDecoder::text)?;
+            ResponseWriter::new().json(&collection.count_verified(filter, sum)?).into()
         }
         "erase" => {
-            let keys = ask.texts()?;
-            let reason = ask.text()?.to_owned();
+            let keys = request.texts()?;
+            let reason = request.text()?.to_owned();
             let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-            let revisions = ErasedRevisions::of(ask.optional(Request::number)?, ask.flag()?);
-            let options = EraseOptions { revisions, reason, in_background: ask.flag()? };
-            Items::new().info(&events.erase(&keys, &options)?).into()
+            let revisions =
+                ErasedRevisions::of(request.optional(RequestDecoder::number)?, request.flag()?);
+            let options = EraseOptions { revisions, reason, in_background: request.flag()? };
+            ResponseWriter::new().json(&collection.erase(&keys, &options)?).into()
         }
-        "prove_period" => periods::prove(events, ask)?,
-        "export_tlog" => {
-            Items::new().info(&events.export_tlog(ask.output_path()?, &|_, _| {})?).into()
-        }
-        _ => return Err(unknown(operation)),
+        "prove_period" => periods::prove(collection, request)?,
+        "export_tlog" => ResponseWriter::new()
+            .json(&collection.export_tlog(request.output_path()?, &|_, _| {})?)
+            .into(),
+        _ => return Err(unknown_operation(operation)),
     })
 }

@@ -10,114 +10,135 @@ use blockdb_storage::{PublishedOptions, verify_published};
 use blockdb_transfer::Caller;
 use blockdb_transfer::named::Call;
 
-use crate::answer::{Answer, Items};
-use crate::operations::cursor::{Cursor, Feed};
-use crate::operations::{Resource, unknown};
-use crate::request::Request;
+use crate::operations::cursor::{ResultCursor, WatchCursor};
+use crate::operations::{NativeObject, unknown_operation};
+use crate::request::RequestDecoder;
+use crate::response::{NativeResponse, ResponseWriter};
 
-pub fn carry_out(db: &Db, operation: &str, mut ask: Request<'_>) -> Result<Answer> {
+pub fn execute(
+    db: &Db,
+    operation: &str,
+    mut request: RequestDecoder<'_>,
+) -> Result<NativeResponse> {
     Ok(match operation {
-        "perform" => Items::new().text(&db.perform_named(ask.text()?, &ask.named()?)?).into(),
-        "collections" => Items::new().info(&db.collections(ask.text()?)?).into(),
+        "perform" => ResponseWriter::new()
+            .text(&db.perform_named(request.text()?, &request.named_arguments()?)?)
+            .into(),
+        "collections" => ResponseWriter::new().json(&db.collections(request.text()?)?).into(),
         "run" => {
-            let options = ask.transaction()?;
-            results(db.run(&operations(ask)?, options)?)
+            let options = request.transaction_options()?;
+            encode_results(db.run(&read_operations(request)?, options)?)
         }
-        "begin" => Answer::Resource(Resource::Transaction(db.begin(ask.transaction()?)?)),
+        "begin" => NativeResponse::Resource(NativeObject::Transaction(
+            db.begin(request.transaction_options()?)?,
+        )),
         "changes" => {
-            let prefix = ask.text()?;
-            let cursor = ask.optional(Request::text)?;
-            Answer::Resource(Resource::Events(Cursor::new(db.changes(prefix, cursor)?)))
+            let prefix = request.text()?;
+            let cursor = request.optional(RequestDecoder::text)?;
+            NativeResponse::Resource(NativeObject::Events(ResultCursor::new(
+                db.changes(prefix, cursor)?,
+            )))
         }
         "watch" => {
-            let prefix = ask.text()?;
-            let cursor = ask.optional(Request::text)?;
-            Answer::Resource(Resource::Feed(Feed::new(db.watch(prefix, cursor)?)))
+            let prefix = request.text()?;
+            let cursor = request.optional(RequestDecoder::text)?;
+            NativeResponse::Resource(NativeObject::Feed(WatchCursor::new(
+                db.watch(prefix, cursor)?,
+            )))
         }
         "verify" => {
             let options = VerifyOptions {
-                collection: ask.optional(Request::text)?.map(str::to_owned),
-                against: ask.optional(Request::text)?.map(str::to_owned),
-                expect: ask.optional(Request::bytes)?.map(<[u8]>::to_vec),
-                from_block: ask.optional(Request::number)?,
-                verifier_keys: ask.optional(Request::text)?.map(verifier_keys).transpose()?,
+                collection: request.optional(RequestDecoder::text)?.map(str::to_owned),
+                against: request.optional(RequestDecoder::text)?.map(str::to_owned),
+                expect: request.optional(RequestDecoder::bytes)?.map(<[u8]>::to_vec),
+                from_block: request.optional(RequestDecoder::number)?,
+                verifier_keys: request
+                    .optional(RequestDecoder::text)?
+                    .map(load_verifier_keys)
+                    .transpose()?,
                 stop: Some(stop_flag()),
                 ..Default::default()
             };
-            Items::new().info(&db.verify(&options, &|_, _| {})?).into()
+            ResponseWriter::new().json(&db.verify(&options, &|_, _| {})?).into()
         }
         "verify_published" => {
-            let address = ask.text()?;
+            let address = request.text()?;
             let options = PublishedOptions {
-                collection: ask.optional(Request::text)?.map(str::to_owned),
-                verifier_key: ask.optional(Request::text)?.map(str::to_owned),
-                endpoint: ask.optional(Request::text)?.map(str::to_owned),
-                evidence: ask.optional(Request::output_path)?.map(Into::into),
+                collection: request.optional(RequestDecoder::text)?.map(str::to_owned),
+                verifier_key: request.optional(RequestDecoder::text)?.map(str::to_owned),
+                endpoint: request.optional(RequestDecoder::text)?.map(str::to_owned),
+                evidence: request.optional(RequestDecoder::output_path)?.map(Into::into),
             };
-            Items::new().info(&verify_published(db, address, &options)?).into()
+            ResponseWriter::new().json(&verify_published(db, address, &options)?).into()
         }
-        "import_files" => {
-            Items::new().text(&transfer(&mut ask)?.import_files(db, &paths(ask)?)?).into()
-        }
-        "preview_import" => {
-            Items::new().text(&transfer(&mut ask)?.preview_import(db, &paths(ask)?)?).into()
-        }
-        "export_file" => {
-            Items::new().text(&transfer(&mut ask)?.export_file(db, Path::new(ask.text()?))?).into()
-        }
-        "recovery" => Items::new().info(&db.recovery()).into(),
+        "import_files" => ResponseWriter::new()
+            .text(&read_transfer(&mut request)?.import_files(db, &read_paths(request)?)?)
+            .into(),
+        "preview_import" => ResponseWriter::new()
+            .text(&read_transfer(&mut request)?.preview_import(db, &read_paths(request)?)?)
+            .into(),
+        "export_file" => ResponseWriter::new()
+            .text(&read_transfer(&mut request)?.export_file(db, Path::new(request.text()?))?)
+            .into(),
+        "recovery" => ResponseWriter::new().json(&db.recovery()).into(),
         "backup" => {
-            let report = db.backup(ask.output_path()?)?;
-            Items::new().info(&report).optional(report.warning().as_deref()).into()
+            let report = db.backup(request.output_path()?)?;
+            ResponseWriter::new().json(&report).optional(report.warning().as_deref()).into()
         }
         "close" => db.close()?.into(),
-        _ => return Err(unknown(operation)),
+        _ => return Err(unknown_operation(operation)),
     })
 }
 
 /// Reads the collection and the options of an import or an export.
-fn transfer(ask: &mut Request<'_>) -> Result<Call> {
-    let collection = ask.text()?.to_owned();
-    let options = ask.object()?;
+fn read_transfer(request: &mut RequestDecoder<'_>) -> Result<Call> {
+    let collection = request.text()?.to_owned();
+    let options = request.object()?;
     Ok(Call { caller: Caller::Node, collection, options, observer: stop_flag() })
 }
 
-fn paths(mut ask: Request<'_>) -> Result<Vec<PathBuf>> {
-    Ok(ask.texts()?.into_iter().map(PathBuf::from).collect())
+fn read_paths(mut request: RequestDecoder<'_>) -> Result<Vec<PathBuf>> {
+    Ok(request.texts()?.into_iter().map(PathBuf::from).collect())
 }
 
 /// Reads operations to the end of the request. Each consists of its name, the collection, and its arguments.
-fn operations(mut ask: Request<'_>) -> Result<OperationList> {
+fn read_operations(mut request: RequestDecoder<'_>) -> Result<OperationList> {
     let mut list = OperationList::default();
-    while ask.has_more() {
-        let operation = ask.text()?;
-        let name = ask.text()?;
+    while request.has_more() {
+        let operation = request.text()?;
+        let name = request.text()?;
         match operation {
-            "insert" => list.insert(name, ask.item()?),
+            "insert" => list.insert(name, request.item()?),
             "put" => {
-                list.put(name, ask.text()?, ask.document()?, ask.optional(Request::number)?);
+                list.put(
+                    name,
+                    request.text()?,
+                    request.document()?,
+                    request.optional(RequestDecoder::number)?,
+                );
             }
-            "get" => list.get(name, ask.text()?),
-            _ => return Err(unknown(operation)),
+            "get" => list.get(name, request.text()?),
+            _ => return Err(unknown_operation(operation)),
         }
     }
     Ok(list)
 }
 
-fn results(done: OperationResults) -> Answer {
-    let items = Items::new().text(&done.transaction).optional(done.timestamp.as_deref());
-    let one = |items: Items, result: OperationResult| match result {
-        OperationResult::Written(written) => items.flag(true).info(&written),
+fn encode_results(outcome: OperationResults) -> NativeResponse {
+    let writer =
+        ResponseWriter::new().text(&outcome.transaction).optional(outcome.timestamp.as_deref());
+    let write_result = |writer: ResponseWriter, result: OperationResult| match result {
+        OperationResult::Written(written) => writer.flag(true).json(&written),
         OperationResult::Read(record) => {
-            let mut items = items.flag(false);
-            items.record(record.as_ref());
-            items
+            let mut writer = writer.flag(false);
+            writer.record(record.as_ref());
+            writer
         }
     };
-    done.results.into_iter().fold(items, one).into()
+    outcome.results.into_iter().fold(writer, write_result).into()
 }
 
 /// Reads one key, or a file of keys.
-fn verifier_keys(text: &str) -> Result<VerifierKeys> {
+fn load_verifier_keys(text: &str) -> Result<VerifierKeys> {
     Ok(Trust::from_config(&Host::real().vfs, Some(text), None)?.keys().clone())
 }

@@ -3,49 +3,60 @@
 use std::sync::Arc;
 
 use blockdb::{ConnectOptions, Durability, MasterKey, Result};
-use blockdb_logs::{Logger, Outbox, Patience, Place, TIMEOUT_MS, Target};
+use blockdb_logs::{FlushTimeout, LogDbKind, LogTarget, Logger, Outbox, TIMEOUT_MS};
 
-use crate::answer::{Answer, Items};
-use crate::operations::{Resource, unknown};
-use crate::request::Request;
+use crate::operations::{NativeObject, unknown_operation};
+use crate::request::RequestDecoder;
+use crate::response::{NativeResponse, ResponseWriter};
 
-pub fn start(mut ask: Request<'_>) -> Result<Answer> {
-    let db = ask.text()?.to_owned();
-    let collection = ask.text()?.to_owned();
-    let host = ask.text()?.to_owned();
-    let bytes_max = ask.number()?;
-    let mut text = || ask.optional(Request::text).map(|text| text.map(str::to_owned));
+pub fn start(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
+    let address = request.text()?.to_owned();
+    let collection = request.text()?.to_owned();
+    let host = request.text()?.to_owned();
+    let bytes_max = request.number()?;
+    let mut text = || request.optional(RequestDecoder::text).map(|text| text.map(str::to_owned));
     let token = text()?;
     let ca = text()?;
     let master_key = text()?;
     let durability = text()?.map(|text| Durability::parse(&text)).transpose()?;
-    let memory_mb = ask.optional(Request::number)?;
-    let place = if db.contains("://") { Place::Server } else { Place::Folder };
+    let memory_mb = request.optional(RequestDecoder::number)?;
+    let destination = if address.contains("://") { LogDbKind::Server } else { LogDbKind::Folder };
     let open = Arc::new(move || {
-        if place == Place::Server {
+        if destination == LogDbKind::Server {
             let options = ConnectOptions::new().timeout_ms(TIMEOUT_MS);
             let options = token.iter().fold(options, |options, token| options.token(token));
-            return ca.iter().fold(options, |options, ca| options.ca(ca)).connect(&db);
+            return ca.iter().fold(options, |options, ca| options.ca(ca)).connect(&address);
         }
         let keys = master_key.iter().map(|key| MasterKey::new(key));
         let options = keys.fold(blockdb_storage::options(), |options, key| options.master_key(key));
         let options = durability.iter().fold(options, |options, it| options.durability(*it));
         let options = memory_mb.iter().fold(options, |options, it| options.memory_mb(*it));
-        blockdb_server::shared(options)?.open(&db)
+        blockdb_server::shared(options)?.open(&address)
     });
-    let target = Target { logger: Logger::Pino, host, collection, place, open, bytes_max };
-    Ok(Answer::Resource(Resource::Outbox(Outbox::start(target)?)))
+    let target = LogTarget {
+        logger: Logger::Pino,
+        host,
+        collection,
+        db_kind: destination,
+        open,
+        buffer_bytes_max: bytes_max,
+    };
+    Ok(NativeResponse::Resource(NativeObject::Outbox(Outbox::start(target)?)))
 }
 
-pub fn carry_out(outbox: &Outbox, operation: &str, mut ask: Request<'_>) -> Result<Answer> {
+pub fn execute(
+    outbox: &Outbox,
+    operation: &str,
+    mut request: RequestDecoder<'_>,
+) -> Result<NativeResponse> {
     let is_done = match operation {
-        "add" => outbox.add(&ask.document()?)?,
-        "flush" => outbox.wait(Patience::Call).finish(),
+        "add" => outbox.add(&request.document()?)?,
+        "flush" => outbox.wait(FlushTimeout::LogCall).finish(),
         "end" => {
             outbox.close(None);
-            outbox.wait(Patience::End).finish()
+            outbox.wait(FlushTimeout::ProcessExit).finish()
         }
-        _ => return Err(unknown(operation)),
+        _ => return Err(unknown_operation(operation)),
     };
-    Ok(Items::new().flag(is_done).into())
+    Ok(ResponseWriter::new().flag(is_done).into())
 }

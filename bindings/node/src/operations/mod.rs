@@ -3,10 +3,10 @@
 //! arguments. `perform` executes any operation of `blockdb::api::operation` by its name.
 
 mod answers;
+mod bulk_insert;
 mod collection;
 mod cursor;
 mod database;
-mod import;
 mod logs;
 mod module;
 mod periods;
@@ -14,16 +14,16 @@ mod transaction;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use blockdb::hosting::supervision::QUICK_BYTES_MAX;
+use blockdb::hosting::supervision::NON_BLOCKING_BYTES_MAX;
 use blockdb::{Code, Db, Error, Event, LogBound, Record, Result, Transaction};
 
-use crate::answer::{Answer, Items};
-use crate::request::Request;
-use cursor::{Cursor, Feed};
-use import::Import;
+use crate::request::RequestDecoder;
+use crate::response::{NativeResponse, ResponseWriter};
+use bulk_insert::BulkInsertStream;
+use cursor::{ResultCursor, WatchCursor};
 
 /// The native object behind a handle.
-pub enum Resource {
+pub enum NativeObject {
     /// The module itself.
     Module,
     /// A handle that was released.
@@ -33,84 +33,86 @@ pub enum Resource {
     /// An open transaction.
     Transaction(Transaction),
     /// Records that are read in pages.
-    Records(Cursor<Record>),
+    Records(ResultCursor<Record>),
     /// Changes that are read in pages.
-    Events(Cursor<Event>),
+    Events(ResultCursor<Event>),
     /// Future changes.
-    Feed(Feed),
+    Feed(WatchCursor),
     /// A running bulk insert.
-    Import(Import),
+    BulkInsert(BulkInsertStream),
     /// The lines of a logger that are not yet stored.
     Outbox(blockdb_logs::Outbox),
 }
 
-impl Resource {
+impl NativeObject {
     /// Whether dropping it may block, because a database is closed or a transaction is rolled back.
-    pub fn waits_at_end(&self) -> bool {
-        matches!(self, Resource::Database(_) | Resource::Transaction(_))
+    pub fn drop_may_block(&self) -> bool {
+        matches!(self, NativeObject::Database(_) | NativeObject::Transaction(_))
     }
 }
 
 /// Runs a request.
-pub fn carry_out(resource: &Resource, request: &[u8]) -> Answer {
-    let act = || try_carry_out(resource, request);
-    let done = catch_unwind(AssertUnwindSafe(act)).unwrap_or_else(|_| {
+pub fn execute(resource: &NativeObject, request: &[u8]) -> NativeResponse {
+    let operation = || try_execute(resource, request);
+    let result = catch_unwind(AssertUnwindSafe(operation)).unwrap_or_else(|_| {
         Err(Error::new(
             Code::Internal,
             "a bug in BlockDB ended the call; see the panic message on stderr",
         ))
     });
-    done.unwrap_or_else(Answer::from)
+    result.unwrap_or_else(NativeResponse::from)
 }
 
-/// Like [`carry_out`], for callers that catch panics and encode errors themselves.
-pub fn try_carry_out(resource: &Resource, request: &[u8]) -> Result<Answer> {
-    let mut ask = Request::new(request);
-    let operation = ask.text()?;
-    let collection = ask.optional(Request::text)?;
+/// Like [`execute`], for callers that catch panics and encode errors themselves.
+pub fn try_execute(resource: &NativeObject, request: &[u8]) -> Result<NativeResponse> {
+    let mut decoder = RequestDecoder::new(request);
+    let operation = decoder.text()?;
+    let collection = decoder.optional(RequestDecoder::text)?;
     match (resource, collection) {
-        (Resource::Module, _) => module::carry_out(operation, ask),
-        (Resource::Released, _) => {
+        (NativeObject::Module, _) => module::execute(operation, decoder),
+        (NativeObject::Released, _) => {
             Err(Error::new(Code::Closed, "this object was already released"))
         }
-        (Resource::Database(db), None) => database::carry_out(db, operation, ask),
-        (Resource::Database(db), Some(name)) => {
-            collection::carry_out(&db.collection(name), operation, ask)
+        (NativeObject::Database(db), None) => database::execute(db, operation, decoder),
+        (NativeObject::Database(db), Some(name)) => {
+            collection::execute(&db.collection(name), operation, decoder)
         }
-        (Resource::Transaction(tx), None) => transaction::carry_out(tx, operation, ask),
-        (Resource::Transaction(tx), Some(name)) => transaction::within(tx, name, operation, ask),
-        (Resource::Records(records), _) => {
-            records.page(ask, |items, record| items.record(Some(record)))
+        (NativeObject::Transaction(tx), None) => transaction::execute(tx, operation, decoder),
+        (NativeObject::Transaction(tx), Some(name)) => {
+            transaction::execute_on_collection(tx, name, operation, decoder)
         }
-        (Resource::Events(events), _) => events.page(ask, Items::event),
-        (Resource::Feed(feed), _) => feed.page(ask),
-        (Resource::Import(import), _) => import.carry_out(operation, ask),
-        (Resource::Outbox(outbox), _) => logs::carry_out(outbox, operation, ask),
+        (NativeObject::Records(records), _) => {
+            records.page(decoder, |items, record| items.record(Some(record)))
+        }
+        (NativeObject::Events(events), _) => events.page(decoder, ResponseWriter::event),
+        (NativeObject::Feed(feed), _) => feed.page(decoder),
+        (NativeObject::BulkInsert(bulk_insert), _) => bulk_insert.execute(operation, decoder),
+        (NativeObject::Outbox(outbox), _) => logs::execute(outbox, operation, decoder),
     }
 }
 
 /// Whether a request is one call to a server that can run without a thread (`blockdb::api::calls::start_inline`).
-pub fn is_short_remote_call(resource: &Resource, request: &[u8]) -> bool {
-    let is_remote = matches!(resource, Resource::Database(db) if !db.is_embedded());
+pub fn is_short_remote_call(resource: &NativeObject, request: &[u8]) -> bool {
+    let is_remote = matches!(resource, NativeObject::Database(db) if !db.is_embedded());
     // A malformed request fails when it is executed.
-    is_remote && request.len() <= QUICK_BYTES_MAX && is_one_call(request).unwrap_or(false)
+    is_remote && request.len() <= NON_BLOCKING_BYTES_MAX && is_single_rpc(request).unwrap_or(false)
 }
 
-fn is_one_call(request: &[u8]) -> Result<bool> {
-    let mut ask = Request::new(request);
-    Ok(match (ask.text()?, ask.optional(Request::text)?) {
+fn is_single_rpc(request: &[u8]) -> Result<bool> {
+    let mut decoder = RequestDecoder::new(request);
+    Ok(match (decoder.text()?, decoder.optional(RequestDecoder::text)?) {
         ("insert" | "put", Some(_)) => true,
         ("get", Some(_)) => {
-            let _key = ask.text()?;
-            let _revision = ask.optional(Request::number)?;
+            let _key = decoder.text()?;
+            let _revision = decoder.optional(RequestDecoder::number)?;
             // A read of the past first asks whether the server supports it, and blocks meanwhile.
-            ask.place()? == LogBound::Open
+            decoder.position()? == LogBound::Open
         }
         _ => false,
     })
 }
 
 /// The error for an unknown operation.
-fn unknown(operation: &str) -> Error {
+fn unknown_operation(operation: &str) -> Error {
     Error::new(Code::Unsupported, format!("unknown operation {operation:?}"))
 }

@@ -10,106 +10,109 @@ use blockdb::{
 };
 use blockdb_audit::timestamp::{self, Authority};
 
-use crate::answer::{Answer, Items};
-use crate::operations::{Resource, answers, logs, periods, unknown};
-use crate::request::Request;
+use crate::operations::{NativeObject, answers, logs, periods, unknown_operation};
+use crate::request::RequestDecoder;
+use crate::response::{NativeResponse, ResponseWriter};
 
-pub fn carry_out(operation: &str, ask: Request<'_>) -> Result<Answer> {
+pub fn execute(operation: &str, request: RequestDecoder<'_>) -> Result<NativeResponse> {
     match operation {
-        "open" => open(ask),
-        "connect" => connect(ask),
-        "outbox" => logs::start(ask),
-        "check" => check(ask),
-        "check_answer" => answers::check(ask),
-        "check_period" => periods::check(ask),
+        "open" => open(request),
+        "connect" => connect(request),
+        "outbox" => logs::start(request),
+        "check" => check_receipt(request),
+        "check_answer" => answers::check(request),
+        "check_period" => periods::check(request),
         "unpack" => {
-            let mut ask = ask;
-            let files = unpack(ask.bytes()?)?;
-            let named =
-                |items: Items, (name, bytes): (&str, Vec<u8>)| items.text(name).bytes(&bytes);
-            Ok(files.into_iter().fold(Items::new(), named).into())
+            let mut request = request;
+            let files = unpack(request.bytes()?)?;
+            let write_file = |writer: ResponseWriter, (name, bytes): (&str, Vec<u8>)| {
+                writer.text(name).bytes(&bytes)
+            };
+            Ok(files.into_iter().fold(ResponseWriter::new(), write_file).into())
         }
-        "restore" => restore(ask),
-        "verify_backup" => verify_backup(ask),
+        "restore" => restore(request),
+        "verify_backup" => verify_backup(request),
         "repair" => {
-            let mut ask = ask;
-            let path = ask.text()?;
-            let collection = ask.optional(Request::text)?;
-            Ok(Items::new().info(&blockdb_storage::options().repair(path, collection)?).into())
+            let mut request = request;
+            let path = request.text()?;
+            let collection = request.optional(RequestDecoder::text)?;
+            Ok(ResponseWriter::new()
+                .json(&blockdb_storage::options().repair(path, collection)?)
+                .into())
         }
-        "operations" => Ok(Items::new().info(&names()).into()),
-        _ => Err(unknown(operation)),
+        "operations" => Ok(ResponseWriter::new().json(&operation_names()).into()),
+        _ => Err(unknown_operation(operation)),
     }
 }
 
 /// All operations of the engine's API. Tests use them to check that the binding is complete.
-fn names() -> Vec<String> {
+fn operation_names() -> Vec<String> {
     OPERATIONS.iter().map(Operation::path).collect()
 }
 
-fn open(mut ask: Request<'_>) -> Result<Answer> {
-    let path = ask.text()?;
+fn open(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
+    let path = request.text()?;
     let mut options = blockdb_storage::options();
-    if let Some(create) = ask.optional(Request::flag)? {
+    if let Some(create) = request.optional(RequestDecoder::flag)? {
         options = options.create(create);
     }
-    options = options.read_only(ask.flag()?);
-    if let Some(durability) = ask.optional(Request::text)? {
+    options = options.read_only(request.flag()?);
+    if let Some(durability) = request.optional(RequestDecoder::text)? {
         options = options.durability(Durability::parse(durability)?);
     }
-    if let Some(memory_mb) = ask.optional(Request::number)? {
+    if let Some(memory_mb) = request.optional(RequestDecoder::number)? {
         options = options.memory_mb(memory_mb);
     }
-    if let Some(key) = ask.optional(Request::text)? {
+    if let Some(key) = request.optional(RequestDecoder::text)? {
         options = options.verifier_key(key);
     }
-    if let Some(state) = ask.optional(Request::output_path)? {
+    if let Some(state) = request.optional(RequestDecoder::output_path)? {
         options = options.state(state);
     }
-    if let Some(wait_ms) = ask.optional(Request::number)? {
+    if let Some(wait_ms) = request.optional(RequestDecoder::number)? {
         options = options.wait_ms(wait_ms);
     }
-    if let Some(key) = ask.optional(Request::text)? {
+    if let Some(key) = request.optional(RequestDecoder::text)? {
         options = options.master_key(MasterKey::new(key));
     }
-    if ask.flag()? {
+    if request.flag()? {
         options = blockdb_server::shared(options)?;
     }
-    Ok(Answer::Resource(Resource::Database(options.open(path)?)))
+    Ok(NativeResponse::Resource(NativeObject::Database(options.open(path)?)))
 }
 
-fn connect(mut ask: Request<'_>) -> Result<Answer> {
-    let urls = ask.text()?;
+fn connect(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
+    let urls = request.text()?;
     let mut options = ConnectOptions::new();
-    if let Some(timeout_ms) = ask.optional(Request::number)? {
+    if let Some(timeout_ms) = request.optional(RequestDecoder::number)? {
         options = options.timeout_ms(timeout_ms);
     }
-    if let Some(key) = ask.optional(Request::text)? {
+    if let Some(key) = request.optional(RequestDecoder::text)? {
         options = options.verifier_key(key);
     }
-    if let Some(state) = ask.optional(Request::output_path)? {
+    if let Some(state) = request.optional(RequestDecoder::output_path)? {
         options = options.state(state);
     }
-    if let Some(token) = ask.optional(Request::text)? {
+    if let Some(token) = request.optional(RequestDecoder::text)? {
         options = options.token(token);
     }
-    if let Some(ca) = ask.optional(Request::text)? {
+    if let Some(ca) = request.optional(RequestDecoder::text)? {
         options = options.ca(ca);
     }
-    if let Some(reads) = ask.optional(Request::text)? {
+    if let Some(reads) = request.optional(RequestDecoder::text)? {
         options = options.reads(reads.parse()?);
     }
-    Ok(Answer::Resource(Resource::Database(options.connect(urls)?)))
+    Ok(NativeResponse::Resource(NativeObject::Database(options.connect(urls)?)))
 }
 
-fn check(mut ask: Request<'_>) -> Result<Answer> {
-    let receipt = ask.bytes()?;
-    let keys = ask.optional(Request::text)?;
+fn check_receipt(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
+    let receipt = request.bytes()?;
+    let keys = request.optional(RequestDecoder::text)?;
     let vfs: Arc<dyn Vfs> = Arc::new(RealVfs::new());
     let trust = Trust::from_config(&vfs, keys, None)?;
     trust.require_key()?;
-    let options = ask.check_options()?;
-    let (checked, existed_before) = match ask.optional(Request::text)? {
+    let options = request.check_options()?;
+    let (checked, existed_before) = match request.optional(RequestDecoder::text)? {
         None => (check_with(receipt, trust.keys(), options)?, None),
         Some(path) => {
             let stamped =
@@ -117,8 +120,8 @@ fn check(mut ask: Request<'_>) -> Result<Answer> {
             (stamped.checked, Some(stamped.existed_before.to_string()))
         }
     };
-    require_collection(ask.optional(Request::text)?, &checked.collection)?;
-    let mut items = Items::new()
+    require_collection(request.optional(RequestDecoder::text)?, &checked.collection)?;
+    let mut writer = ResponseWriter::new()
         .text(&checked.origin)
         .number(checked.size)
         .number(checked.witnesses as u64)
@@ -128,28 +131,28 @@ fn check(mut ask: Request<'_>) -> Result<Answer> {
         .optional(checked.since)
         .optional(checked.replaces.as_ref().map(ToString::to_string))
         .optional(existed_before)
-        .info(&checked.assessment);
-    items.record(Some(&checked.record));
-    Ok(items.into())
+        .json(&checked.assessment);
+    writer.record(Some(&checked.record));
+    Ok(writer.into())
 }
 
-fn restore(mut ask: Request<'_>) -> Result<Answer> {
-    let backup = ask.text()?;
-    let dir = ask.output_path()?;
-    let time = ask.optional(Request::text)?.map(Timestamp::parse).transpose()?;
-    let options = Options::new().apply_erasures(ask.optional(Request::text)?);
+fn restore(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
+    let backup = request.text()?;
+    let dir = request.output_path()?;
+    let time = request.optional(RequestDecoder::text)?.map(Timestamp::parse).transpose()?;
+    let options = Options::new().apply_erasures(request.optional(RequestDecoder::text)?);
     let mut blocks = Vec::new();
-    while ask.has_more() {
-        blocks.push((ask.text()?, ask.number()?));
+    while request.has_more() {
+        blocks.push((request.text()?, request.number()?));
     }
-    let chosen =
+    let restore_options =
         blockdb_storage::RestoreOptions { blocks: &blocks, at: time, ..Default::default() };
-    let report = blockdb_storage::restore(&options, backup, dir, &chosen)?;
-    Ok(Items::new().info(&report).into())
+    let report = blockdb_storage::restore(&options, backup, dir, &restore_options)?;
+    Ok(ResponseWriter::new().json(&report).into())
 }
 
-fn verify_backup(mut ask: Request<'_>) -> Result<Answer> {
+fn verify_backup(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
     let options = blockdb_storage::options();
-    let report = blockdb_storage::verify_backup(&options, ask.text()?, &Default::default())?;
-    Ok(Items::new().info(&report).into())
+    let report = blockdb_storage::verify_backup(&options, request.text()?, &Default::default())?;
+    Ok(ResponseWriter::new().json(&report).into())
 }

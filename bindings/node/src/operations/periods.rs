@@ -3,33 +3,35 @@
 use blockdb::{Collection, Result};
 use blockdb_evidence::{CheckPeriodOptions, PeriodOptions, check_period, prove_period};
 
-use crate::answer::{Answer, Items};
-use crate::request::Request;
+use crate::request::RequestDecoder;
+use crate::response::{NativeResponse, ResponseWriter};
 
-pub fn prove(collection: &Collection, mut ask: Request<'_>) -> Result<Answer> {
-    let path = ask.text()?;
-    Ok(Items::new().info(&prove_period(collection, path, &options(&mut ask)?)?).into())
+pub fn prove(collection: &Collection, mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
+    let path = request.text()?;
+    Ok(ResponseWriter::new()
+        .json(&prove_period(collection, path, &read_options(&mut request)?)?)
+        .into())
 }
 
-pub fn check(mut ask: Request<'_>) -> Result<Answer> {
-    let path = ask.text()?;
+pub fn check(mut request: RequestDecoder<'_>) -> Result<NativeResponse> {
+    let path = request.text()?;
     let options = CheckPeriodOptions {
-        period: options(&mut ask)?,
-        collection: text(&mut ask)?,
-        export: text(&mut ask)?.map(Into::into),
+        period: read_options(&mut request)?,
+        collection: read_optional_text(&mut request)?,
+        export: read_optional_text(&mut request)?.map(Into::into),
     };
-    Ok(Items::new().info(&check_period(path, &options)?).into())
+    Ok(ResponseWriter::new().json(&check_period(path, &options)?).into())
 }
 
-fn options(ask: &mut Request<'_>) -> Result<PeriodOptions> {
+fn read_options(request: &mut RequestDecoder<'_>) -> Result<PeriodOptions> {
     Ok(PeriodOptions {
-        since: text(ask)?,
-        until: text(ask)?,
-        time_zone: text(ask)?,
-        verifier_key: text(ask)?,
+        since: read_optional_text(request)?,
+        until: read_optional_text(request)?,
+        time_zone: read_optional_text(request)?,
+        verifier_key: read_optional_text(request)?,
     })
 }
 
-fn text(ask: &mut Request<'_>) -> Result<Option<String>> {
-    Ok(ask.optional(Request::text)?.map(str::to_owned))
+fn read_optional_text(request: &mut RequestDecoder<'_>) -> Result<Option<String>> {
+    Ok(request.optional(RequestDecoder::text)?.map(str::to_owned))
 }

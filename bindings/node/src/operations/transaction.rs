@@ -2,16 +2,20 @@
 
 use blockdb::{Code, Error, LogBound, Result, Transaction};
 
-use crate::answer::{Answer, Items};
-use crate::operations::cursor::Cursor;
-use crate::operations::{Resource, unknown};
-use crate::request::Request;
+use crate::operations::cursor::ResultCursor;
+use crate::operations::{NativeObject, unknown_operation};
+use crate::request::RequestDecoder;
+use crate::response::{NativeResponse, ResponseWriter};
 
 /// Operations on the transaction itself.
-pub fn carry_out(tx: &Transaction, operation: &str, mut ask: Request<'_>) -> Result<Answer> {
+pub fn execute(
+    tx: &Transaction,
+    operation: &str,
+    mut request: RequestDecoder<'_>,
+) -> Result<NativeResponse> {
     Ok(match operation {
-        "commit" => Items::new().info(&tx.commit_now()?).into(),
-        "id" => Items::new().text(&tx.id()).into(),
+        "commit" => ResponseWriter::new().json(&tx.commit_now()?).into(),
+        "id" => ResponseWriter::new().text(&tx.id()).into(),
         "rollback" => {
             tx.rollback();
             ().into()
@@ -26,57 +30,63 @@ pub fn carry_out(tx: &Transaction, operation: &str, mut ask: Request<'_>) -> Res
             ().into()
         }
         "next_attempt" => {
-            let code = ask.optional(Request::text)?.and_then(Code::parse);
+            let code = request.optional(RequestDecoder::text)?.and_then(Code::parse);
             match tx.next_attempt(code)? {
-                Some(next) => Answer::Resource(Resource::Transaction(next)),
+                Some(next) => NativeResponse::Resource(NativeObject::Transaction(next)),
                 None => ().into(),
             }
         }
-        "again" => Answer::Resource(Resource::Transaction(tx.again()?)),
-        _ => return Err(unknown(operation)),
+        "again" => NativeResponse::Resource(NativeObject::Transaction(tx.again()?)),
+        _ => return Err(unknown_operation(operation)),
     })
 }
 
 /// Operations on a collection within the transaction.
-pub fn within(
+pub fn execute_on_collection(
     tx: &Transaction,
     name: &str,
     operation: &str,
-    mut ask: Request<'_>,
-) -> Result<Answer> {
-    let events = tx.collection(name);
+    mut request: RequestDecoder<'_>,
+) -> Result<NativeResponse> {
+    let collection = tx.collection(name);
     Ok(match operation {
-        "insert" => Items::new().text(&events.insert(ask.item()?)?).into(),
+        "insert" => ResponseWriter::new().text(&collection.insert(request.item()?)?).into(),
         "put" => {
-            let key = ask.text()?;
-            let document = ask.document()?;
-            let key = events.put(key, document, ask.optional(Request::number)?)?;
-            Items::new().text(&key).into()
+            let key = request.text()?;
+            let document = request.document()?;
+            let key = collection.put(key, document, request.optional(RequestDecoder::number)?)?;
+            ResponseWriter::new().text(&key).into()
         }
         "get" => {
-            let key = ask.text()?;
-            if ask.flag()? { events.get_for_update(key)?.into() } else { events.get(key)?.into() }
+            let key = request.text()?;
+            if request.flag()? {
+                collection.get_for_update(key)?.into()
+            } else {
+                collection.get(key)?.into()
+            }
         }
         // Commits, and returns the record that was written last under this key.
-        "commit" => tx.commit_record(name, ask.text()?)?.into(),
+        "commit" => tx.commit_record(name, request.text()?)?.into(),
         "scan" => {
-            let range = ask.range()?;
-            let limit = ask.optional(Request::number)?;
-            if ask.place()? != LogBound::Open {
+            let range = request.range()?;
+            let limit = request.optional(RequestDecoder::number)?;
+            if request.position()? != LogBound::Open {
                 return Err(Error::invalid("a transaction cannot read an earlier point in time"));
             }
-            let found = events.scan_range(range, limit)?;
-            Answer::Resource(Resource::Records(Cursor::new(found)))
+            let records = collection.scan_range(range, limit)?;
+            NativeResponse::Resource(NativeObject::Records(ResultCursor::new(records)))
         }
         "find" => {
-            let found = events.find_as(ask.query()?).iter()?;
-            Answer::Resource(Resource::Records(Cursor::new(found)))
+            let records = collection.find_as(request.query()?).iter()?;
+            NativeResponse::Resource(NativeObject::Records(ResultCursor::new(records)))
         }
-        "count" => match ask.optional(Request::object)? {
-            Some(filter) => Items::new().number(events.find(filter)?.count()?).into(),
-            None => Items::new().number(events.count()?).into(),
+        "count" => match request.optional(RequestDecoder::object)? {
+            Some(filter) => ResponseWriter::new().number(collection.find(filter)?.count()?).into(),
+            None => ResponseWriter::new().number(collection.count()?).into(),
         },
-        "aggregate" => Items::new().documents(&events.aggregate(&ask.aggregate()?)?).into(),
-        _ => return Err(unknown(operation)),
+        "aggregate" => {
+            ResponseWriter::new().documents(&collection.aggregate(&request.aggregate()?)?).into()
+        }
+        _ => return Err(unknown_operation(operation)),
     })
 }

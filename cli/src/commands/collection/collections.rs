@@ -24,8 +24,8 @@ pub struct Collections {
 
 impl Collections {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let found = cli.open_to_read()?.collections(&self.prefix)?;
-        Ok(output.list(&found, &HEADINGS, |info| {
+        let collections = cli.open_to_read()?.collections(&self.prefix)?;
+        Ok(output.list(&collections, &HEADINGS, |info| {
             vec![
                 info.name.clone(),
                 info.keys.to_string(),

@@ -1,12 +1,12 @@
 //! `configure`: changes settings of a collection at run time.
 
-use blockdb::hosting::collections::{CONFIRM, parse_change};
+use blockdb::hosting::collections::{CONFIRM_FLAG, parse_change};
 use clap::Args;
 
 use crate::args::Cli;
 use crate::commands::protection::subject;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -33,18 +33,18 @@ impl Configure {
         let changes = self.changes.iter().map(|word| parse_change(word));
         let mut changes = changes.collect::<blockdb::Result<Vec<_>>>()?;
         if self.yes {
-            changes.push((CONFIRM.to_owned(), true.into()));
+            changes.push((CONFIRM_FLAG.to_owned(), true.into()));
         }
         let info = cli.write(|db| Ok(db.collection(&self.name).configure(&changes)?))?;
         if let Some(field) = &info.settings.time_field
             && changes.iter().any(|(key, _)| key.starts_with("retain_"))
         {
-            note(
+            print_note(
                 output.format(),
                 &format!("the age of a record counts from its commit time, and not from {field:?}"),
             );
         }
-        subject::note_lasting_keys(&info, output)?;
+        subject::warn_of_unerasable_keys(&info, output)?;
         Ok(output.object(&info)?)
     }
 }

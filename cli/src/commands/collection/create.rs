@@ -87,18 +87,18 @@ impl Create {
         options.settings()?;
         #[cfg(feature = "server")]
         self.group.map(|group| groups::check_exists(cli, group)).transpose()?;
-        let mut opening = cli.writing()?.create(true);
+        let mut open_options = cli.write_options()?.create(true);
         if let Some(name) = &self.log_name {
-            opening = opening.log_name(name);
+            open_options = open_options.log_name(name);
         }
-        let info = cli.write_with(opening, |db| {
+        let info = cli.write_with(open_options, |db| {
             Ok(db.create_collection(&self.name, options)?.describe()?)
         })?;
         #[cfg(feature = "server")]
         if let Some(group) = self.group {
             groups::move_collection(cli, &self.name, group, output.format())?;
         }
-        subject::note_lasting_keys(&info, output)?;
+        subject::warn_of_unerasable_keys(&info, output)?;
         // Scripts read the fields, and `describe` shows them to people.
         if output.is_terminal() && !output.is_json() {
             return Ok(output.line(&format!("created the collection {}", info.name))?);

@@ -27,13 +27,13 @@ impl Describe {
         if output.is_json() || !output.is_terminal() {
             return Ok(());
         }
-        let mut found = match fields::describe(&collection) {
+        let mut sample = match fields::describe(&collection) {
             // An operator may see the settings, but no documents.
             Err(error) if error.code() == Code::PermissionDenied => return Ok(()),
-            found => found?,
+            sample => sample?,
         };
         let presentation = Presentation::of(&collection)?;
-        found.fields.sort_by_cached_key(|field| {
+        sample.fields.sort_by_cached_key(|field| {
             FieldPath::parse(&field.path)
                 .map_or(usize::MAX, |it| presentation.place(it.likely_names()[0]))
         });
@@ -44,13 +44,15 @@ impl Describe {
             }
             vec![field.path, types, field.count.to_string()]
         };
-        let counted = if found.complete {
+        let count_heading = if sample.complete {
             "records".to_owned()
         } else {
-            format!("of the newest {} records", found.records)
+            format!("of the newest {} records", sample.records)
         };
         output.line("")?;
-        Ok(output
-            .rows(&["field", "type", &counted], found.fields.into_iter().map(row).collect())?)
+        Ok(output.rows(
+            &["field", "type", &count_heading],
+            sample.fields.into_iter().map(row).collect(),
+        )?)
     }
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -43,11 +43,11 @@ impl Drop {
                 }
                 info => info?,
             };
-            return Err(self.refusal(&info).into());
+            return Err(self.unconfirmed_error(&info).into());
         }
         let tombstone = cli.write(|db| Ok(db.drop_collection(&self.name, self.purge)?))?;
         if self.purge && !tombstone.erased {
-            note(
+            print_note(
                 output.format(),
                 "the log still contains the documents. Each node of the cluster deletes them there within \
                  seconds, or when all nodes have the same entries; `blockdb cluster status` lists the nodes",
@@ -62,13 +62,13 @@ impl Drop {
         }))?)
     }
 
-    fn refusal(&self, info: &CollectionInfo) -> Error {
-        let fate = match self.purge {
+    fn unconfirmed_error(&self, info: &CollectionInfo) -> Error {
+        let effect = match self.purge {
             true => "remove their documents at once",
             false => "remove their documents after 16 days",
         };
         Error::invalid(format!(
-            "this would drop {:?} with {} records under {} keys and {fate}; nothing was changed. Repeat \
+            "this would drop {:?} with {} records under {} keys and {effect}; nothing was changed. Repeat \
              the command with --yes to drop it",
             self.name, info.records, info.keys
         ))

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::args::{Cli, field_list};
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 const HEADINGS: [&str; 8] =
     ["name", "fields", "unique", "sparse", "state", "entries", "bytes", "provable"];
@@ -21,11 +21,11 @@ Example:
   blockdb index drop packages by_section")]
 pub struct Index {
     #[command(subcommand)]
-    act: Act,
+    act: IndexOp,
 }
 
 #[derive(Subcommand, Debug)]
-enum Act {
+enum IndexOp {
     /// Create an index and wait until it is ready
     #[command(after_help = "\
 Example:
@@ -78,7 +78,7 @@ amount in the field of --sum.")]
 impl Index {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         match &self.act {
-            Act::Create { name, index, fields, unique, sparse, provable, sum } => {
+            IndexOp::Create { name, index, fields, unique, sparse, provable, sum } => {
                 let options = IndexOptions {
                     unique: *unique,
                     sparse: *sparse,
@@ -92,36 +92,36 @@ impl Index {
                 }
                 let fields = field_list(&fields.split(',').map(str::to_owned).collect::<Vec<_>>());
                 let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
-                let (info, unknown) = cli.write(|db| {
+                let (info, warnings) = cli.write(|db| {
                     let collection = db.collection(name);
                     let mut info = collection.create_index(index, &fields, options)?;
                     if *provable {
-                        if let Some(earlier) = info.sum.as_ref().filter(|_| info.sum != *sum) {
-                            note(cli.output, &format!("the index has the sum of {earlier}, which this command replaces"));
+                        if let Some(old_sum) = info.sum.as_ref().filter(|_| info.sum != *sum) {
+                            print_note(cli.output, &format!("the index has the sum of {old_sum}, which this command replaces"));
                         }
-                        let made = collection.make_provable(index, sum.as_deref());
-                        info = made.map_err(|error| {
+                        let result = collection.make_provable(index, sum.as_deref());
+                        info = result.map_err(|error| {
                             error.note("the index exists, and works for queries")
                         })?;
                     }
                     // A mistyped sum would be proven as 0.
-                    let unknown = match output.is_terminal() || sum.is_some() {
+                    let warnings = match output.is_terminal() || sum.is_some() {
                         true => unknown_fields(
                             &collection,
                             &[&fields[..], sum.as_deref().as_slice()].concat(),
                         )?,
                         false => Vec::new(),
                     };
-                    Ok((info, unknown))
+                    Ok((info, warnings))
                 })?;
-                unknown.iter().for_each(|sentence| note(output.format(), sentence));
+                warnings.iter().for_each(|sentence| print_note(output.format(), sentence));
                 Ok(output.object(&info)?)
             }
-            Act::Drop { name, index } => {
+            IndexOp::Drop { name, index } => {
                 cli.write(|db| Ok(db.collection(name).drop_index(index)?))?;
                 Ok(output.object(&json!({ "collection": name, "dropped": index }))?)
             }
-            Act::List { name } => {
+            IndexOp::List { name } => {
                 let indexes = cli.open_to_read()?.collection(name).indexes()?;
                 Ok(output.list(&indexes, &HEADINGS, row)?)
             }
@@ -140,18 +140,18 @@ fn unknown_fields(collection: &Collection, fields: &[&str]) -> Result<Vec<String
 }
 
 fn row(index: &IndexInfo) -> Vec<String> {
-    let yes = |truth: bool| if truth { "yes" } else { "no" }.to_owned();
+    let yes_or_no = |flag: bool| if flag { "yes" } else { "no" }.to_owned();
     vec![
         index.name.clone(),
         index.fields.join(","),
-        yes(index.unique),
-        yes(index.sparse),
+        yes_or_no(index.unique),
+        yes_or_no(index.sparse),
         index.state.clone(),
         index.entries.to_string(),
         index.bytes.to_string(),
         index
             .sum
             .as_ref()
-            .map_or_else(|| yes(index.provable), |sum| format!("with the sum of {sum}")),
+            .map_or_else(|| yes_or_no(index.provable), |sum| format!("with the sum of {sum}")),
     ]
 }

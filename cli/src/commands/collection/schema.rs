@@ -22,11 +22,11 @@ Schemas are written in JSON Schema 2020-12. Schemas of pydantic and zod models a
 unsupported keyword is refused by name. docs/guides/schema.md lists all supported ones.")]
 pub struct SchemaCommand {
     #[command(subcommand)]
-    act: Act,
+    act: SchemaOp,
 }
 
 #[derive(Subcommand, Debug)]
-enum Act {
+enum SchemaOp {
     /// Set the schema that documents must match
     #[command(after_help = "\
 Example:
@@ -51,16 +51,16 @@ The schema is rejected if the newest revision of an existing record violates it.
 impl SchemaCommand {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         match &self.act {
-            Act::Set { name, file } => {
+            SchemaOp::Set { name, file } => {
                 let schema = read_schema(file)?;
                 let (version, info) = cli.write(|db| {
                     let collection = db.collection(name);
                     Ok((collection.set_schema(&schema)?, collection.describe()?))
                 })?;
-                subject::note_lasting_keys(&info, output)?;
+                subject::warn_of_unerasable_keys(&info, output)?;
                 Ok(output.object(&json!({ "collection": name, "schema": version }))?)
             }
-            Act::Show { name } => {
+            SchemaOp::Show { name } => {
                 let info = cli.open_to_read()?.collection(name).describe()?;
                 let schema = info.schema.ok_or_else(|| {
                     Error::new(Code::NotFound, format!("collection {name:?} has no schema"))
@@ -78,7 +78,10 @@ impl SchemaCommand {
 pub fn read_schema(file: &Path) -> blockdb::Result<Document> {
     let text = input::read_text(file, "JSON schema")?;
     Document::from_json(&text).map_err(|error| {
-        let shown = file.display();
-        Error::invalid(format!("the schema in {shown} is not a JSON object: {}", error.detail()))
+        let file_name = file.display();
+        Error::invalid(format!(
+            "the schema in {file_name} is not a JSON object: {}",
+            error.detail()
+        ))
     })
 }

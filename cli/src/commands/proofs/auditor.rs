@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 
 use blockdb::proof::{KeyKind, LogName, VerifierKey, VerifierKeys};
 use blockdb::{Code, Error, Reason, Result};
-use blockdb_audit::monitor::{Address, AuditorFolder, Exported, MonitorOptions};
+use blockdb_audit::monitor::{AuditorExport, AuditorFolder, DatabaseAddress, MonitorOptions};
 use blockdb_transfer::files::check_output;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::args::{Cli, Command};
-use crate::commands::proofs::verifier_key::trust;
+use crate::commands::proofs::verifier_key::load_trust;
 use crate::commands::proofs::verify::Verify;
-use crate::exit::{Failure, Outcome};
+use crate::exit::{CommandFailure, Outcome};
 use crate::input;
-use crate::output::{Output, note, printable};
+use crate::output::{Output, print_note, printable};
 
 const FOLDER_DEFAULT: &str = "./blockdb-auditor";
 
@@ -32,11 +32,11 @@ the restores and drops that you have accepted. verify, monitor and check use it
 without further options. Keep it where the operator cannot change it.")]
 pub struct Auditor {
     #[command(subcommand)]
-    act: Act,
+    act: AuditorOp,
 }
 
 #[derive(Subcommand, Debug)]
-enum Act {
+enum AuditorOp {
     /// Make the folder, and verify the database for the first time
     Init(Init),
     /// Accept the restores, drops and alarms of the last verdict
@@ -50,7 +50,7 @@ it has accepted. Later restores and drops are reported again.")]
         /// The new log that the check of a file has named, if your folder has no database
         log: Option<String>,
         #[command(flatten)]
-        folder: Folder,
+        folder: AuditorFolderArg,
     },
     /// Print the auditor's file, for pages and for makers of proofs
     #[command(after_help = "\
@@ -60,7 +60,7 @@ Example:
 The file has the keys, the required witnesses and the newest checkpoints, and
 no secret. A reader gives it to a page, and the operator to --verifier-key of
 evidence or prove.")]
-    Export(Folder),
+    Export(AuditorFolderArg),
 }
 
 #[derive(Args, Debug)]
@@ -82,18 +82,18 @@ struct Init {
     #[arg(long, value_name = "FILE")]
     witness_keys: Vec<PathBuf>,
     #[command(flatten)]
-    folder: Folder,
+    folder: AuditorFolderArg,
 }
 
 /// The option that names the folder of an auditor.
 #[derive(Args, Clone, Debug, Default)]
-pub struct Folder {
+pub struct AuditorFolderArg {
     /// The auditor's folder [default: ./blockdb-auditor]
     #[arg(long, value_name = "DIR", env = "BLOCKDB_AUDITOR")]
     pub folder: Option<PathBuf>,
 }
 
-impl Folder {
+impl AuditorFolderArg {
     fn path(&self) -> &Path {
         self.folder.as_deref().unwrap_or(Path::new(FOLDER_DEFAULT))
     }
@@ -123,26 +123,27 @@ impl Folder {
 impl Auditor {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         match &self.act {
-            Act::Init(init) => init.run(cli, output),
-            Act::Accept { log, folder } => {
+            AuditorOp::Init(init) => init.run(cli, output),
+            AuditorOp::Accept { log, folder } => {
                 let accepted = folder.open()?.accept(log.as_deref())?;
                 if output.is_json() {
                     return Ok(output.object(&json!({ "accepted": accepted }))?);
                 }
                 if accepted.is_empty() {
-                    note(cli.output, "the last verdict has reported nothing to accept");
+                    print_note(cli.output, "the last verdict has reported nothing to accept");
                 }
                 Ok(accepted
                     .iter()
                     .try_for_each(|it| output.line(&format!("accepted: {}", printable(it))))?)
             }
-            Act::Export(folder) => {
-                let Exported { text: file, shortened, .. } = folder.open()?.export()?;
-                for name in shortened {
+            AuditorOp::Export(folder) => {
+                let AuditorExport { text: file, truncated_collections, .. } =
+                    folder.open()?.export()?;
+                for name in truncated_collections {
                     let text = format!(
                         "the history of {name:?} is too long for this file, so an old proof of it fits only if you have checked it first"
                     );
-                    note(cli.output, &text);
+                    print_note(cli.output, &text);
                 }
                 Ok(match output.is_json() {
                     true => output.object(&json!({ "file": file })),
@@ -158,29 +159,32 @@ impl Init {
         let path = self.folder.path();
         check_output(path)?;
         // Read the keys. Those of an existing folder take precedence.
-        let earlier = AuditorFolder::open(path)?;
+        let existing = AuditorFolder::open(path)?;
         let mut witnesses = Vec::new();
         for file in &self.witness_keys {
             witnesses.extend(VerifierKeys::from_file(file)?.iter().cloned());
         }
-        let given = self.verifier_key.as_deref().map(|it| read_keys(it, &witnesses)).transpose()?;
-        let keys = given.as_ref();
-        let trusted = earlier.as_ref().map(AuditorFolder::file).transpose()?;
+        let new_keys =
+            self.verifier_key.as_deref().map(|it| read_keys(it, &witnesses)).transpose()?;
+        let keys = new_keys.as_ref();
+        let trusted = existing.as_ref().map(AuditorFolder::trusted_keys).transpose()?;
         let trusted = trusted.as_ref().or(keys).ok_or_else(|| {
             Error::invalid("--verifier-key is missing; ask the operator for the output of `blockdb verifier-key`, over a channel that you trust")
         })?;
 
         // Check that the keys belong to the database.
-        let address = address(cli, earlier.as_ref().and_then(AuditorFolder::address))?;
+        let address = merge_address(cli, existing.as_ref().and_then(AuditorFolder::address))?;
         if let Some(address) = &address {
             // A wrong key or address would leave an alarm in the folder.
             let mut options = MonitorOptions::new(&address.database, VerifierKeys::new(), path);
             options.connect = address.connect_options()?;
             options.open = cli.options()?;
-            let listed = VerifierKeys::parse(&options.open_database()?.verifier_key()?)?;
+            let database_keys = VerifierKeys::parse(&options.open_database()?.verifier_key()?)?;
             for keys in [Some(trusted), keys].into_iter().flatten() {
-                let mut own = keys.iter().filter(|key| key.kind() == KeyKind::Log);
-                if !own.any(|key| listed.iter().any(|it| it.public_bytes() == key.public_bytes())) {
+                let mut log_keys = keys.iter().filter(|key| key.kind() == KeyKind::Log);
+                if !log_keys.any(|key| {
+                    database_keys.iter().any(|it| it.public_bytes() == key.public_bytes())
+                }) {
                     let detail = format!(
                         "your keys are not those of the database at {}; each database needs its own key and its own --folder",
                         address.database
@@ -192,20 +196,23 @@ impl Init {
 
         // Write the folder, and run the first verification.
         let folder = AuditorFolder::init(path, keys, &witnesses, address)?;
-        note(cli.output, &format!("the auditor's folder is {}", path.display()));
+        print_note(cli.output, &format!("the auditor's folder is {}", path.display()));
         if folder.address().is_none() {
-            note(cli.output, "it has no database, so it only checks received files; --db adds one");
+            print_note(
+                cli.output,
+                "it has no database, so it only checks received files; --db adds one",
+            );
             return Ok(());
         }
-        Verify::of_folder(Folder { folder: Some(path.to_owned()) }).run(cli, output)
+        Verify::for_auditor(AuditorFolderArg { folder: Some(path.to_owned()) }).run(cli, output)
     }
 }
 
 /// Reads `--verifier-key`. The file of `blockdb init` requires witnesses whose keys come separately.
-fn read_keys(given: &OsStr, witnesses: &[VerifierKey]) -> Result<VerifierKeys> {
-    let path = Path::new(given);
+fn read_keys(key_or_file: &OsStr, witnesses: &[VerifierKey]) -> Result<VerifierKeys> {
+    let path = Path::new(key_or_file);
     if witnesses.is_empty() || !path.is_file() {
-        return Ok(trust(Some(given), None)?.keys().clone());
+        return Ok(load_trust(Some(key_or_file), None)?.keys().clone());
     }
     let mut text = input::read_text(path, "verifier key")?;
     text.extend(witnesses.iter().map(|key| format!("\n{key}")));
@@ -214,22 +221,27 @@ fn read_keys(given: &OsStr, witnesses: &[VerifierKey]) -> Result<VerifierKeys> {
 
 /// The auditor's file, if the database of the command line is that of `folder` at another address.
 pub fn keys_for_copy(cli: &Cli, folder: &AuditorFolder) -> Result<Option<VerifierKeys>> {
-    let file = folder.file()?;
-    let listed = VerifierKeys::parse(&cli.open_files()?.verifier_key()?)?;
-    if !listed.iter().any(|key| file.iter().any(|it| it.name() == key.name())) {
-        note(cli.output, "the auditor's folder is for another database, and is not used");
+    let file = folder.trusted_keys()?;
+    let database_keys = VerifierKeys::parse(&cli.open_files()?.verifier_key()?)?;
+    if !database_keys.iter().any(|key| file.iter().any(|it| it.name() == key.name())) {
+        print_note(cli.output, "the auditor's folder is for another database, and is not used");
         return Ok(None);
     }
-    note(cli.output, "the auditor's folder has another address, so it is compared but not changed");
+    print_note(
+        cli.output,
+        "the auditor's folder has another address, so it is compared but not changed",
+    );
     let mut keys = file.clone();
     keys.retain_checkpoints(|it| file.successor(LogName::of(&it.checkpoint.origin)).is_none());
     Ok(Some(keys))
 }
 
 /// Rewords a failed check for an auditor with a folder. The advice names `blockdb auditor`, not a file of keys.
-pub fn advised(failure: Failure, folder: &AuditorFolder) -> Failure {
-    let (Failure::Alarm(error) | Failure::Refused(error)) = &failure else { return failure };
-    Failure::Alarm(match error.reason() {
+pub fn with_folder_advice(failure: CommandFailure, folder: &AuditorFolder) -> CommandFailure {
+    let (CommandFailure::Alarm(error) | CommandFailure::InvalidProof(error)) = &failure else {
+        return failure;
+    };
+    CommandFailure::Alarm(match error.reason() {
         Some(Reason::UnknownSigner) => Error::new(
             Code::Unverified,
             "the file proves nothing, because it is signed with a key that you do not trust; if the operator confirms a new key, add it with `blockdb auditor init --verifier-key KEY`",
@@ -256,8 +268,8 @@ impl Cli {
         if !is_for_auditors || !self.has_default_db || self.has_database() {
             return Ok(());
         }
-        let named = std::env::var_os("BLOCKDB_AUDITOR").filter(|it| !it.is_empty());
-        let folder = Folder { folder: named.map(PathBuf::from) }.find(false)?;
+        let from_env = std::env::var_os("BLOCKDB_AUDITOR").filter(|it| !it.is_empty());
+        let folder = AuditorFolderArg { folder: from_env.map(PathBuf::from) }.find(false)?;
         if let Some(address) = folder.as_ref().and_then(AuditorFolder::address).cloned() {
             self.db = address.database.into();
             self.has_default_db = false;
@@ -269,7 +281,7 @@ impl Cli {
 }
 
 /// The database of the command line, in the form that a folder remembers.
-pub fn database(cli: &Cli) -> Result<String> {
+pub fn database_address(cli: &Cli) -> Result<String> {
     if let Some(url) = cli.url() {
         return Ok(url.trim_end_matches('/').to_owned());
     }
@@ -285,23 +297,23 @@ fn absolute(path: &Path) -> Result<PathBuf> {
 }
 
 /// Returns the `existing` address with the changes of the command line.
-fn address(cli: &Cli, earlier: Option<&Address>) -> Result<Option<Address>> {
+fn merge_address(cli: &Cli, existing: Option<&DatabaseAddress>) -> Result<Option<DatabaseAddress>> {
     // This fails if the user has passed a token instead of the name of its file.
     cli.connect_options()?;
-    let database = match earlier {
-        Some(earlier) if !cli.has_db_argument => earlier.database.clone(),
+    let database = match existing {
+        Some(existing) if !cli.has_db_argument => existing.database.clone(),
         None if cli.has_default_db && !cli.has_database() => return Ok(None),
-        _ => database(cli)?,
+        _ => database_address(cli)?,
     };
-    let file = |given: &Option<PathBuf>, variable: &str| {
-        let named = std::env::var_os(variable).map(PathBuf::from).filter(|it| it.is_file());
-        given.clone().or(named).as_deref().map(absolute).transpose()
+    let file = |argument: &Option<PathBuf>, variable: &str| {
+        let from_env = std::env::var_os(variable).map(PathBuf::from).filter(|it| it.is_file());
+        argument.clone().or(from_env).as_deref().map(absolute).transpose()
     };
-    Ok(Some(Address {
+    Ok(Some(DatabaseAddress {
         database,
         token_file: file(&cli.token_file, "BLOCKDB_TOKEN")?
-            .or(earlier.and_then(|it| it.token_file.clone())),
-        ca: file(&cli.ca, "BLOCKDB_CA")?.or(earlier.and_then(|it| it.ca.clone())),
+            .or(existing.and_then(|it| it.token_file.clone())),
+        ca: file(&cli.ca, "BLOCKDB_CA")?.or(existing.and_then(|it| it.ca.clone())),
     }))
 }
 
@@ -312,10 +324,10 @@ pub fn monitor_options(
     database: Option<String>,
 ) -> Result<MonitorOptions> {
     let mut address = match (folder.address(), database) {
-        (Some(own), None) => own.clone(),
-        (Some(own), Some(database)) if own.database == database => own.clone(),
+        (Some(saved), None) => saved.clone(),
+        (Some(saved), Some(database)) if saved.database == database => saved.clone(),
         // Another server does not get the remembered token.
-        (_, Some(database)) => Address { database, token_file: None, ca: None },
+        (_, Some(database)) => DatabaseAddress { database, token_file: None, ca: None },
         (None, None) => {
             return Err(Error::invalid(
                 "the auditor's folder has no database; add it with `blockdb auditor init --db URL`",

@@ -25,15 +25,15 @@ use blockdb_transfer::files::check_output;
 use blockdb_transfer::steps::write_records;
 use clap::Args;
 
-use crate::args::quoted;
+use crate::args::shell_quote;
 #[cfg(feature = "server")]
-use crate::commands::proofs::auditor::{self, Folder};
+use crate::commands::proofs::auditor::{self, AuditorFolderArg};
 use crate::commands::proofs::prove::read_checkpoint;
-use crate::commands::proofs::verifier_key::trust;
+use crate::commands::proofs::verifier_key::load_trust;
 use crate::commands::proofs::{checkpoint, receipt, verdict};
-use crate::exit::{Failure, Outcome};
+use crate::exit::{CommandFailure, Outcome};
 use crate::input::{self, Proof};
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -71,7 +71,7 @@ pub struct Check {
     verifier_key: Option<OsString>,
     #[cfg(feature = "server")]
     #[command(flatten)]
-    auditor: Folder,
+    auditor: AuditorFolderArg,
     /// Beginning of the required period, such as 2026-03-01. Or a checkpoint that you have stored: fail if the log was rewritten since
     #[arg(long, value_name = "TIME|FILE")]
     since: Option<PathBuf>,
@@ -95,7 +95,7 @@ pub struct Check {
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
     #[command(flatten)]
-    of_answer: answer::Required,
+    of_answer: answer::AnswerRequirements,
     /// Write the records to this file if they are proven: JSON lines, or CSV or Parquet by its name
     #[arg(long, value_name = "FILE")]
     export: Option<PathBuf>,
@@ -106,26 +106,26 @@ pub struct Check {
 
 /// A file to check, and what the user requires of it.
 #[derive(Clone, Copy)]
-struct Case<'a> {
+struct CheckRequest<'a> {
     path: &'a Path,
     bytes: &'a [u8],
     reader: Reader<'a>,
     options: CheckOptions<'a>,
     /// Stores a signed checkpoint in the auditor's folder, if there is one.
-    remember: Remember<'a>,
+    save_checkpoint: SaveCheckpoint<'a>,
 }
 
-type Remember<'a> = &'a dyn Fn(&str) -> blockdb::Result<()>;
+type SaveCheckpoint<'a> = &'a dyn Fn(&str) -> blockdb::Result<()>;
 
-impl Case<'_> {
+impl CheckRequest<'_> {
     /// Saves the checkpoint `signed_note`, if its file is proven and belongs to the history that the user has
     /// verified.
-    fn keep(&self, signed: &str, assessment: &Assessment, output: &Output) {
+    fn save_if_proven(&self, signed_note: &str, assessment: &Assessment, output: &Output) {
         if assessment.is_proven()
             && assessment.warnings().all(|it| it.topic != "history")
-            && let Err(error) = (self.remember)(signed)
+            && let Err(error) = (self.save_checkpoint)(signed_note)
         {
-            note(
+            print_note(
                 output.format(),
                 &format!("your folder does not remember this file: {}", error.detail_with_place()),
             );
@@ -138,13 +138,16 @@ impl Check {
         let Some(path) = &self.receipt else {
             return self.write_checker.iter().try_for_each(|path| write_checker(path, output));
         };
-        let checked = self.check(path, output);
-        let Err(Failure::Alarm(error) | Failure::Refused(error)) = &checked else { return checked };
+        let result = self.check(path, output);
+        let Err(CommandFailure::Alarm(error) | CommandFailure::InvalidProof(error)) = &result
+        else {
+            return result;
+        };
         // A file for another query is not a forgery, so it gets a verdict and status 1.
-        let Some(assessment) = Assessment::of_other_question(error) else { return checked };
+        let Some(assessment) = Assessment::of_other_question(error) else { return result };
         verdict::show(output, &assessment, Vec::new())?;
         if self.period_start().is_some() {
-            note(
+            print_note(
                 output.format(),
                 "if the file was made with --time-zone or --time, give the same here",
             );
@@ -160,7 +163,7 @@ impl Check {
     }
 
     /// `--since` as the file of a checkpoint.
-    fn held_file(&self) -> Option<&Path> {
+    fn checkpoint_file(&self) -> Option<&Path> {
         self.since.as_deref().filter(|_| self.period_start().is_none())
     }
 
@@ -175,7 +178,7 @@ impl Check {
             return Ok(false);
         };
         let count = write_records(path, read)?;
-        note(
+        print_note(
             output.format(),
             &format!("{} has the {} of the file", path.display(), counted(count, "record")),
         );
@@ -189,7 +192,7 @@ impl Check {
             if export == Path::new("-")
                 || export
                     .canonicalize()
-                    .is_ok_and(|it| path.canonicalize().is_ok_and(|own| own == it))
+                    .is_ok_and(|it| path.canonicalize().is_ok_and(|input_path| input_path == it))
             {
                 return Err(Error::invalid(
                     "--export needs the name of another file than the checked one",
@@ -197,47 +200,47 @@ impl Check {
                 .into());
             }
         }
-        let trust = trust(self.verifier_key.as_deref(), None)?;
+        let trust = load_trust(self.verifier_key.as_deref(), None)?;
         #[cfg(feature = "server")]
         if let Some(folder) = self.auditor.find(self.verifier_key.is_some())? {
-            let keys = folder.file()?;
+            let keys = folder.trusted_keys()?;
             let reader = Reader { memory: Some(&folder), ..Reader::new(&keys) };
             return self
-                .check_as(reader, &|note| folder.remember(note), path, output)
-                .map_err(|it| auditor::advised(it, &folder));
+                .check_with_reader(reader, &|note| folder.save_checkpoint(note), path, output)
+                .map_err(|it| auditor::with_folder_advice(it, &folder));
         }
         trust
             .require_key()
             .map_err(|error| error.note("or make a folder with `blockdb auditor init`"))?;
-        self.check_as(Reader::new(trust.keys()), &|_| Ok(()), path, output)
+        self.check_with_reader(Reader::new(trust.keys()), &|_| Ok(()), path, output)
     }
 
     /// Checks the file against the keys of `reader`, with the check that fits the format of the file.
-    fn check_as(
+    fn check_with_reader(
         &self,
         reader: Reader<'_>,
-        remember: Remember<'_>,
+        save_checkpoint: SaveCheckpoint<'_>,
         path: &Path,
         output: &mut Output,
     ) -> Outcome {
         let keys = reader.keys;
         for skipped in keys.skipped() {
-            note(
+            print_note(
                 output.format(),
                 &format!("the verifier key {skipped} has an unknown type and was skipped"),
             );
         }
-        let known = keys.witness_count();
-        if self.witnesses > known {
+        let witness_count = keys.witness_count();
+        if self.witnesses > witness_count {
             return Err(Error::invalid(format!(
-                "--witnesses requires {}, but the verifier keys contain {known}; add the keys of the witnesses to the file \
+                "--witnesses requires {}, but the verifier keys contain {witness_count}; add the keys of the witnesses to the file \
                  of --verifier-key",
                 self.witnesses
             ))
             .into());
         }
         let proof = input::open_proof(path)?;
-        let since = self.held_file().map(|file| {
+        let since = self.checkpoint_file().map(|file| {
             read_checkpoint(file).map_err(|error| match file.exists() {
                 true => error,
                 false => error.note("for a period, give a day such as 2026-03-01"),
@@ -258,43 +261,46 @@ impl Check {
             known: None,
         };
         let bytes = &match proof {
-            Proof::Whole(bytes) => bytes,
+            Proof::Buffered(bytes) => bytes,
             #[cfg(feature = "server")]
             Proof::Period(source) => {
                 return self.run_on_period(
                     source,
-                    Case { path, bytes: &[], reader, options, remember },
+                    CheckRequest { path, bytes: &[], reader, options, save_checkpoint },
                     output,
                 );
             }
             #[cfg(not(feature = "server"))]
             Proof::Period(_) => return Err(no_periods().into()),
         };
-        let case = Case { path, bytes, reader, options, remember };
+        let request = CheckRequest { path, bytes, reader, options, save_checkpoint };
         if blockdb::proof::answer::is_answer(bytes) {
-            return self.run_on_answer(case, output);
+            return self.run_on_answer(request, output);
         }
         #[cfg(feature = "server")]
         if blockdb_evidence::is_html(bytes) {
-            return self.run_on_evidence(case, output);
+            return self.run_on_evidence(request, output);
         }
-        self.run_on_receipt(case, output)
+        self.run_on_receipt(request, output)
     }
 
-    fn run_on_receipt(&self, case: Case<'_>, output: &mut Output) -> Outcome {
-        self.of_answer.refuse(self.period_start())?;
-        let receipt = receipt::parse(case.bytes, case.path)?;
-        let signed = TlogProof::parse(&receipt.proof).map(|proof| proof.checkpoint);
-        let state = self.open_state(case.reader.keys)?;
-        let has_state =
-            state.as_ref().zip(signed.as_ref().ok()).is_some_and(|(it, note)| it.knows(note));
-        let assessed = Reader { has_state, ..case.reader }.receipt(case.bytes, case.options);
+    fn run_on_receipt(&self, request: CheckRequest<'_>, output: &mut Output) -> Outcome {
+        self.of_answer.reject_for_receipt(self.period_start())?;
+        let receipt = receipt::parse(request.bytes, request.path)?;
+        let signed_note = TlogProof::parse(&receipt.proof).map(|proof| proof.checkpoint);
+        let state = self.open_state(request.reader.keys)?;
+        let has_state = state
+            .as_ref()
+            .zip(signed_note.as_ref().ok())
+            .is_some_and(|(it, note)| it.has_checkpoint_for(note));
+        let assessed =
+            Reader { has_state, ..request.reader }.receipt(request.bytes, request.options);
         let checked = assessed.and_then(|(verdict, assessment)| Checked::of(verdict, assessment));
         let mut checked = checked.map_err(|error| match error.reason() {
-            Some(Reason::OtherQuestion) => Failure::Alarm(error),
-            _ => Failure::of_receipt(error),
+            Some(Reason::OtherQuestion) => CommandFailure::Alarm(error),
+            _ => CommandFailure::from_receipt_error(error),
         })?;
-        let signed = signed?;
+        let signed_note = signed_note?;
         let mut existed_before = None;
         if checked.assessment.is_proven() {
             if let Some((time, authority)) = self.existed_before(&receipt)? {
@@ -305,13 +311,14 @@ impl Check {
             if let Some(state) = &state {
                 let proof = receipt.since.as_ref();
                 let replaces = checked.replaces.as_ref();
-                let progress = state.observe(&signed, proof, replaces, &mut checked.assessment)?;
+                let progress =
+                    state.observe(&signed_note, proof, replaces, &mut checked.assessment)?;
                 checked.since = checked.since.or(progress.map(progress_word));
             }
         }
         let assessment = &checked.assessment;
-        case.keep(&signed, assessment, output);
-        verdict::show(output, assessment, facts(&checked))?;
+        request.save_if_proven(&signed_note, assessment, output);
+        verdict::show(output, assessment, detail_rows(&checked))?;
         self.export(assessment, output, || {
             Ok(checked.body_matches.then(|| Ok(checked.record.clone())).into_iter())
         })?;
@@ -320,38 +327,39 @@ impl Check {
         } else if assessment.is_proven() && checked.body_matches {
             output.record(&checked.record)?;
         }
-        self.advise(&checked, output);
+        self.suggest_prove_command(&checked, output);
         verdict::finish(output, assessment)
     }
 
     /// Prints the command for a receipt that can be compared with the user's checkpoint, if this one cannot.
-    fn advise(&self, checked: &Checked, output: &Output) {
-        let open = checked.assessment.deciding().filter(|it| it.standing == Standing::Open);
+    fn suggest_prove_command(&self, checked: &Checked, output: &Output) {
+        let missing_proof =
+            checked.assessment.deciding().filter(|it| it.standing == Standing::Open);
         if self.origin.is_some()
             || self.state.is_some()
-            || open.is_none_or(|it| it.topic != "history")
+            || missing_proof.is_none_or(|it| it.topic != "history")
         {
             return;
         }
         if let Some(file) = self.since.as_deref().or(self.verifier_key.as_deref().map(Path::new)) {
-            let file = quoted(&file.to_string_lossy());
+            let file = shell_quote(&file.to_string_lossy());
             let record = &checked.record;
             let collection = LogName::of(&checked.origin).collection();
-            let key = quoted(&record.key);
+            let key = shell_quote(&record.key);
             let command = format!(
                 "blockdb prove {collection} {key} --revision {} --since {file} -o new.receipt",
                 record.revision
             );
-            note(output.format(), &format!("request a receipt made with: {command}"));
+            print_note(output.format(), &format!("request a receipt made with: {command}"));
         }
     }
 
     /// Opens the file of `--state`. The assessment has compared the checkpoints in `keys` already.
-    fn open_state(&self, keys: &VerifierKeys) -> Outcome<Option<State>> {
+    fn open_state(&self, keys: &VerifierKeys) -> Outcome<Option<StoredCheckpoints>> {
         let Some(path) = &self.state else { return Ok(None) };
         let file = Some((Host::real().vfs, path.clone()));
         let trust = Trust::new(keys.without_requirements().into_owned(), file)?;
-        Ok(Some(State { trust, path: path.clone() }))
+        Ok(Some(StoredCheckpoints { trust, path: path.clone() }))
     }
 
     /// Returns the time before which the record existed, and the name of the authority that confirms it.
@@ -359,7 +367,9 @@ impl Check {
     fn existed_before(&self, receipt: &Receipt) -> Outcome<Option<(Timestamp, String)>> {
         let Some(path) = &self.timestamp_authority else { return Ok(None) };
         match Authority::from_file(path)?.confirm(receipt) {
-            Err(error) if error.code() == Code::IntegrityViolation => Err(Failure::Alarm(error)),
+            Err(error) if error.code() == Code::IntegrityViolation => {
+                Err(CommandFailure::Alarm(error))
+            }
             confirmed => Ok(Some(confirmed?)),
         }
     }
@@ -373,8 +383,8 @@ impl Check {
 #[cfg(feature = "server")]
 fn write_checker(path: &Path, output: &mut Output) -> Outcome {
     crate::files::write(path, blockdb_evidence::checker_page().as_bytes())?;
-    let says = format!("the checker is in {}; open it in a browser", path.display());
-    note(output.format(), &says);
+    let text = format!("the checker is in {}; open it in a browser", path.display());
+    print_note(output.format(), &text);
     Ok(())
 }
 
@@ -389,20 +399,21 @@ pub fn no_periods() -> Error {
 }
 
 /// The rows that are printed below the verdict of a receipt.
-fn facts(checked: &Checked) -> Vec<(&'static str, String)> {
+fn detail_rows(checked: &Checked) -> Vec<(&'static str, String)> {
     let key = &checked.record.key;
     let revision = checked.record.revision;
-    let mut facts =
-        vec![("record", format!("{key:?}, revision {revision}, of {}", checked.origin))];
-    facts.extend(checked.replaces.as_ref().map(|began| ("log replaces", began.to_string())));
-    facts.extend(checked.block.map(|block| ("block", format!("the record is in block {block}"))));
+    let mut rows = vec![("record", format!("{key:?}, revision {revision}, of {}", checked.origin))];
+    rows.extend(
+        checked.replaces.as_ref().map(|replacement| ("log replaces", replacement.to_string())),
+    );
+    rows.extend(checked.block.map(|block| ("block", format!("the record is in block {block}"))));
     let cose = match checked.cose {
         "signed" => Some("valid and signed"),
         "path_holds" => Some("valid, but no key is configured for its signature"),
         _ => None,
     };
-    facts.extend(cose.map(|says| ("COSE receipt", says.to_owned())));
-    facts
+    rows.extend(cose.map(|text| ("COSE receipt", text.to_owned())));
+    rows
 }
 
 /// The result for one record in JSON.
@@ -416,15 +427,16 @@ fn json_line(checked: &Checked, existed_before: Option<Timestamp>) -> String {
 }
 
 /// The file of `--state`.
-struct State {
+struct StoredCheckpoints {
     trust: Trust,
     path: PathBuf,
 }
 
-impl State {
+impl StoredCheckpoints {
     /// Whether it has a checkpoint of the log of `note`.
-    fn knows(&self, note: &str) -> bool {
-        checkpoint::read(note).is_ok_and(|shown| self.trust.held(&shown.origin).is_some())
+    fn has_checkpoint_for(&self, note: &str) -> bool {
+        checkpoint::parse_note(note)
+            .is_ok_and(|presented| self.trust.held(&presented.origin).is_some())
     }
 
     /// Compares the checkpoint `note` of a proven file with the stored one of its name, and stores the larger. Only the file can
@@ -436,21 +448,25 @@ impl State {
         replaces: Option<&Replacement>,
         assessment: &mut Assessment,
     ) -> Outcome<Option<Progress>> {
-        let Checkpoint { origin, size, .. } = checkpoint::read(note)?;
-        let mut missing = None;
+        let Checkpoint { origin, size, .. } = checkpoint::parse_note(note)?;
+        let mut unproven_size = None;
         let is_first = self.trust.held(&origin).is_none();
-        let observed = self.trust.observe(&origin, note, |held, shown| match proof {
-            Some(proof) if proof.held_size == held => Ok(proof.path.clone()),
-            // The smaller checkpoint is one of an earlier log.
-            _ if is_first && held < shown && replaces.is_some_and(|it| !it.may_contain(held)) => {
-                Err(Error::new(Code::NotFound, "the log does not continue the earlier one"))
-            }
-            _ => {
-                missing = Some(held);
-                Err(Error::new(Code::Unavailable, "the file has no consistency proof"))
-            }
-        });
-        match (observed, missing) {
+        let observed =
+            self.trust.observe(&origin, note, |stored_size, presented_size| match proof {
+                Some(proof) if proof.held_size == stored_size => Ok(proof.path.clone()),
+                // The smaller checkpoint is one of an earlier log.
+                _ if is_first
+                    && stored_size < presented_size
+                    && replaces.is_some_and(|it| !it.may_contain(stored_size)) =>
+                {
+                    Err(Error::new(Code::NotFound, "the log does not continue the earlier one"))
+                }
+                _ => {
+                    unproven_size = Some(stored_size);
+                    Err(Error::new(Code::Unavailable, "the file has no consistency proof"))
+                }
+            });
+        match (observed, unproven_size) {
             (Ok(observed), _) => {
                 if let Some(progress) = observed.progress {
                     assessment.require(
@@ -461,20 +477,20 @@ impl State {
                 }
                 Ok(observed.progress)
             }
-            (Err(_), Some(held)) => {
-                let file = quoted(&self.path.to_string_lossy());
+            (Err(_), Some(stored_size)) => {
+                let file = shell_quote(&self.path.to_string_lossy());
                 let text = format!(
                     "it is not compared with the stored checkpoint: it has no consistency proof between its {size} entries and the \
-                     stored {held}; request a new one made with `blockdb prove --since {file}`"
+                     stored {stored_size}; request a new one made with `blockdb prove --since {file}`"
                 );
                 assessment.require("history", Standing::Open, text);
                 Ok(None)
             }
             (Err(error), None) if self.trust.successor(&origin).is_some() => {
                 let advice = "check a receipt that you have kept since before that without --state";
-                Err(Failure::of_receipt(error.note(advice)))
+                Err(CommandFailure::from_receipt_error(error.note(advice)))
             }
-            (Err(error), None) => Err(Failure::of_receipt(error)),
+            (Err(error), None) => Err(CommandFailure::from_receipt_error(error)),
         }
     }
 }

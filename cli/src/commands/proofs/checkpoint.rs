@@ -28,9 +28,9 @@ pub struct Checkpoint {
 impl Checkpoint {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let name = &self.name;
-        let note = cli.signed(
+        let note = cli.read_or_sign(
             |db| {
-                if is_due(db, name)? {
+                if needs_signing(db, name)? {
                     Ok(None)
                 } else {
                     db.collection(name).checkpoint().map(Some)
@@ -41,26 +41,26 @@ impl Checkpoint {
         if !output.is_json() {
             return Ok(output.raw(note.as_bytes())?);
         }
-        let signed = read(&note)?;
-        let origin = signed.origin;
-        let root = hex(&signed.root);
+        let checkpoint = parse_note(&note)?;
+        let origin = checkpoint.origin;
+        let root = hex(&checkpoint.root);
         Ok(output.object(&json!({
-            "origin": origin, "size": signed.size, "root": root, "note": note
+            "origin": origin, "size": checkpoint.size, "root": root, "note": note
         }))?)
     }
 }
 
 /// The checkpoint that a signed note states. Its signatures are not verified.
-pub fn read(note: &str) -> Result<Signed> {
+pub fn parse_note(note: &str) -> Result<Signed> {
     Signed::parse_text(Note::parse(note)?.text())
 }
 
 /// For a database opened for reading: true if the last checkpoint does not cover all leaves, or if another process is
 /// writing.
-pub fn is_due(db: &Db, name: &str) -> Result<bool> {
+pub fn needs_signing(db: &Db, name: &str) -> Result<bool> {
     let collection = db.collection(name);
-    let last = collection.last_checkpoint()?.as_deref().map(read).transpose()?;
+    let last = collection.last_checkpoint()?.as_deref().map(parse_note).transpose()?;
     let size = collection.describe()?.size;
-    let covered = last.is_some_and(|signed| signed.size == size);
-    Ok(!covered || db.is_beside_writer())
+    let is_covered = last.is_some_and(|checkpoint| checkpoint.size == size);
+    Ok(!is_covered || db.is_beside_writer())
 }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::api::witnessed::Made;
+use blockdb::api::witnessed::IssuedProof;
 use blockdb::hosting::collections::FieldPath;
 use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
@@ -14,12 +14,12 @@ use blockdb_transfer::files::{check_output, write_with};
 use blockdb_transfer::similar;
 use clap::Args;
 
-use crate::args::{Cli, Moment, quoted};
-use crate::commands::proofs::prove::{delivered, recipient};
+use crate::args::{AsOfArgs, Cli, shell_quote};
+use crate::commands::proofs::prove::{recipient, warn_if_unwitnessed};
 use crate::commands::records::find::parse_filter;
-use crate::exit::{Failure, Outcome};
+use crate::exit::{CommandFailure, Outcome};
 use crate::files;
-use crate::output::{Output, note, note_types, progress_bar, warn};
+use crate::output::{Output, print_note, print_type_notes, print_warnings, progress_bar};
 use crate::period::LogPeriod;
 
 #[derive(Args, Debug)]
@@ -62,7 +62,7 @@ pub struct Evidence {
     #[command(flatten)]
     period: LogPeriod,
     #[command(flatten)]
-    moment: Moment,
+    moment: AsOfArgs,
     /// The reader's file: make a proof that their check accepts, with their witnesses and from their checkpoint
     #[arg(long, value_name = "FILE")]
     verifier_key: Option<PathBuf>,
@@ -77,14 +77,15 @@ impl Evidence {
         path.map(check_output).transpose()?;
         // Select the records. The period of a followed table refers to the commit times in its source database.
         let filter = parse_filter(&self.filter)?;
-        let is_of_source = self.period.time.is_none()
+        let uses_source_time = self.period.time.is_none()
             && !self.period.is_open()
             && cli.open_to_read()?.collection(&self.name).describe()?.settings.is_followed();
-        if !is_of_source && !self.period.is_open() {
-            self.period.note(&cli.open_to_read()?.collection(&self.name), cli.output)?;
+        if !uses_source_time && !self.period.is_open() {
+            self.period
+                .print_time_source(&cli.open_to_read()?.collection(&self.name), cli.output)?;
         }
         let selection = Selection {
-            filter: match self.period.field().or(is_of_source.then_some(followed::TIME)) {
+            filter: match self.period.field().or(uses_source_time.then_some(followed::TIME)) {
                 Some(field) => {
                     let collection = cli.open_to_read()?.collection(&self.name);
                     self.period.by(&collection, Some(field))?.narrow_object(filter)?
@@ -95,25 +96,28 @@ impl Evidence {
             limit: self.limit,
             as_of: self.moment.as_of.clone(),
             as_of_seq: self.moment.as_of_seq,
-            all_revisions: self.all_revisions || is_of_source,
+            all_revisions: self.all_revisions || uses_source_time,
         };
         self.warn_of_coverage(cli)?;
         let keys = self.verifier_key.as_ref().map(VerifierKeys::from_file).transpose()?;
         // Choose the format by the name of the file. Without a known extension, try a page first.
         let extension = path.and_then(Path::extension).map(|it| it.to_ascii_lowercase());
-        let is_named = |name: &str| extension.as_ref().is_some_and(|it| it == name);
-        let period = whole_period(&selection)?;
-        let page = (!is_named("period")).then(|| self.page(cli, &selection, keys.as_ref()));
-        let may_stream = period.is_some() && !is_named("html") && !is_named("htm");
+        let has_extension = |name: &str| extension.as_ref().is_some_and(|it| it == name);
+        let period = period_only_filter(&selection)?;
+        let page =
+            (!has_extension("period")).then(|| self.build_page(cli, &selection, keys.as_ref()));
+        let may_stream = period.is_some() && !has_extension("html") && !has_extension("htm");
         let evidence = match page {
-            Some(Err(Failure::Error(error))) if error.code() == Code::TooLarge && may_stream => {
-                note(
+            Some(Err(CommandFailure::Error(error)))
+                if error.code() == Code::TooLarge && may_stream =>
+            {
+                print_note(
                     cli.output,
                     "the period is too large for a page, so this is a period file, which `blockdb check` reads",
                 );
-                self.period_file(cli, period, keys.as_ref(), path, output)?
+                self.write_period_file(cli, period, keys.as_ref(), path, output)?
             }
-            None => self.period_file(cli, period, keys.as_ref(), path, output)?,
+            None => self.write_period_file(cli, period, keys.as_ref(), path, output)?,
             Some(page) => {
                 let page = page?;
                 match path {
@@ -124,11 +128,13 @@ impl Evidence {
             }
         };
         // Report the limits and the contents of the file.
-        let evidence =
-            delivered(Made { lacks_witnesses: evidence.lacks_witnesses, proof: evidence }, cli);
+        let evidence = warn_if_unwitnessed(
+            IssuedProof { lacks_witnesses: evidence.lacks_witnesses, proof: evidence },
+            cli,
+        );
         if let Some(period) = evidence.period.as_ref().filter(|it| it.is_unfinished()) {
             let end = Timestamp::from_micros(period.time_us);
-            note(
+            print_note(
                 cli.output,
                 &format!(
                     "the file ends at {end}, before the end of the period, so a reader who requires the whole period refuses it"
@@ -143,7 +149,7 @@ impl Evidence {
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
         let (first, last) = self.period.times()?;
-        let moment = self.moment.read()?;
+        let moment = self.moment.to_bound()?;
         let warnings = match self.period.is_open() && !self.all_revisions {
             true => collection.warnings_at(moment)?,
             false => collection.warnings_between(
@@ -151,12 +157,12 @@ impl Evidence {
                 last.map_or(moment, LogBound::from),
             )?,
         };
-        warn(cli.output, &warnings);
+        print_warnings(cli.output, &warnings);
         Ok(())
     }
 
     /// Writes the period file for the filter `period`, to `path` or to standard output.
-    fn period_file(
+    fn write_period_file(
         &self,
         cli: &Cli,
         period: Option<Document>,
@@ -180,13 +186,13 @@ impl Evidence {
                 None => writer.write(output.writer(), Path::new("standard output"), &progress),
             }
         };
-        let written = cli.signed(|_| Ok(None), write);
+        let written = cli.read_or_sign(|_| Ok(None), write);
         bar.finish_and_clear();
         written
     }
 
     /// Makes the HTML file.
-    fn page(
+    fn build_page(
         &self,
         cli: &Cli,
         selection: &Selection,
@@ -196,17 +202,26 @@ impl Evidence {
             let now = Timestamp::from_micros(Host::real().clock.wall_us());
             collect_for(db, &self.name, selection, now, recipient(db, keys))
         };
-        let explain = |db: &Db, made| self.explain(db, selection, made, cli);
+        let explain = |db: &Db, evidence| self.print_notes(db, selection, evidence, cli);
         // A missing signature or statement needs write access.
-        let already = |db: &Db| match collect(db) {
+        let try_read_only = |db: &Db| match collect(db) {
             // The witnesses must be asked after a writer has added the leaves of this proof.
             Err(error) if matches!(error.code(), Code::ReadOnly | Code::Unverified) => Ok(None),
-            Ok(made) if made.unanswered.as_ref().is_some_and(|why| why.code == Code::ReadOnly) => {
+            Ok(evidence)
+                if evidence
+                    .unproven_reason
+                    .as_ref()
+                    .is_some_and(|reason| reason.code == Code::ReadOnly) =>
+            {
                 Ok(None)
             }
-            made => explain(db, made).map(Some),
+            evidence => explain(db, evidence).map(Some),
         };
-        cli.signed_now(already, |made| made.is_stale, |db| explain(db, collect(db)))
+        cli.read_fresh_or_sign(
+            try_read_only,
+            |evidence| evidence.is_stale,
+            |db| explain(db, collect(db)),
+        )
     }
 
     /// Prints what the file at `path` contains.
@@ -217,7 +232,7 @@ impl Evidence {
         cli: &Cli,
         output: &mut Output,
     ) -> Outcome {
-        let is_complete = evidence.unanswered.is_none();
+        let is_complete = evidence.unproven_reason.is_none();
         if output.is_json() {
             let records = evidence.records;
             let fingerprints = evidence.fingerprints;
@@ -239,25 +254,25 @@ impl Evidence {
         rows.push(vec!["witnesses".to_owned(), witnesses]);
         if let Some(period) = &evidence.period {
             let end = Timestamp::from_micros(period.time_us);
-            let what = match period.is_of_source() {
+            let contents = match period.is_of_source() {
                 true => "change of the period that the history covers",
                 false => "revision and erasure of the period",
             };
             rows.push(vec![
                 "complete".to_owned(),
-                format!("the file has every {what}, up to {end}"),
+                format!("the file has every {contents}, up to {end}"),
             ]);
             if period.erased.records() > 0 {
                 rows.push(vec!["erased".to_owned(), period.erased.records().to_string()]);
             }
         } else if is_complete {
-            let says = "the file has the proof that no other record matches";
-            rows.push(vec!["complete".to_owned(), says.to_owned()]);
+            let text = "the file has the proof that no other record matches";
+            rows.push(vec!["complete".to_owned(), text.to_owned()]);
         }
         output.rows(&[], rows)?;
         output.flush()?;
         if self.verifier_key.is_none() {
-            note(
+            print_note(
                 cli.output,
                 "the reader needs the output of `blockdb verifier-key`; send it over another channel",
             );
@@ -267,54 +282,62 @@ impl Evidence {
 
     /// Prints the notes of `find` about a filter that may miss records, and why the file has no completeness proof.
     /// Returns `evidence` unchanged.
-    fn explain(
+    fn print_notes(
         &self,
         db: &Db,
         selection: &Selection,
-        made: blockdb::Result<blockdb_evidence::Evidence>,
+        evidence: blockdb::Result<blockdb_evidence::Evidence>,
         cli: &Cli,
     ) -> blockdb::Result<blockdb_evidence::Evidence> {
         let collection = db.collection(&self.name);
-        let is_empty = match &made {
-            Ok(made) => made.records == 0,
+        let is_empty = match &evidence {
+            Ok(evidence) => evidence.records == 0,
             Err(error) => error.code() == Code::NotFound,
         };
         if is_empty {
             let sentences =
                 similar::unknown_fields_in(&collection, &selection.filter, self.all_revisions)?;
-            sentences.iter().for_each(|sentence| note(cli.output, sentence));
+            sentences.iter().for_each(|sentence| print_note(cli.output, sentence));
         }
-        if made.is_ok() || is_empty {
-            note_types(&selection.find(&collection)?, cli.output);
+        if evidence.is_ok() || is_empty {
+            print_type_notes(&selection.find(&collection)?, cli.output);
             if db.is_beside_writer() {
-                note(
+                print_note(
                     cli.output,
                     "another process has the database open, so only records in closed blocks were searched",
                 );
             }
         }
-        if let Some(why) = made.as_ref().ok().and_then(|made| made.unanswered.as_ref()) {
-            let lack = "the file does not prove that no other record matches";
-            note(cli.output, &format!("{lack}: {}", why.detail));
-            if let Some(read) = self.period.field().map(|field| format!("$time({field})"))
-                && collection.indexes()?.iter().any(|it| it.provable && it.fields.contains(&read))
+        if let Some(reason) =
+            evidence.as_ref().ok().and_then(|evidence| evidence.unproven_reason.as_ref())
+        {
+            let limitation = "the file does not prove that no other record matches";
+            print_note(cli.output, &format!("{limitation}: {}", reason.detail));
+            if let Some(time_expression) =
+                self.period.field().map(|field| format!("$time({field})"))
+                && collection
+                    .indexes()?
+                    .iter()
+                    .any(|it| it.provable && it.fields.contains(&time_expression))
             {
-                note(
+                print_note(
                     cli.output,
                     &format!(
-                        "a provable index has {read}, so give --time {} here and to check",
-                        quoted(&read)
+                        "a provable index has {time_expression}, so give --time {} here and to check",
+                        shell_quote(&time_expression)
                     ),
                 );
             }
         }
-        made
+        evidence
     }
 }
 
 /// The filter of a selection that asks for all records of a period, and for nothing else.
-fn whole_period(selection: &Selection) -> blockdb::Result<Option<Document>> {
+fn period_only_filter(selection: &Selection) -> blockdb::Result<Option<Document>> {
     let Selection { filter, sort, limit, as_of, as_of_seq, .. } = selection;
-    let is_whole = sort.is_empty() && limit.is_none() && as_of.is_none() && as_of_seq.is_none();
-    Ok(Some(Document::from_value(filter)?).filter(|it| is_whole && any_times_of(it).is_some()))
+    let is_unrestricted =
+        sort.is_empty() && limit.is_none() && as_of.is_none() && as_of_seq.is_none();
+    Ok(Some(Document::from_value(filter)?)
+        .filter(|it| is_unrestricted && any_times_of(it).is_some()))
 }

@@ -6,7 +6,7 @@ use blockdb_transfer::files::check_output;
 use clap::Args;
 
 use crate::args::Cli;
-use crate::commands::proofs::checkpoint::is_due;
+use crate::commands::proofs::checkpoint::needs_signing;
 use crate::exit::Outcome;
 use crate::output::{Output, progress_bar};
 
@@ -41,8 +41,10 @@ impl ExportTlog {
                 bar.set_position(done);
             })
         };
-        let exported = cli
-            .signed(|db| if is_due(db, name)? { Ok(None) } else { export(db).map(Some) }, export);
+        let exported = cli.read_or_sign(
+            |db| if needs_signing(db, name)? { Ok(None) } else { export(db).map(Some) },
+            export,
+        );
         bar.finish_and_clear();
         Ok(output.object(&exported?)?)
     }

@@ -9,16 +9,16 @@ use std::time::Duration;
 use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
 use blockdb::{Result, Timestamp};
-use blockdb_audit::monitor::{self, Level, MonitorOptions};
+use blockdb_audit::monitor::{self, MonitorLogLevel, MonitorOptions};
 use blockdb_transfer::files::check_output;
 use clap::Args;
 use serde_json::json;
 
 use crate::args::Cli;
-use crate::commands::proofs::auditor::{self, Folder};
+use crate::commands::proofs::auditor::{self, AuditorFolderArg};
 use crate::commands::proofs::verdict;
-use crate::commands::proofs::verifier_key::trust;
-use crate::exit::{Failure, Outcome};
+use crate::commands::proofs::verifier_key::load_trust;
+use crate::exit::{CommandFailure, Outcome};
 use crate::interrupt;
 use crate::output::{Output, printable};
 
@@ -99,7 +99,7 @@ pub struct Monitor {
 impl Monitor {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         self.copy.as_deref().map(check_output).transpose()?;
-        let mut options = self.source(cli)?;
+        let mut options = self.base_options(cli)?;
         check_output(&options.folder)?;
         options.witnesses_min = self.witnesses;
         options.copy = self.copy.clone();
@@ -111,7 +111,7 @@ impl Monitor {
         let is_json = output.is_json();
         let mut monitor =
             monitor::Monitor::open(options, move |level, text| log(is_json, level, text))?;
-        let stop = interrupt::watch()?;
+        let stop = interrupt::install_handler()?;
         if self.acknowledge {
             monitor.acknowledge()?;
         }
@@ -126,13 +126,13 @@ impl Monitor {
             }
             verdict::show(output, &assessment, Vec::new())?;
         }
-        monitor.complaint().map_or(Ok(()), |error| Err(Failure::Alarm(error)))
+        monitor.complaint().map_or(Ok(()), |error| Err(CommandFailure::Alarm(error)))
     }
 
     /// The database, the keys and the folder.
-    fn source(&self, cli: &Cli) -> Result<MonitorOptions> {
+    fn base_options(&self, cli: &Cli) -> Result<MonitorOptions> {
         let Some(url) = self.url.as_ref().filter(|_| !self.verifier_key.is_empty()) else {
-            let folder = Folder { folder: self.folder.clone() }
+            let folder = AuditorFolderArg { folder: self.folder.clone() }
                 .open()
                 .map_err(|error| error.note("or give a URL and --verifier-key"))?;
             return auditor::monitor_options(cli, &folder, self.url.clone());
@@ -146,8 +146,8 @@ impl Monitor {
     /// All trusted keys, with the rules of their files and of `--witnesses`.
     fn keys(&self) -> Result<VerifierKeys> {
         let mut lines = String::new();
-        for given in &self.verifier_key {
-            lines += &trust(Some(given), None)?.keys().to_string();
+        for key_or_file in &self.verifier_key {
+            lines += &load_trust(Some(key_or_file), None)?.keys().to_string();
         }
         let mut keys = VerifierKeys::parse(&lines)?;
         keys.require_witnesses(self.witnesses)?;
@@ -156,7 +156,7 @@ impl Monitor {
 }
 
 /// Writes a line to the log, which is stderr.
-fn log(is_json: bool, level: Level, text: &str) {
+fn log(is_json: bool, level: MonitorLogLevel, text: &str) {
     let time = Timestamp::from_micros(Host::real().clock.wall_us());
     // A closed stderr must not end the monitor. The webhook and the exit status still report alarms.
     let _ = match is_json {

@@ -5,7 +5,7 @@ mod answer;
 use std::path::{Path, PathBuf};
 
 use blockdb::api::trust::{held_in_state, is_state};
-use blockdb::api::witnessed::{Made, Recipient};
+use blockdb::api::witnessed::{IssuedProof, Recipient};
 use blockdb::proof::{Receipt, VerifierKeys};
 use blockdb::{Code, Error, ProveOptions};
 use blockdb_transfer::steps::source_name;
@@ -15,7 +15,7 @@ use crate::args::Cli;
 use crate::exit::Outcome;
 use crate::files;
 use crate::input;
-use crate::output::{Format, Output, note};
+use crate::output::{Output, OutputFormat, print_note};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -59,7 +59,7 @@ pub struct Prove {
     #[arg(long)]
     cose: bool,
     #[command(flatten)]
-    question: answer::Asked,
+    question: answer::AnswerArgs,
     /// File to write instead of standard output; an existing file is overwritten
     #[arg(short, long = "out", value_name = "FILE|-")]
     out: Option<PathBuf>,
@@ -68,7 +68,7 @@ pub struct Prove {
 impl Prove {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let out = self.out.as_deref().filter(|out| *out != Path::new("-"));
-        let Some(key) = self.key.as_deref().filter(|_| !self.question.is_given()) else {
+        let Some(key) = self.key.as_deref().filter(|_| !self.question.wants_answer()) else {
             return self.run_for_answer(cli, out, output);
         };
         if out.is_none() && output.is_terminal() && !output.is_json() {
@@ -78,37 +78,48 @@ impl Prove {
             )
             .into());
         }
-        let since = self.since.as_deref().map(|path| self.held(cli, path)).transpose()?.flatten();
+        let since = self
+            .since
+            .as_deref()
+            .map(|path| self.since_checkpoint(cli, path))
+            .transpose()?
+            .flatten();
         let revision = self.revision;
         let block = self.block;
         let cose = self.cose;
-        let receipt = self.make(cli, key, &ProveOptions { revision, since, block, cose })?;
+        let receipt =
+            self.make_receipt(cli, key, &ProveOptions { revision, since, block, cose })?;
         let bytes = match output.format() {
-            Format::Table => receipt,
-            Format::Json => format!("{}\n", Receipt::decode(&receipt)?.to_json()).into_bytes(),
+            OutputFormat::Table => receipt,
+            OutputFormat::Json => {
+                format!("{}\n", Receipt::decode(&receipt)?.to_json()).into_bytes()
+            }
         };
         let Some(path) = out else { return Ok(output.raw(&bytes)?) };
         files::write(path, &bytes)?;
-        let shown = path.display();
-        note(cli.output, &format!("the receipt of {key:?}, {} bytes, is in {shown}", bytes.len()));
+        let file_name = path.display();
+        print_note(
+            cli.output,
+            &format!("the receipt of {key:?}, {} bytes, is in {file_name}", bytes.len()),
+        );
         Ok(())
     }
 
     /// The checkpoint in the file `path`. `None` for an auditor's file or a state file without one of this collection, whose owner needs no proof.
-    fn held(&self, cli: &Cli, path: &Path) -> Outcome<Option<String>> {
+    fn since_checkpoint(&self, cli: &Cli, path: &Path) -> Outcome<Option<String>> {
         let text = read_note_text(path)?;
         let origin = || Outcome::Ok(cli.open_to_read()?.collection(&self.name).origin()?);
         if is_state(&text) {
             return Ok(held_in_state(&text, path, &origin()?)?);
         }
         match VerifierKeys::parse(&text) {
-            Ok(keys) => Ok(keys.checkpoint_for(&origin()?).map(|kept| kept.note.clone())),
-            Err(_) => Ok(Some(checked_checkpoint(text, path)?)),
+            Ok(keys) => Ok(keys.checkpoint_for(&origin()?).map(|stored| stored.note.clone())),
+            Err(_) => Ok(Some(validate_checkpoint(text, path)?)),
         }
     }
 
-    fn make(&self, cli: &Cli, key: &str, options: &ProveOptions) -> Outcome<Vec<u8>> {
-        let keys = self.readers_keys()?;
+    fn make_receipt(&self, cli: &Cli, key: &str, options: &ProveOptions) -> Outcome<Vec<u8>> {
+        let keys = self.recipient_keys()?;
         let prove = |db: &blockdb::Db| {
             let recipient = recipient(db, keys.as_ref());
             recipient.receipt(&db.collection(&self.name), key, options).map_err(|error| match error
@@ -122,16 +133,16 @@ impl Prove {
             })
         };
         if self.cose {
-            return Ok(delivered(cli.write(|db| Ok(prove(db)?))?, cli));
+            return Ok(warn_if_unwitnessed(cli.write(|db| Ok(prove(db)?))?, cli));
         }
-        let already = |db: &blockdb::Db| match prove(db) {
+        let try_read_only = |db: &blockdb::Db| match prove(db) {
             Err(error) if error.code() == Code::ReadOnly => Ok(None),
-            proven => proven.map(Some),
+            result => result.map(Some),
         };
-        Ok(delivered(cli.signed(already, prove)?, cli))
+        Ok(warn_if_unwitnessed(cli.read_or_sign(try_read_only, prove)?, cli))
     }
 
-    fn readers_keys(&self) -> blockdb::Result<Option<VerifierKeys>> {
+    fn recipient_keys(&self) -> blockdb::Result<Option<VerifierKeys>> {
         self.verifier_key.as_ref().map(VerifierKeys::from_file).transpose()
     }
 }
@@ -142,23 +153,23 @@ pub fn recipient<'a>(db: &blockdb::Db, keys: Option<&'a VerifierKeys>) -> Recipi
 }
 
 /// Returns the proof, after a note if it lacks the witnesses.
-pub fn delivered<T>(made: Made<T>, cli: &Cli) -> T {
-    if made.lacks_witnesses {
+pub fn warn_if_unwitnessed<T>(outcome: IssuedProof<T>, cli: &Cli) -> T {
+    if outcome.lacks_witnesses {
         let advice = Recipient { keys: None, is_served: cli.url().is_some() }.advice();
-        note(
+        print_note(
             cli.output,
             &format!(
                 "the witnesses have not signed this file, so a reader who requires them refuses it; {advice}"
             ),
         );
     }
-    made.proof
+    outcome.proof
 }
 
 /// Reads a stored checkpoint as text. Editors and shells may have changed the encoding, the line ends and the end of the
 /// file; this restores the original. The signatures are not checked here.
 pub fn read_checkpoint(path: &Path) -> blockdb::Result<String> {
-    checked_checkpoint(read_note_text(path)?, path)
+    validate_checkpoint(read_note_text(path)?, path)
 }
 
 fn read_note_text(path: &Path) -> blockdb::Result<String> {
@@ -166,8 +177,8 @@ fn read_note_text(path: &Path) -> blockdb::Result<String> {
     Ok(format!("{}\n", text.replace("\r\n", "\n").trim_end()))
 }
 
-fn checked_checkpoint(text: String, path: &Path) -> blockdb::Result<String> {
-    match super::checkpoint::read(&text) {
+fn validate_checkpoint(text: String, path: &Path) -> blockdb::Result<String> {
+    match super::checkpoint::parse_note(&text) {
         Ok(_) => Ok(text),
         Err(error) => Err(Error::invalid(format!(
             "{} is not a checkpoint, or it is damaged: {}",

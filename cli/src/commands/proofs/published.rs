@@ -7,7 +7,7 @@ use blockdb::{Db, Error, Result, VerifyOptions};
 use crate::output::{Output, printable};
 
 /// Whether `--against` names a bucket or a folder of checkpoints, and not a file with one checkpoint.
-pub fn is_place(against: &Path) -> bool {
+pub fn is_object_store(against: &Path) -> bool {
     let text = against.to_string_lossy();
     text.contains("://") || text.starts_with("file:") || against.is_dir()
 }
@@ -22,13 +22,13 @@ pub struct Published(blockdb_storage::Published);
 
 /// The beginning of the names of files with evidence.
 #[cfg(feature = "server")]
-const EVIDENCE: &str = "published";
+const EVIDENCE_FILE_PREFIX: &str = "published";
 
 #[cfg(feature = "server")]
 impl Published {
-    pub fn list(place: &Path) -> Result<Self> {
-        let address = place.to_str().ok_or_else(|| {
-            Error::invalid(format!("the name of the folder {} is not Unicode", place.display()))
+    pub fn list(location: &Path) -> Result<Self> {
+        let address = location.to_str().ok_or_else(|| {
+            Error::invalid(format!("the name of the folder {} is not Unicode", location.display()))
         })?;
         blockdb_storage::Published::list(address, &Default::default()).map(Published)
     }
@@ -36,16 +36,16 @@ impl Published {
     pub fn check(&self, db: &Db, options: &VerifyOptions) -> Result<Compared> {
         let name = options.collection.as_deref();
         let keys = options.verifier_keys.as_ref();
-        self.0.check(db, name, keys, EVIDENCE)
+        self.0.check(db, name, keys, EVIDENCE_FILE_PREFIX)
     }
 }
 
 /// Prints the result below the report of `verify`.
-pub fn print(output: &mut Output, found: &Compared) -> std::io::Result<()> {
-    for what in &found.not_checked {
-        output.line(&format!("not checked: {}", printable(what)))?;
+pub fn print(output: &mut Output, report: &Compared) -> std::io::Result<()> {
+    for item in &report.not_checked {
+        output.line(&format!("not checked: {}", printable(item)))?;
     }
-    output.line(&format!("published checkpoints: {}, all of them in the logs", found.checkpoints))
+    output.line(&format!("published checkpoints: {}, all of them in the logs", report.checkpoints))
 }
 
 /// A stub for builds without the server, which have no client for object stores.

@@ -22,11 +22,11 @@ Example:
 Neither command verifies the receipt; use blockdb check for that.")]
 pub struct Receipt {
     #[command(subcommand)]
-    act: Act,
+    act: ReceiptOp,
 }
 
 #[derive(Subcommand, Debug)]
-enum Act {
+enum ReceiptOp {
     /// Print a receipt as JSON: the same fields, with bytes in base64
     #[command(after_help = "\
 Example:
@@ -58,24 +58,26 @@ third-party tools check these files. Existing files are not overwritten.")]
 impl Receipt {
     pub fn run(&self, output: &mut Output) -> Outcome {
         match &self.act {
-            Act::Show { receipt } => {
+            ReceiptOp::Show { receipt } => {
                 let (_, receipt) = read(receipt)?;
                 Ok(output.line(&receipt.to_json())?)
             }
-            Act::Unpack { receipt, dir } => {
+            ReceiptOp::Unpack { receipt, dir } => {
                 let (bytes, _) = read(receipt)?;
                 let unpacked = unpack(&bytes)?;
                 files::write_new(dir, &unpacked)?;
-                let shown: Vec<_> = unpacked
+                let file_sizes: Vec<_> = unpacked
                     .iter()
                     .map(|(name, bytes)| (dir.join(name).display().to_string(), bytes.len()))
                     .collect();
                 if !output.is_json() {
                     let row =
                         |(file, bytes): &(String, usize)| vec![file.clone(), bytes.to_string()];
-                    return Ok(output.rows(&["file", "bytes"], shown.iter().map(row).collect())?);
+                    return Ok(
+                        output.rows(&["file", "bytes"], file_sizes.iter().map(row).collect())?
+                    );
                 }
-                for (file, bytes) in shown {
+                for (file, bytes) in file_sizes {
                     output.line(&json!({ "file": file, "bytes": bytes }).to_string())?;
                 }
                 Ok(())
@@ -86,7 +88,7 @@ impl Receipt {
 
 /// Reads a receipt, and returns its bytes and its fields. Nothing in it is verified.
 pub fn read(path: &Path) -> blockdb::Result<(Vec<u8>, proof::Receipt)> {
-    let bytes = input::read_full(path, "receipt")?;
+    let bytes = input::read_non_empty(path, "receipt")?;
     parse(&bytes, path).map(|receipt| (bytes, receipt))
 }
 
@@ -94,9 +96,9 @@ pub fn read(path: &Path) -> blockdb::Result<(Vec<u8>, proof::Receipt)> {
 /// receipt can be forged.
 pub fn parse(bytes: &[u8], path: &Path) -> blockdb::Result<proof::Receipt> {
     if proof::answer::is_answer(bytes) {
-        let shown = source_name(path).display();
+        let file_name = source_name(path).display();
         return Err(Error::invalid(format!(
-            "{shown} is a completeness proof, not a receipt; blockdb check shows what it proves"
+            "{file_name} is a completeness proof, not a receipt; blockdb check shows what it proves"
         )));
     }
     let error = match proof::Receipt::read(bytes) {
@@ -104,12 +106,14 @@ pub fn parse(bytes: &[u8], path: &Path) -> blockdb::Result<proof::Receipt> {
         Err(error) if error.code() != Code::IntegrityViolation => return Err(error),
         Err(error) => error,
     };
-    let shown = source_name(path).display();
+    let file_name = source_name(path).display();
     let is_checkpoint = std::str::from_utf8(bytes).is_ok_and(|text| Note::parse(text).is_ok());
     Err(Error::invalid(match is_checkpoint {
         true => {
-            format!("{shown} is a checkpoint, not a receipt; create a receipt with blockdb prove")
+            format!(
+                "{file_name} is a checkpoint, not a receipt; create a receipt with blockdb prove"
+            )
         }
-        false => format!("{shown} is not a receipt, or it is damaged: {}", error.detail()),
+        false => format!("{file_name} is not a receipt, or it is damaged: {}", error.detail()),
     }))
 }

@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -23,7 +23,10 @@ impl Seal {
         match cli.write(|db| Ok(db.collection(&self.name).seal()?))? {
             Some(block) => Ok(output.object(&block)?),
             None => {
-                note(cli.output, &format!("{:?} is empty, there is nothing to seal", self.name));
+                print_note(
+                    cli.output,
+                    &format!("{:?} is empty, there is nothing to seal", self.name),
+                );
                 Ok(())
             }
         }

@@ -5,11 +5,15 @@ use std::io::ErrorKind;
 
 use blockdb::proof::Assessment;
 
-use crate::exit::{Failure, Outcome};
-use crate::output::{Output, note};
+use crate::exit::{CommandFailure, Outcome};
+use crate::output::{Output, print_note};
 
 /// Prints one table: the verdict, a line for each topic, `detail_rows`, and the footnote. It prints nothing in JSON.
-pub fn show(output: &mut Output, assessment: &Assessment, facts: Vec<(&str, String)>) -> Outcome {
+pub fn show(
+    output: &mut Output,
+    assessment: &Assessment,
+    detail_rows: Vec<(&str, String)>,
+) -> Outcome {
     if output.is_json() {
         return Ok(());
     }
@@ -18,15 +22,15 @@ pub fn show(output: &mut Output, assessment: &Assessment, facts: Vec<(&str, Stri
     rows.extend(
         lines.iter().map(|it| (it.topic.as_str(), format!("{}: {}", it.rank.label(), it.text))),
     );
-    rows.extend(facts);
+    rows.extend(detail_rows);
     rows.extend(
         Some(assessment.footnote()).filter(|it| !it.is_empty()).map(|it| ("as always", it)),
     );
     let rows = rows.into_iter().map(|(name, text)| vec![name.to_owned(), text]);
-    match output.sentences(rows.collect()) {
+    match output.wrapped_rows(rows.collect()) {
         // A closed pipe would end the command with 0.
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
-        shown => Ok(shown?),
+        result => Ok(result?),
     }
 }
 
@@ -36,8 +40,8 @@ pub fn finish(output: &mut Output, assessment: &Assessment) -> Outcome {
     let flushed = output.flush();
     // A terminal has just shown them in the verdict.
     for warning in assessment.warnings().filter(|_| output.is_json() || !output.is_terminal()) {
-        note(output.format(), &warning.text);
+        print_note(output.format(), &warning.text);
     }
-    assessment.to_result().map_err(Failure::Alarm)?;
+    assessment.to_result().map_err(CommandFailure::Alarm)?;
     Ok(flushed?)
 }

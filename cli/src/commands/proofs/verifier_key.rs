@@ -47,7 +47,7 @@ pub struct VerifierKey {
 
 /// A key in the JSON output.
 #[derive(Serialize)]
-struct Shown<'a> {
+struct KeyJson<'a> {
     kind: &'static str,
     name: &'a str,
     id: String,
@@ -69,8 +69,8 @@ impl VerifierKey {
         }
         let db = cli.open_to_read()?;
         let keys = match &self.collection {
-            None => all(&db)?,
-            Some(name) => of_logs(&db, name)?,
+            None => all_keys(&db)?,
+            Some(name) => log_keys(&db, name)?,
         };
         if !self.pem {
             return print(output, &keys);
@@ -82,7 +82,7 @@ impl VerifierKey {
         }
         for key in &keys {
             match output.is_json() {
-                true => output.object(&Shown { pem: Some(key.to_pem()), ..shown(key) })?,
+                true => output.object(&KeyJson { pem: Some(key.to_pem()), ..key_json(key) })?,
                 false => output.raw(key.to_pem().as_bytes())?,
             }
         }
@@ -95,7 +95,7 @@ impl VerifierKey {
             witnesses.extend(VerifierKeys::from_file(path)?.iter().cloned());
         }
         if self.checkpoints {
-            return cli.signed(|_| Ok(None), |db| db.auditor_file(&witnesses));
+            return cli.read_or_sign(|_| Ok(None), |db| db.auditor_file(&witnesses));
         }
         let mut file = VerifierKeys::parse(&cli.open_to_read()?.verifier_key()?)?;
         file.add_witnesses(&witnesses)?;
@@ -105,7 +105,7 @@ impl VerifierKey {
 
 /// Reads the trusted keys from the option `--verifier-key`, which is a key or a file, and the state file from
 /// `--state`.
-pub fn trust(verifier_key: Option<&OsStr>, state: Option<&Path>) -> Result<Trust> {
+pub fn load_trust(verifier_key: Option<&OsStr>, state: Option<&Path>) -> Result<Trust> {
     state.map(check_output).transpose()?;
     let vfs = Host::real().vfs;
     match verifier_key {
@@ -118,13 +118,13 @@ pub fn trust(verifier_key: Option<&OsStr>, state: Option<&Path>) -> Result<Trust
 }
 
 /// Returns all verifier keys of a database.
-pub fn all(db: &Db) -> Result<Vec<Line>> {
+pub fn all_keys(db: &Db) -> Result<Vec<Line>> {
     Ok(VerifierKeys::parse(&db.verifier_key()?)?.iter().cloned().collect())
 }
 
 /// Returns the keys for checkpoints of the collection `name` under its origin. `*` means all collections, also the reserved
 /// ones, whose checkpoints a server sends to its witnesses too.
-fn of_logs(db: &Db, name: &str) -> Result<Vec<Line>> {
+fn log_keys(db: &Db, name: &str) -> Result<Vec<Line>> {
     let keys = VerifierKeys::parse(&db.verifier_key()?)?;
     let names = match name {
         "*" => {
@@ -144,7 +144,7 @@ fn of_logs(db: &Db, name: &str) -> Result<Vec<Line>> {
 pub fn print(output: &mut Output, keys: &[Line]) -> Outcome {
     for key in keys {
         match (output.is_json(), key.until()) {
-            (true, _) => output.object(&shown(key))?,
+            (true, _) => output.object(&key_json(key))?,
             (false, None) => output.line(&key.to_string())?,
             (false, Some(until)) => output.line(&format!("{key} until {until}"))?,
         }
@@ -152,8 +152,8 @@ pub fn print(output: &mut Output, keys: &[Line]) -> Outcome {
     Ok(())
 }
 
-fn shown(key: &Line) -> Shown<'_> {
-    Shown {
+fn key_json(key: &Line) -> KeyJson<'_> {
+    KeyJson {
         kind: match key.kind() {
             KeyKind::Log => "log",
             KeyKind::Cose => "cose",

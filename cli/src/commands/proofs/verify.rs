@@ -17,13 +17,13 @@ use clap::Args;
 use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
 
-use crate::args::{Cli, quoted};
+use crate::args::{Cli, shell_quote};
 #[cfg(feature = "server")]
-use crate::commands::proofs::auditor::{self, Folder};
-use crate::commands::proofs::published::{self, Compared, Published, is_place};
+use crate::commands::proofs::auditor::{self, AuditorFolderArg};
+use crate::commands::proofs::published::{self, Compared, Published, is_object_store};
 use crate::commands::proofs::verdict;
-use crate::commands::proofs::verifier_key::trust;
-use crate::exit::{Failure, Outcome};
+use crate::commands::proofs::verifier_key::load_trust;
+use crate::exit::{CommandFailure, Outcome};
 use crate::input;
 use crate::interrupt;
 use crate::output::{Output, printable, progress_bar};
@@ -77,14 +77,14 @@ pub struct Verify {
     witnesses: Option<usize>,
     #[cfg(feature = "server")]
     #[command(flatten)]
-    auditor: Folder,
+    auditor: AuditorFolderArg,
 }
 
 impl Verify {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let mut options = self.options()?;
         // Listed before the database is opened, because a server may publish more meanwhile.
-        let published = self.against.as_deref().filter(|place| is_place(place));
+        let published = self.against.as_deref().filter(|location| is_object_store(location));
         let published = published.map(Published::list).transpose()?;
 
         // Hash the database.
@@ -96,11 +96,11 @@ impl Verify {
         progress.finish_and_clear();
         let (mut report, db) = report?;
         // Compare it with the published checkpoints, and add the result to the assessment.
-        let compared = match published.filter(|_| report.interrupted.is_none()) {
+        let comparison = match published.filter(|_| report.interrupted.is_none()) {
             Some(published) => published.check(&db, &options).map(Some),
             None => Ok(None),
         };
-        if let Err(error) = &compared {
+        if let Err(error) = &comparison {
             let is_failed = error.code() == Code::IntegrityViolation;
             report.assessment.require(
                 "history",
@@ -108,13 +108,15 @@ impl Verify {
                 error.detail(),
             );
         }
-        let published = compared.as_ref().ok().and_then(Option::as_ref);
-        if let Some(found) = published {
+        let published = comparison.as_ref().ok().and_then(Option::as_ref);
+        if let Some(published_report) = published {
             // Without checkpoints, the run has warned that an older copy would pass. The published ones exclude that.
             if options.verifier_keys.as_ref().is_none_or(|keys| keys.checkpoints().is_empty()) {
                 report.assessment.requirements.retain(|it| it.topic != "history" || it.is_required);
             }
-            for what in found.not_checked.iter().filter(|_| options.verifier_keys.is_some()) {
+            for what in
+                published_report.not_checked.iter().filter(|_| options.verifier_keys.is_some())
+            {
                 report.assessment.mention(
                     "history",
                     Standing::Open,
@@ -130,7 +132,7 @@ impl Verify {
         }
         // Print the report.
         if output.is_json() {
-            output.object(&Shown { report: &report, published })?;
+            output.object(&ReportJson { report: &report, published })?;
         } else {
             print_findings(output, &report)?;
             let has_evidence = options.verifier_keys.is_some()
@@ -147,24 +149,25 @@ impl Verify {
                 }
             }
             output.line(&summary(&report, cli.url().is_some() && !has_evidence))?;
-            published.map_or(Ok(()), |found| published::print(output, found))?;
+            published
+                .map_or(Ok(()), |published_report| published::print(output, published_report))?;
         }
         // The most serious problem decides the exit status.
         if let Some(first) = report.faults.first() {
-            let mut error = violation(&report, first);
-            if let Err(other) = compared {
+            let mut error = integrity_error(&report, first);
+            if let Err(other) = comparison {
                 error = error.note(other.detail());
             }
-            return Err(advised(error, &report, options.verifier_keys.is_some()));
+            return Err(with_advice(error, &report, options.verifier_keys.is_some()));
         }
-        if let Some(at) = &report.interrupted {
-            return Err(Error::new(Code::Unavailable, again(cli, self, at)).into());
+        if let Some(interruption) = &report.interrupted {
+            return Err(Error::new(Code::Unavailable, resume_hint(cli, self, interruption)).into());
         }
-        match compared {
+        match comparison {
             Err(error) if error.code() == Code::IntegrityViolation => {
-                return Err(Failure::Alarm(error));
+                return Err(CommandFailure::Alarm(error));
             }
-            compared => drop(compared?),
+            comparison => drop(comparison?),
         }
         if let Some(NotCompared { collection, what, is_unaudited }) = &report.not_compared {
             let advice = match is_unaudited {
@@ -179,13 +182,13 @@ impl Verify {
         }
         match report.is_clean() {
             true => Ok(()),
-            false => report.assessment.to_result().map_err(Failure::Alarm),
+            false => report.assessment.to_result().map_err(CommandFailure::Alarm),
         }
     }
 
     /// The command without options, for the auditor with this folder.
     #[cfg(feature = "server")]
-    pub fn of_folder(auditor: Folder) -> Verify {
+    pub fn for_auditor(auditor: AuditorFolderArg) -> Verify {
         Verify { auditor, ..Verify::default() }
     }
 
@@ -198,33 +201,34 @@ impl Verify {
     ) -> Result<(VerifyReport, Db)> {
         #[cfg(feature = "server")]
         if let Some(folder) = self.auditor.find(self.verifier_key.is_some())? {
-            let database = (!cli.has_default_db).then(|| auditor::database(cli)).transpose()?;
-            let is_own =
+            let database =
+                (!cli.has_default_db).then(|| auditor::database_address(cli)).transpose()?;
+            let is_audited_database =
                 database.is_none() || database.as_ref() == folder.address().map(|it| &it.database);
             // The check of a backup or of another database must not raise an alarm in a folder that only happens to be there.
-            if is_own || self.auditor.folder.is_some() {
+            if is_audited_database || self.auditor.folder.is_some() {
                 let monitor = auditor::monitor_options(
                     cli,
                     &folder,
                     database.filter(|_| cli.has_db_argument || folder.address().is_none()),
                 )?;
-                let keys = folder.file()?;
-                expected::add(self.expect.as_deref(), || Ok(keys.clone()), options)?;
+                let keys = folder.trusted_keys()?;
+                expected::add_to_options(self.expect.as_deref(), || Ok(keys.clone()), options)?;
                 options.verifier_keys = Some(keys);
                 return folder.verify(monitor, options, progress);
             }
             options.verifier_keys = auditor::keys_for_copy(cli, &folder)?;
         }
         let db = cli.open_files()?;
-        let given = options.verifier_keys.clone();
-        let keys = || given.map_or_else(|| VerifierKeys::parse(&db.verifier_key()?), Ok);
-        expected::add(self.expect.as_deref(), keys, options)?;
+        let user_keys = options.verifier_keys.clone();
+        let keys = || user_keys.map_or_else(|| VerifierKeys::parse(&db.verifier_key()?), Ok);
+        expected::add_to_options(self.expect.as_deref(), keys, options)?;
         Ok((db.verify(options, progress)?, db))
     }
 
     fn options(&self) -> Result<VerifyOptions> {
-        let keys = self.verifier_key.as_deref().map(|keys| trust(Some(keys), None));
-        let against = self.against.as_deref().filter(|file| !is_place(file));
+        let keys = self.verifier_key.as_deref().map(|keys| load_trust(Some(keys), None));
+        let against = self.against.as_deref().filter(|file| !is_object_store(file));
         let against = against.map(read_checkpoints).transpose()?;
         let mut verifier_keys = keys.transpose()?.map(|trust| trust.keys().clone());
         if let Some((keys, count)) = verifier_keys.as_mut().zip(self.witnesses) {
@@ -237,7 +241,7 @@ impl Verify {
             against,
             expect: None,
             from_block: self.from,
-            stop: Some(interrupt::watch()?),
+            stop: Some(interrupt::install_handler()?),
         })
     }
 }
@@ -245,16 +249,16 @@ impl Verify {
 /// Reads a file with one or more checkpoints.
 fn read_checkpoints(path: &Path) -> Result<String> {
     let text = input::read_text(path, "checkpoint")?;
-    let all = KeptCheckpoint::parse_all(text.trim_end()).map_err(|error| {
+    let checkpoints = KeptCheckpoint::parse_all(text.trim_end()).map_err(|error| {
         let name = source_name(path).display();
         Error::invalid(format!("{name} is not a checkpoint, or it is damaged: {}", error.detail()))
     })?;
-    Ok(all.into_iter().map(|kept| kept.note).collect())
+    Ok(checkpoints.into_iter().map(|checkpoint| checkpoint.note).collect())
 }
 
 /// The report in JSON.
 #[derive(Serialize)]
-struct Shown<'a> {
+struct ReportJson<'a> {
     #[serde(flatten)]
     report: &'a VerifyReport,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -263,52 +267,53 @@ struct Shown<'a> {
 
 /// The message that says how to resume an interrupted `command`. It repeats the options, so that the next run checks
 /// as much.
-fn again(cli: &Cli, asked: &Verify, at: &Interrupted) -> String {
-    let name = &at.collection;
-    let block = at.from_block;
-    let mut verify = format!("{} verify {}", cli.program, quoted(name));
+fn resume_hint(cli: &Cli, command: &Verify, interruption: &Interrupted) -> String {
+    let name = &interruption.collection;
+    let block = interruption.from_block;
+    let mut verify = format!("{} verify {}", cli.program, shell_quote(name));
     let options = [
         ("from", (block > 0).then(|| block.to_string())),
-        ("verifier-key", asked.verifier_key.as_ref().map(|it| it.to_string_lossy().into_owned())),
-        ("against", asked.against.as_ref().map(|it| it.display().to_string())),
-        ("expect", asked.expect.as_ref().map(|it| it.display().to_string())),
+        ("verifier-key", command.verifier_key.as_ref().map(|it| it.to_string_lossy().into_owned())),
+        ("against", command.against.as_ref().map(|it| it.display().to_string())),
+        ("expect", command.expect.as_ref().map(|it| it.display().to_string())),
         #[cfg(feature = "server")]
-        ("folder", asked.auditor.folder.as_ref().map(|it| it.display().to_string())),
-        ("witnesses", asked.witnesses.map(|it| it.to_string())),
+        ("folder", command.auditor.folder.as_ref().map(|it| it.display().to_string())),
+        ("witnesses", command.witnesses.map(|it| it.to_string())),
     ];
     for (option, value) in options {
-        verify.extend(value.map(|value| format!(" --{option} {}", quoted(&value))));
+        verify.extend(value.map(|value| format!(" --{option} {}", shell_quote(&value))));
     }
-    let place = match block {
+    let location = match block {
         0 => format!("collection {name:?}"),
         _ => format!("block {block} of {name:?}"),
     };
-    let others = if asked.name.is_none() { ", and later collections were not read" } else { "" };
-    format!("interrupted before {place}{others}; to continue: {verify}")
+    let skipped_note =
+        if command.name.is_none() { ", and later collections were not read" } else { "" };
+    format!("interrupted before {location}{skipped_note}; to continue: {verify}")
 }
 
 /// Prints the collections, the faults, the erasures, and what was not checked.
 fn print_findings(output: &mut Output, report: &VerifyReport) -> std::io::Result<()> {
-    output.list(&report.collections, &HEADINGS, |each| {
+    output.list(&report.collections, &HEADINGS, |collection| {
         vec![
-            match &*each.status {
-                "live" => each.name.clone(),
-                status => format!("{} ({status})", each.name),
+            match &*collection.status {
+                "live" => collection.name.clone(),
+                status => format!("{} ({status})", collection.name),
             },
-            each.blocks.to_string(),
-            each.leaves.to_string(),
-            each.signed_size.map_or_else(|| "-".to_owned(), |size| size.to_string()),
-            each.records.to_string(),
-            each.bytes.to_string(),
-            each.root.clone(),
+            collection.blocks.to_string(),
+            collection.leaves.to_string(),
+            collection.signed_size.map_or_else(|| "-".to_owned(), |size| size.to_string()),
+            collection.records.to_string(),
+            collection.bytes.to_string(),
+            collection.root.clone(),
         ]
     })?;
     for fault in &report.faults {
-        output.line(&format!("fault: {}", describe(fault)))?;
+        output.line(&format!("fault: {}", describe_fault(fault)))?;
     }
-    for each in &report.collections {
-        for removal in &each.removals.0 {
-            output.line(&printable(&format!("removed: {}: {removal}", each.name)))?;
+    for collection in &report.collections {
+        for removal in &collection.removals.0 {
+            output.line(&printable(&format!("removed: {}: {removal}", collection.name)))?;
         }
     }
     if let Some(ErasedBy { seq, time, reason }) = &report.erased_by {
@@ -325,10 +330,10 @@ fn print_findings(output: &mut Output, report: &VerifyReport) -> std::io::Result
 
 /// The last line of the report. It counts reserved collections separately. `is_server_claim` is true if only the
 /// server has read the data.
-fn summary(report: &VerifyReport, is_claim: bool) -> String {
-    let (reserved, own): (Vec<_>, Vec<_>) =
+fn summary(report: &VerifyReport, is_server_claim: bool) -> String {
+    let (reserved, user_collections): (Vec<_>, Vec<_>) =
         report.collections.iter().partition(|it| it.name.starts_with('_'));
-    let counted = |count: u64, noun: &str| {
+    let pluralize = |count: u64, noun: &str| {
         format!("{} {noun}{}", HumanCount(count), if count == 1 { "" } else { "s" })
     };
     let label = match report.assessment.standing() {
@@ -340,19 +345,21 @@ fn summary(report: &VerifyReport, is_claim: bool) -> String {
     };
     let system = match reserved.iter().map(|it| it.records).sum() {
         0 => String::new(),
-        count => format!(" and {}", counted(count, "system record")),
+        count => format!(" and {}", pluralize(count, "system record")),
     };
-    let removed = match own.iter().fold(0, |sum: u64, it| sum.saturating_add(it.removals.records()))
+    let removed = match user_collections
+        .iter()
+        .fold(0, |sum: u64, it| sum.saturating_add(it.removals.records()))
     {
         0 => String::new(),
         count => format!(", {} without a document", HumanCount(count)),
     };
     format!(
         "{label}: {}{} ({}) in {}{system} re-hashed in {:.2} s, {} records/s{removed}, {}",
-        if is_claim { "by the server's own word, " } else { "" },
-        counted(own.iter().map(|it| it.records).sum(), "record"),
-        HumanBytes(own.iter().map(|it| it.bytes).sum()),
-        counted(own.len() as u64, "collection"),
+        if is_server_claim { "by the server's own word, " } else { "" },
+        pluralize(user_collections.iter().map(|it| it.records).sum(), "record"),
+        HumanBytes(user_collections.iter().map(|it| it.bytes).sum()),
+        pluralize(user_collections.len() as u64, "collection"),
         report.seconds,
         HumanCount(report.records_per_second as u64),
         match report.faults.len() {
@@ -366,39 +373,46 @@ fn summary(report: &VerifyReport, is_claim: bool) -> String {
                 && report.not_compared.is_none() =>
                 "but a required proof is missing".to_owned(),
             0 => "no fault".to_owned(),
-            count => counted(count as u64, "fault"),
+            count => pluralize(count as u64, "fault"),
         }
     )
 }
 
 /// Describes a fault in one line: the location, then the problem.
-pub fn describe(fault: &Fault) -> String {
-    let mut place = fault.file.display().to_string();
+pub fn describe_fault(fault: &Fault) -> String {
+    let mut location = fault.file.display().to_string();
     if let Some(offset) = fault.offset {
-        place += &format!(" at byte {offset}");
+        location += &format!(" at byte {offset}");
     }
     if let Some(collection) = &fault.collection {
-        place += &format!(", collection {collection:?}");
+        location += &format!(", collection {collection:?}");
     }
     if let Some(block) = fault.block {
-        place += &format!(", block {block}");
+        location += &format!(", block {block}");
     }
     if let Some(seq) = fault.seq {
-        place += &format!(", seq {seq}");
+        location += &format!(", seq {seq}");
     }
-    printable(&format!("{place}: {}", fault.what))
+    printable(&format!("{location}: {}", fault.what))
 }
 
 /// Adds the advice that fits the faults. Only damaged files get the usual advice of a repair.
-fn advised(error: Error, report: &VerifyReport, has_keys: bool) -> Failure {
-    let is_of_key = |fault: &Fault| has_keys && fault.reason == Some(Reason::InvalidSignature);
-    let is_sent = |fault: &Fault| fault.file == Path::new("server");
-    if report.faults.iter().all(is_of_key) {
-        Failure::Alarm(error.note("first check that the verifier key is that of this database"))
-    } else if report.faults.iter().all(|it| it.is_of_argument() || is_sent(it) || is_of_key(it)) {
+fn with_advice(error: Error, report: &VerifyReport, has_keys: bool) -> CommandFailure {
+    let is_key_mismatch =
+        |fault: &Fault| has_keys && fault.reason == Some(Reason::InvalidSignature);
+    let is_from_server = |fault: &Fault| fault.file == Path::new("server");
+    if report.faults.iter().all(is_key_mismatch) {
+        CommandFailure::Alarm(
+            error.note("first check that the verifier key is that of this database"),
+        )
+    } else if report
+        .faults
+        .iter()
+        .all(|it| it.is_of_argument() || is_from_server(it) || is_key_mismatch(it))
+    {
         // An error about a second history has its own advice.
-        let is_advised = error.reason() == Some(Reason::OtherHistory);
-        Failure::Alarm(if is_advised {
+        let has_advice = error.reason() == Some(Reason::OtherHistory);
+        CommandFailure::Alarm(if has_advice {
             error
         } else {
             error.note("keep your files as evidence, and ask the operator")
@@ -408,10 +422,10 @@ fn advised(error: Error, report: &VerifyReport, has_keys: bool) -> Failure {
     }
 }
 
-fn violation(report: &VerifyReport, first: &Fault) -> Error {
+fn integrity_error(report: &VerifyReport, first: &Fault) -> Error {
     let detail = match report.faults.len() {
-        1 => format!("verify found a fault: {}", describe(first)),
-        count => format!("verify found {count} faults, the first: {}", describe(first)),
+        1 => format!("verify found a fault: {}", describe_fault(first)),
+        count => format!("verify found {count} faults, the first: {}", describe_fault(first)),
     };
     Error::new(Code::IntegrityViolation, detail).with_reason(first.reason)
 }

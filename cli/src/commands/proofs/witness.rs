@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 
 use blockdb::{Code, Cosigned, Db, Result};
-use blockdb_audit::cosigning::{ANSWER, addresses, ask_once, parse_policy};
+use blockdb_audit::cosigning::{
+    RESPONSE_TIMEOUT, parse_addresses, parse_policy, request_cosignatures,
+};
 use blockdb_audit::witness::{WitnessOptions, verifier_keys};
 use blockdb_transfer::files::check_output;
 use clap::{Args, Subcommand};
@@ -27,11 +29,11 @@ tlog-witness). With its signature, clients that hold nothing else notice a rewri
 server asks the witnesses in the section [witness] of its configuration.")]
 pub struct Witness {
     #[command(subcommand)]
-    act: Act,
+    act: WitnessOp,
 }
 
 #[derive(Subcommand, Debug)]
-enum Act {
+enum WitnessOp {
     /// Run a witness for the logs of others
     Serve(Serve),
     /// Sign the logs of the database, and ask witnesses to cosign the checkpoints
@@ -91,8 +93,8 @@ struct Ask {
 impl Witness {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         match &self.act {
-            Act::Serve(serve) => serve.run(output),
-            Act::Ask(ask) => ask.run(cli, output),
+            WitnessOp::Serve(serve) => serve.run(output),
+            WitnessOp::Ask(cosign) => cosign.run(cli, output),
         }
     }
 }
@@ -117,27 +119,33 @@ impl Serve {
 
 impl Ask {
     fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let witnesses = addresses(&self.witness)?;
-        let needed = parse_policy(&self.policy, witnesses.len())?;
-        let asked = cli.write(|db| {
-            let mut names = if self.names.is_empty() { all(db, "")? } else { self.names.clone() };
+        let witnesses = parse_addresses(&self.witness)?;
+        let quorum = parse_policy(&self.policy, witnesses.len())?;
+        let results = cli.write(|db| {
+            let mut names =
+                if self.names.is_empty() { collection_names(db, "")? } else { self.names.clone() };
             // A server sends its reserved logs itself, and a user may not see them.
             if self.names.is_empty() && cli.url().is_none() {
-                names.extend(all(db, "_")?);
+                names.extend(collection_names(db, "_")?);
             }
-            let ask = |name: String| {
-                let cosigned = ask_once(&db.collection(&name), &witnesses, needed, ANSWER)?;
+            let cosign = |name: String| {
+                let cosigned = request_cosignatures(
+                    &db.collection(&name),
+                    &witnesses,
+                    quorum,
+                    RESPONSE_TIMEOUT,
+                )?;
                 Ok((name, cosigned))
             };
-            Ok(names.into_iter().map(ask).collect::<Result<Vec<(String, Cosigned)>>>()?)
+            Ok(names.into_iter().map(cosign).collect::<Result<Vec<(String, Cosigned)>>>()?)
         })?;
-        for (name, cosigned) in &asked {
+        for (name, cosigned) in &results {
             print(output, name, cosigned)?;
         }
         // A witness can accept only some logs of a database. `verify` warns of reserved ones that it has not signed.
-        let deciding =
-            asked.iter().filter(|(name, _)| !self.names.is_empty() || !name.starts_with('_'));
-        let errors = deciding.filter_map(|(_, cosigned)| cosigned.check(needed).err());
+        let required_logs =
+            results.iter().filter(|(name, _)| !self.names.is_empty() || !name.starts_with('_'));
+        let errors = required_logs.filter_map(|(_, cosigned)| cosigned.check(quorum).err());
         // An integrity violation decides the exit status.
         match errors.max_by_key(|error| error.code() == Code::IntegrityViolation) {
             Some(error) => Err(error.into()),
@@ -147,7 +155,7 @@ impl Ask {
 }
 
 /// The names of the collections with this prefix. Reserved ones need the prefix `_`.
-fn all(db: &Db, prefix: &str) -> Result<Vec<String>> {
+fn collection_names(db: &Db, prefix: &str) -> Result<Vec<String>> {
     Ok(db.collections(prefix)?.into_iter().map(|info| info.name).collect())
 }
 

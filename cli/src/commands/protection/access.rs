@@ -1,8 +1,8 @@
 //! `token`, `role` and `tenant`: manage access to a server with authentication.
 
 use blockdb::hosting::access::{
-    AccessRequest, Answer, BUILT_IN, Grant, NewTenant, NewToken, Pattern, Permission, RoleInfo,
-    TenantInfo, TokenInfo,
+    AccessRequest, AccessResponse, BUILT_IN_ROLES, Grant, NewTenant, NewToken, Pattern, Permission,
+    RoleInfo, TenantInfo, TokenInfo,
 };
 use blockdb::hosting::text::duration::{self, DAYS, HOURS, MINUTES, SECONDS};
 use blockdb::{Code, Error, Result};
@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 const TOKEN_HEADINGS: [&str; 6] = ["name", "state", "roles", "on", "tenant", "expires"];
 const ROLE_HEADINGS: [&str; 2] = ["name", "grants"];
@@ -29,11 +29,11 @@ connect(url, token=…). With a URL in --db, this command needs the token of an 
 folder it needs no token, even while a server runs on this folder. `blockdb role list` shows the roles.")]
 pub struct Token {
     #[command(subcommand)]
-    act: TokenAct,
+    act: TokenOp,
 }
 
 #[derive(Subcommand, Debug)]
-enum TokenAct {
+enum TokenOp {
     /// Create a token and print it
     #[command(after_help = "\
 Example:
@@ -55,7 +55,7 @@ eraser; `blockdb role list` shows their permissions.")]
         #[arg(long)]
         tenant: Option<String>,
         /// Lifetime, such as 12h or 90d; unlimited by default
-        #[arg(long, value_name = "TIME", value_parser = seconds)]
+        #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
         expires: Option<u64>,
     },
     /// List the tokens with their state, roles and expiry
@@ -79,11 +79,11 @@ Example:
 A grant is a list of permissions, followed by @ and the collections to which they apply.")]
 pub struct Role {
     #[command(subcommand)]
-    act: RoleAct,
+    act: RoleOp,
 }
 
 #[derive(Subcommand, Debug)]
-enum RoleAct {
+enum RoleOp {
     /// Create or replace a role
     #[command(after_help = "\
 Example:
@@ -119,11 +119,11 @@ Example:
 A tenant owns the collections whose names begin with its prefix. Its tokens cannot access others.")]
 pub struct Tenant {
     #[command(subcommand)]
-    act: TenantAct,
+    act: TenantOp,
 }
 
 #[derive(Subcommand, Debug)]
-enum TenantAct {
+enum TenantOp {
     /// Create a tenant, or change its limits; a limit that is not given is removed
     #[command(after_help = "Example:\n  blockdb tenant set acme --records 1000000 --requests 100")]
     Set {
@@ -157,65 +157,68 @@ enum TenantAct {
 }
 
 /// Parses a duration such as `90d` into seconds.
-fn seconds(text: &str) -> Result<u64, String> {
+fn parse_seconds(text: &str) -> Result<u64, String> {
     let time = duration::parse(text, &[SECONDS, MINUTES, HOURS, DAYS]);
     time.map(|time| time.as_secs()).filter(|seconds| *seconds > 0).ok_or_else(|| {
         format!("invalid duration {text:?}; use a number followed by s, m, h or d, like 90d")
     })
 }
 
-fn patterns(texts: &[String]) -> Result<Vec<Pattern>> {
+fn parse_patterns(texts: &[String]) -> Result<Vec<Pattern>> {
     texts.iter().map(|text| Pattern::parse(text)).collect()
 }
 
-fn grant(text: &str) -> Result<Grant> {
-    let (may, on) = text.split_once('@').unwrap_or((text, "*"));
-    let may = may.split(',').map(|word| Permission::parse(word.trim())).collect::<Result<_>>()?;
-    Ok(Grant { may, on: Pattern::parse(on)? })
+fn parse_grant(text: &str) -> Result<Grant> {
+    let (permissions, on) = text.split_once('@').unwrap_or((text, "*"));
+    let permissions =
+        permissions.split(',').map(|word| Permission::parse(word.trim())).collect::<Result<_>>()?;
+    Ok(Grant { may: permissions, on: Pattern::parse(on)? })
 }
 
 impl Cli {
     /// Runs `request` on the server, or on the folder of a database.
-    fn manage(&self, act: &AccessRequest) -> Outcome<Answer> {
-        self.write(|db| Ok(db.manage_access(act)?))
+    fn manage_access(&self, request: &AccessRequest) -> Outcome<AccessResponse> {
+        self.write(|db| Ok(db.manage_access(request)?))
     }
 }
 
-fn unexpected() -> Error {
+fn unexpected_response() -> Error {
     Error::new(
         Code::Unsupported,
         "the server sent an unexpected response; it probably runs another version",
     )
 }
 
-fn joined<T: ToString>(items: &[T]) -> String {
+fn comma_separated<T: ToString>(items: &[T]) -> String {
     items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 impl Token {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let act = match &self.act {
-            TokenAct::Create { name, role, on, tenant, expires } => {
+        let request = match &self.act {
+            TokenOp::Create { name, role, on, tenant, expires } => {
                 AccessRequest::CreateToken(NewToken {
                     name: name.clone(),
                     roles: role.clone(),
-                    on: patterns(on)?,
+                    on: parse_patterns(on)?,
                     tenant: tenant.clone(),
                     expires_in_seconds: *expires,
                 })
             }
-            TokenAct::List => AccessRequest::Tokens {},
-            TokenAct::Revoke { name } => AccessRequest::RevokeToken { name: name.clone() },
+            TokenOp::List => AccessRequest::Tokens {},
+            TokenOp::Revoke { name } => AccessRequest::RevokeToken { name: name.clone() },
         };
-        match cli.manage(&act)? {
-            Answer::Issued(issued) if output.is_json() => Ok(output.object(&issued)?),
-            Answer::Issued(issued) => {
+        match cli.manage_access(&request)? {
+            AccessResponse::Issued(issued) if output.is_json() => Ok(output.object(&issued)?),
+            AccessResponse::Issued(issued) => {
                 output.line(&issued.token)?;
-                note(cli.output, "the token is not shown again; store it in a file");
+                print_note(cli.output, "the token is not shown again; store it in a file");
                 Ok(())
             }
-            Answer::Tokens(tokens) => Ok(output.list(&tokens, &TOKEN_HEADINGS, token_row)?),
-            _ => Err(unexpected().into()),
+            AccessResponse::Tokens(tokens) => {
+                Ok(output.list(&tokens, &TOKEN_HEADINGS, token_row)?)
+            }
+            _ => Err(unexpected_response().into()),
         }
     }
 }
@@ -224,8 +227,8 @@ fn token_row(token: &TokenInfo) -> Vec<String> {
     vec![
         token.name.clone(),
         token.state.clone(),
-        joined(&token.roles),
-        joined(&token.on),
+        comma_separated(&token.roles),
+        comma_separated(&token.on),
         token.tenant.clone().unwrap_or_default(),
         token.expires_at.clone().unwrap_or_default(),
     ]
@@ -233,20 +236,22 @@ fn token_row(token: &TokenInfo) -> Vec<String> {
 
 impl Role {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let act = match &self.act {
-            RoleAct::Set { name, grants } => {
-                let grants = grants.iter().map(|text| grant(text)).collect::<Result<_>>()?;
+        let request = match &self.act {
+            RoleOp::Set { name, grants } => {
+                let grants = grants.iter().map(|text| parse_grant(text)).collect::<Result<_>>()?;
                 AccessRequest::SetRole { name: name.clone(), grants }
             }
-            RoleAct::List => AccessRequest::Roles {},
-            RoleAct::Remove { name } => AccessRequest::RemoveRole { name: name.clone() },
+            RoleOp::List => AccessRequest::Roles {},
+            RoleOp::Remove { name } => AccessRequest::RemoveRole { name: name.clone() },
         };
-        let Answer::Roles(roles) = cli.manage(&act)? else { return Err(unexpected().into()) };
+        let AccessResponse::Roles(roles) = cli.manage_access(&request)? else {
+            return Err(unexpected_response().into());
+        };
         output.list(&roles, &ROLE_HEADINGS, role_row)?;
-        if output.is_terminal() && matches!(self.act, RoleAct::List) {
+        if output.is_terminal() && matches!(self.act, RoleOp::List) {
             output.line("")?;
-            for (name, about, _) in BUILT_IN {
-                output.line(&format!("{name}: {about}"))?;
+            for (name, description, _) in BUILT_IN_ROLES {
+                output.line(&format!("{name}: {description}"))?;
             }
         }
         Ok(())
@@ -254,18 +259,19 @@ impl Role {
 }
 
 fn role_row(role: &RoleInfo) -> Vec<String> {
-    let shown = |grant: &Grant| {
-        let may: Vec<&str> = grant.may.iter().map(|permission| permission.as_str()).collect();
-        format!("{}@{}", may.join(","), grant.on)
+    let format_grant = |grant: &Grant| {
+        let permissions: Vec<&str> =
+            grant.may.iter().map(|permission| permission.as_str()).collect();
+        format!("{}@{}", permissions.join(","), grant.on)
     };
-    let grants: Vec<String> = role.grants.iter().map(shown).collect();
+    let grants: Vec<String> = role.grants.iter().map(format_grant).collect();
     vec![role.name.clone(), grants.join(" ")]
 }
 
 impl Tenant {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let act = match &self.act {
-            TenantAct::Set { name, prefix, records, bytes, requests, feeds } => {
+        let request = match &self.act {
+            TenantOp::Set { name, prefix, records, bytes, requests, feeds } => {
                 AccessRequest::SetTenant(NewTenant {
                     name: name.clone(),
                     prefix: prefix.clone(),
@@ -275,10 +281,12 @@ impl Tenant {
                     feeds_max: *feeds,
                 })
             }
-            TenantAct::List => AccessRequest::Tenants {},
-            TenantAct::Remove { name } => AccessRequest::RemoveTenant { name: name.clone() },
+            TenantOp::List => AccessRequest::Tenants {},
+            TenantOp::Remove { name } => AccessRequest::RemoveTenant { name: name.clone() },
         };
-        let Answer::Tenants(tenants) = cli.manage(&act)? else { return Err(unexpected().into()) };
+        let AccessResponse::Tenants(tenants) = cli.manage_access(&request)? else {
+            return Err(unexpected_response().into());
+        };
         Ok(output.list(&tenants, &TENANT_HEADINGS, tenant_row)?)
     }
 }
@@ -302,13 +310,13 @@ mod tests {
 
     #[test]
     fn times_and_grants_are_read_or_refused() {
-        assert_eq!(seconds("90d"), Ok(90 * 24 * 3600));
+        assert_eq!(parse_seconds("90d"), Ok(90 * 24 * 3600));
         for wrong in ["", "d", "90", "0s", "-1d", "1w", "99999999999999999999d"] {
-            assert!(seconds(wrong).is_err(), "{wrong}");
+            assert!(parse_seconds(wrong).is_err(), "{wrong}");
         }
-        let grant = grant("read, write@acme.*").unwrap();
+        let grant = parse_grant("read, write@acme.*").unwrap();
         assert_eq!(grant.may, [Permission::Read, Permission::Write]);
         assert_eq!(grant.on.to_string(), "acme.*");
-        assert!(super::grant("fly@*").is_err() && super::grant("read@*x").is_err());
+        assert!(super::parse_grant("fly@*").is_err() && super::parse_grant("read@*x").is_err());
     }
 }

@@ -2,21 +2,22 @@
 
 use std::path::{Path, PathBuf};
 
-use blockdb::hosting::system::{Host, Readers};
+use blockdb::hosting::system::{FileReaders, Host};
 use blockdb::{Error, Result, Timestamp};
 use blockdb_server::authority::{
-    AUTHORITY_DAYS, Authority, CERTIFICATE_DAYS, Holder, Identity, with_local_names,
+    AUTHORITY_DAYS, CERTIFICATE_DAYS, CertificateAndKey, CertificateAuthority, CertificateSubject,
+    with_local_names,
 };
 use blockdb_server::setup::ServerFolder;
 use clap::Args;
 
-use crate::args::{Cli, quoted};
+use crate::args::{Cli, shell_quote};
 use crate::exit::Outcome;
 use crate::files;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 use crate::server_folder::check_user;
 
-const AUTHORITY: [&str; 2] = ["ca.crt", "ca.key"];
+const CA_FILES: [&str; 2] = ["ca.crt", "ca.key"];
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -63,62 +64,69 @@ pub struct Certs {
 }
 
 /// Loads the CA in `folder`. Returns it with the content of its files.
-fn load_authority(folder: &Path, now: Timestamp) -> Result<(Authority, Identity)> {
-    let [certificate, key] = AUTHORITY.map(|name| folder.join(name));
+fn load_authority(
+    folder: &Path,
+    now: Timestamp,
+) -> Result<(CertificateAuthority, CertificateAndKey)> {
+    let [certificate, key] = CA_FILES.map(|name| folder.join(name));
     if !key.try_exists().map_err(|error| Error::storage("read", &key, error))? {
         return Err(Error::invalid(format!(
             "the CA key {} is missing; name its folder with --authority (`init` stores it in `recovery`)",
             key.display()
         )));
     }
-    let identity =
-        Identity { certificate: files::read_text(&certificate)?, key: files::read_text(&key)? };
-    Ok((Authority::load(&certificate.display().to_string(), &identity, now)?, identity))
+    let identity = CertificateAndKey {
+        certificate: files::read_text(&certificate)?,
+        key: files::read_text(&key)?,
+    };
+    Ok((CertificateAuthority::load(&certificate.display().to_string(), &identity, now)?, identity))
 }
 
 /// Writes the files `name.key` and `name.crt`.
-fn store(folder: &Path, name: &str, identity: &Identity) -> Result<()> {
-    let path = |end: &str| folder.join(format!("{name}.{end}"));
-    files::replace(&path("key"), identity.key.as_bytes(), Readers::Owner)?;
-    files::replace(&path("crt"), identity.certificate.as_bytes(), Readers::All)
+fn write_identity(folder: &Path, name: &str, identity: &CertificateAndKey) -> Result<()> {
+    let path = |extension: &str| folder.join(format!("{name}.{extension}"));
+    files::replace(&path("key"), identity.key.as_bytes(), FileReaders::Owner)?;
+    files::replace(&path("crt"), identity.certificate.as_bytes(), FileReaders::All)
 }
 
 impl Certs {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let folder = self.folder_of_certificates()?;
-        let server = ServerFolder::around(&folder, "certs");
+        let server = ServerFolder::containing(&folder, "certs");
         server.iter().try_for_each(check_user)?;
         let had_certificates = folder.join("server.crt").exists();
         self.write(&folder)?;
         if self.renew && !had_certificates {
-            note(
+            print_note(
                 cli.output,
                 "warning: nothing was renewed, because this folder had no certificates; it has new ones now",
             );
         }
 
-        let shown = folder.display();
-        output.line(&format!("{shown}/{}", AUTHORITY[0]))?;
+        let path_text = folder.display();
+        output.line(&format!("{path_text}/{}", CA_FILES[0]))?;
         let next_step = match &server {
             _ if had_certificates => {
                 "a running server loads the new certificates within a few seconds".to_owned()
             }
             Some(server) => format!(
                 "start the server with `blockdb serve {}`",
-                quoted(&server.root().to_string_lossy())
+                shell_quote(&server.root().to_string_lossy())
             ),
             None => {
-                format!("start the server with `blockdb --db FOLDER serve --certs {shown} --auth`")
+                format!(
+                    "start the server with `blockdb --db FOLDER serve --certs {path_text} --auth`"
+                )
             }
         };
-        note(cli.output, &format!("clients need this file (BLOCKDB_CA); {next_step}"));
+        print_note(cli.output, &format!("clients need this file (BLOCKDB_CA); {next_step}"));
         Ok(())
     }
 
     /// The named folder. If it belongs to a server and has no certificates itself, the one in the settings of that server.
     fn folder_of_certificates(&self) -> Result<PathBuf> {
-        if let Some(server) = ServerFolder::named_by(&self.folder)
-            && !self.folder.join(AUTHORITY[0]).exists()
+        if let Some(server) = ServerFolder::detect(&self.folder)
+            && !self.folder.join(CA_FILES[0]).exists()
         {
             let mut path = PathBuf::from(server.settings()?.tls.certificate);
             if path.is_absolute() && path.ends_with("server.crt") {
@@ -144,40 +152,47 @@ impl Certs {
         // Clients trust the CA that the folder has, so only that one may sign.
         let now = Timestamp::from_micros(Host::real().clock.wall_us());
         let is_new =
-            self.authority.is_none() && !AUTHORITY.iter().any(|name| folder.join(name).exists());
+            self.authority.is_none() && !CA_FILES.iter().any(|name| folder.join(name).exists());
         let (authority, authority_files) = match is_new {
-            true => Authority::generate(now)?,
+            true => CertificateAuthority::generate(now)?,
             false => load_authority(self.authority.as_deref().unwrap_or(folder), now)?,
         };
-        let trusted = folder.join(AUTHORITY[0]);
-        let shown = trusted.display().to_string();
-        if trusted.exists() && !authority.is_in(&shown, &files::read_text(&trusted)?)? {
+        let ca_path = folder.join(CA_FILES[0]);
+        let path_text = ca_path.display().to_string();
+        if ca_path.exists() && !authority.is_trusted_by(&path_text, &files::read_text(&ca_path)?)? {
             return Err(Error::invalid(format!(
-                "--authority names another CA than {shown}, so clients would refuse the new certificates; name the folder \
+                "--authority names another CA than {path_text}, so clients would refuse the new certificates; name the folder \
                  of that CA. To change the CA, first append its certificate to this file and to the clients' copies"
             )));
         }
 
-        let holders = [Holder::Server(&hosts), Holder::Node, Holder::Client];
-        let signed = holders.into_iter().map(|holder| authority.sign(holder, now, self.days));
-        let signed = signed.collect::<Result<Vec<_>>>()?;
+        let holders = [
+            CertificateSubject::Server(&hosts),
+            CertificateSubject::Node,
+            CertificateSubject::Client,
+        ];
+        let identities = holders.into_iter().map(|holder| authority.sign(holder, now, self.days));
+        let identities = identities.collect::<Result<Vec<_>>>()?;
 
         files::create_folder(folder)?;
         if is_new {
-            store(folder, "ca", &authority_files)?;
-        } else if !trusted.exists() {
-            files::replace(&trusted, authority_files.certificate.as_bytes(), Readers::All)?;
+            write_identity(folder, "ca", &authority_files)?;
+        } else if !ca_path.exists() {
+            files::replace(&ca_path, authority_files.certificate.as_bytes(), FileReaders::All)?;
         }
-        kinds.iter().zip(&signed).try_for_each(|(kind, identity)| store(folder, kind, identity))
+        kinds
+            .iter()
+            .zip(&identities)
+            .try_for_each(|(kind, identity)| write_identity(folder, kind, identity))
     }
 
     /// The names of the server's certificate. Without `--host`, a renewed certificate keeps the names of the earlier one.
     fn hosts(&self, folder: &Path) -> Result<Vec<String>> {
-        let earlier = folder.join("server.crt");
-        let hosts = match self.host.is_empty() && earlier.exists() {
+        let old_certificate = folder.join("server.crt");
+        let hosts = match self.host.is_empty() && old_certificate.exists() {
             true => {
-                let path = earlier.display().to_string();
-                blockdb_server::names_of(&path, files::read_text(&earlier)?.as_bytes())?
+                let path = old_certificate.display().to_string();
+                blockdb_server::names_of(&path, files::read_text(&old_certificate)?.as_bytes())?
             }
             false => self.host.clone(),
         };

@@ -7,11 +7,11 @@ use clap::Args;
 
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 const HEADINGS: [&str; 4] = ["encrypted", "master key", "files left", "bytes left"];
 /// Interval between two messages about the progress.
-const TELL: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -43,26 +43,29 @@ impl Encrypt {
             (true, None) => {
                 let db = cli.open_files()?;
                 if let Err(error) = db.database().encryptor().check_master_key() {
-                    note(cli.output, error.detail());
+                    print_note(cli.output, error.detail());
                 }
                 db.encryption()?
             }
             (false, Some(_)) => {
                 let status = cli.write(|db| Ok(db.encrypt()?))?;
                 if status.files_left > 0 {
-                    note(cli.output, "the server continues; --status shows the progress");
+                    print_note(cli.output, "the server continues; --status shows the progress");
                 }
                 status
             }
             // This process ends, so it must not leave the work to a background thread.
-            (false, None) => cli.write_alone(|db| {
-                let mut told = crate::stopwatch::Stopwatch::start();
-                Ok(db.database().encryptor().encrypt(&mut |left| {
-                    if told.elapsed() >= TELL {
-                        told = crate::stopwatch::Stopwatch::start();
-                        let files = left.files_left;
-                        let bytes = left.bytes_left;
-                        note(cli.output, &format!("{files} files with {bytes} bytes are left"));
+            (false, None) => cli.write_exclusive(|db| {
+                let mut last_report = crate::stopwatch::Stopwatch::start();
+                Ok(db.database().encryptor().encrypt(&mut |remaining| {
+                    if last_report.elapsed() >= PROGRESS_INTERVAL {
+                        last_report = crate::stopwatch::Stopwatch::start();
+                        let files = remaining.files_left;
+                        let bytes = remaining.bytes_left;
+                        print_note(
+                            cli.output,
+                            &format!("{files} files with {bytes} bytes are left"),
+                        );
                     }
                 })?)
             })?,
@@ -77,8 +80,13 @@ pub fn print(output: &mut Output, status: EncryptionStatus) -> Outcome {
         let is_encrypted = if status.is_encrypted { "yes" } else { "no" };
         let key = status.master_key.clone().unwrap_or_default();
         // The files of a database are counted only after its encryption has begun.
-        let left =
+        let remaining =
             |count: u64| if status.is_encrypted { count.to_string() } else { "all".to_owned() };
-        vec![is_encrypted.to_owned(), key, left(status.files_left), left(status.bytes_left)]
+        vec![
+            is_encrypted.to_owned(),
+            key,
+            remaining(status.files_left),
+            remaining(status.bytes_left),
+        ]
     })?)
 }

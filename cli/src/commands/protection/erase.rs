@@ -7,7 +7,7 @@ use serde_json::json;
 use super::subject::{self, SubjectScope};
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -54,9 +54,9 @@ pub struct Erase {
 }
 
 /// Warns that erased data can come back, if the collection `name` follows a PostgreSQL table.
-pub(super) fn note_source(db: &blockdb::Db, name: &str, cli: &Cli) -> blockdb::Result<()> {
+pub(super) fn warn_if_followed(db: &blockdb::Db, name: &str, cli: &Cli) -> blockdb::Result<()> {
     if db.collection(name).describe()?.settings.is_followed() {
-        note(
+        print_note(
             cli.output,
             &format!(
                 "{name} follows PostgreSQL; a row that is still there, or was not stored yet, can bring the data back. \
@@ -89,7 +89,7 @@ impl Erase {
         let name = self.name.as_deref().unwrap_or_default();
         let erased = cli.write(|db| {
             let erased = db.collection(name).erase(&keys, &options)?;
-            note_source(db, name, cli)?;
+            warn_if_followed(db, name, cli)?;
             Ok(erased)
         })?;
         if !erased.is_removed {
@@ -98,10 +98,10 @@ impl Erase {
                 "the records are erased, but their documents may still be in files. In a cluster, `{program} cluster status` \
                  shows which nodes are behind. Repeat this command later to confirm the removal"
             );
-            note(output.format(), &sentence);
+            print_note(output.format(), &sentence);
         }
         if erased.records > 0 {
-            note(
+            print_note(
                 output.format(),
                 "each backup keeps its copies of the documents until its next run",
             );

@@ -5,7 +5,7 @@ use clap::{Arg, Args};
 use crate::args::Cli;
 use crate::exit::Outcome;
 use crate::output::Output;
-use crate::period::Period;
+use crate::period::PeriodArgs;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -23,10 +23,10 @@ always needs the whole file.")]
 #[command(mut_args(describe_period))]
 pub struct Erasures {
     #[command(flatten)]
-    period: Period,
+    period: PeriodArgs,
 }
 
-/// Replaces the help of [`Period`], because this command selects by the time of the erasure and not of its records.
+/// Replaces the help of [`PeriodArgs`], because this command selects by the time of the erasure and not of its records.
 fn describe_period(option: Arg) -> Arg {
     let help = match option.get_long() {
         Some("since") => {

@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -28,7 +28,7 @@ impl Expire {
             return Ok(output.object(&cli.write(|db| Ok(db.expire(true)?))?)?);
         }
         let report = cli.open_to_read()?.expire(false)?;
-        note(
+        print_note(
             output.format(),
             "nothing was changed. If the clock is right, repeat the command with --yes",
         );

@@ -1,6 +1,6 @@
 //! `hold`: legal holds, and the records that expire soon.
 
-use blockdb::{Document, HoldInfo, Object, Tally, Value};
+use blockdb::{Document, HoldInfo, Object, QueryWarnings, Value};
 use blockdb_transfer::similar;
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -8,15 +8,15 @@ use serde_json::json;
 use crate::args::Cli;
 use crate::commands::records::find::parse_filter;
 use crate::exit::Outcome;
-use crate::output::{Output, note, note_left_out};
+use crate::output::{Output, print_note, print_skipped_values};
 
 const HEADINGS: [&str; 5] = ["name", "set at", "keys", "filter", "records"];
-const PROTECTS_MORE: &str = "The hold also protects the records that it cannot compare";
-const COMPARES_TEXT: &str = "as a time and also as text, so it can protect more records than a query finds. To compare only times, \
+const INCOMPARABLE_NOTE: &str = "The hold also protects the records that it cannot compare";
+const TEXT_RANGE_NOTE: &str = "as a time and also as text, so it can protect more records than a query finds. To compare only times, \
                              write {\"$timestamp\": \"2026-03-01T00:00:00Z\"}";
-const PROTECTS_NOTHING: &str =
+const EMPTY_HOLD_NOTE: &str =
     "the hold protects 0 records now; check its keys, and the names and types in its filter";
-const FILTER_STAYS: &str = "the filter stays in _system and in the log of the collection for ever, also after the \
+const PERMANENT_FILTER_NOTE: &str = "the filter stays in _system and in the log of the collection for ever, also after the \
                             release. To hold the records of a person, use --key instead";
 
 #[derive(Args, Debug)]
@@ -32,11 +32,11 @@ are hidden from users who may not read the collection. The settings retain_min_d
 retain_max_days set how long all records are kept: see `blockdb configure`.")]
 pub struct Hold {
     #[command(subcommand)]
-    act: Act,
+    act: HoldOp,
 }
 
 #[derive(Subcommand, Debug)]
-enum Act {
+enum HoldOp {
     /// Set a legal hold; without keys and filter, it protects all records
     #[command(after_help = "Example:\n  blockdb hold set invoices case-7 --key i-1 --key i-2")]
     Set {
@@ -82,7 +82,7 @@ enum Act {
 impl Hold {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         match &self.act {
-            Act::Set { name, hold, keys, filter } => {
+            HoldOp::Set { name, hold, keys, filter } => {
                 let filter = filter.as_deref().map(parse_filter).transpose()?;
                 let filter = filter.as_ref().map(Document::from_value).transpose()?;
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
@@ -93,52 +93,53 @@ impl Hold {
                         holds.iter().find(|it| it.name == *hold).and_then(|it| it.records);
                     if let Some(filter) = filter.as_ref().filter(|_| records.is_some()) {
                         let find = db.collection(name).find(filter.clone())?;
-                        let tally = Tally::default();
-                        find.all_revisions(true).tallying(&tally).count()?;
-                        let mut left_out = tally.take();
-                        for entry in left_out.iter_mut().filter(|it| it.count > 0 || !it.is_exact) {
-                            entry.message = format!("{}. {PROTECTS_MORE}", entry.message);
+                        let skip_counter = QueryWarnings::default();
+                        find.all_revisions(true).tallying(&skip_counter).count()?;
+                        let mut skipped = skip_counter.take();
+                        for entry in skipped.iter_mut().filter(|it| it.count > 0 || !it.is_exact) {
+                            entry.message = format!("{}. {INCOMPARABLE_NOTE}", entry.message);
                         }
                         let collection = db.collection(name);
-                        let named = filter.to_object();
-                        let unknown = similar::unknown_fields_in(&collection, &named, true)?;
-                        note_left_out(&left_out, &unknown, output.format());
+                        let filter_object = filter.to_object();
+                        let unknown_fields =
+                            similar::unknown_fields_in(&collection, &filter_object, true)?;
+                        print_skipped_values(&skipped, &unknown_fields, output.format());
                     }
                     let settings = db.collection(name).describe()?.settings;
                     if let Some(field) =
                         settings.time_field.filter(|_| settings.time_format.is_some())
                         && filter.as_ref().is_some_and(|it| has_text_range(&it.to_object(), &field))
                     {
-                        note(
+                        print_note(
                             output.format(),
-                            &format!("the hold compares {field:?} {COMPARES_TEXT}"),
+                            &format!("the hold compares {field:?} {TEXT_RANGE_NOTE}"),
                         );
                     }
                     Ok(records)
                 })?;
                 match records {
-                    Some(0) => note(output.format(), PROTECTS_NOTHING),
+                    Some(0) => print_note(output.format(), EMPTY_HOLD_NOTE),
                     Some(_) => {}
-                    None => note(output.format(), &uncounted(name)),
+                    None => print_note(output.format(), &unknown_count_note(name)),
                 }
                 if filter.is_some() {
-                    note(output.format(), FILTER_STAYS);
+                    print_note(output.format(), PERMANENT_FILTER_NOTE);
                 }
                 Ok(output
                     .object(&json!({ "collection": name, "hold": hold, "records": records }))?)
             }
-            Act::Release { name, hold, yes } => {
+            HoldOp::Release { name, hold, yes } => {
                 cli.write(|db| match *yes {
                     true => Ok(db.collection(name).release_confirmed(hold)?),
                     false => Ok(db.collection(name).release(hold)?),
                 })?;
                 Ok(output.object(&json!({ "collection": name, "released": hold }))?)
             }
-            Act::List { name } => {
+            HoldOp::List { name } => {
                 let holds = cli.open_to_read()?.collection(name).holds()?;
                 Ok(output.list(&holds, &HEADINGS, row)?)
             }
-            Act::Due { name, days } => {
+            HoldOp::Due { name, days } => {
                 Ok(output.object(&cli.open_to_read()?.collection(name).due(*days)?)?)
             }
         }
@@ -160,7 +161,7 @@ fn has_text_range(filter: &Object, field: &str) -> bool {
 }
 
 /// The advice if the number of records under a new hold is not shown.
-fn uncounted(name: &str) -> String {
+fn unknown_count_note(name: &str) -> String {
     format!(
         "the hold is set, but it may protect nothing: its records are counted only for users who may read the collection, \
          and only if none is damaged. Ask a user with the permissions `read` and `configure` to run `blockdb hold list {name}`"

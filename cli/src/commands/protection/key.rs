@@ -13,14 +13,14 @@ use crate::commands::proofs::verifier_key;
 use crate::commands::protection::encrypt;
 use crate::exit::Outcome;
 use crate::open::key_source;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 const HEADINGS: [&str; 5] = ["number", "id", "created", "overlap", "state"];
 /// One hundred years, as a sanity limit.
 const OVERLAP_DAYS_MAX: u64 = 36_500;
-const NEEDED_KEY: &str = "the new master key opens the database from now on. After the next backup, all states in its destination \
+const NEW_MASTER_KEY_NOTE: &str = "the new master key opens the database from now on. After the next backup, all states in its destination \
                           need the new key, also the earlier ones. Until then they need the previous key, as other copies do";
-const RENEW_COPY: &str = "renew your copy of the keys on another machine, because a restore of later backups needs the new key";
+const RENEW_COPY_NOTE: &str = "renew your copy of the keys on another machine, because a restore of later backups needs the new key";
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -47,11 +47,11 @@ Signing keys are managed with a folder in --db, not with a URL. To rotate or rev
 processes that have the database open.")]
 pub struct Key {
     #[command(subcommand)]
-    act: Act,
+    act: KeyOp,
 }
 
 #[derive(Subcommand, Debug)]
-enum Act {
+enum KeyOp {
     /// List the signing keys, oldest first
     #[command(after_help = "\
 Example:
@@ -126,7 +126,7 @@ beyond the current size of each log. To revoke the newest key, rotate it first."
 
 /// A key pair in the output.
 #[derive(Serialize)]
-struct Shown {
+struct KeyPairRow {
     number: u32,
     id: String,
     created_at: String,
@@ -141,29 +141,29 @@ struct Shown {
 impl Key {
     /// Whether a running server can do this.
     #[cfg(feature = "server")]
-    pub fn suits_server(&self) -> bool {
-        matches!(self.act, Act::Rotate { master: true, new_master_key: None, .. })
+    pub fn can_run_on_server(&self) -> bool {
+        matches!(self.act, KeyOp::Rotate { master: true, new_master_key: None, .. })
     }
 
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         match &self.act {
-            Act::List => {
+            KeyOp::List => {
                 let pairs = cli.open_files()?.key_pairs()?;
                 let now_us = Host::real().clock.wall_us();
                 let next = pairs.iter().skip(1).map(Some).chain([None]);
-                let shown: Vec<Shown> = pairs
+                let rows: Vec<KeyPairRow> = pairs
                     .iter()
                     .zip(next)
-                    .map(|(pair, next)| Shown::of(pair, next, now_us))
+                    .map(|(pair, next)| KeyPairRow::new(pair, next, now_us))
                     .collect();
-                Ok(output.list(&shown, &HEADINGS, Shown::row)?)
+                Ok(output.list(&rows, &HEADINGS, KeyPairRow::cells)?)
             }
-            Act::Master => {
+            KeyOp::Master => {
                 let key = MasterKey::generate();
                 Ok(output.raw(format!("{}\n", *key).as_bytes())?)
             }
-            Act::Rotate { master: true, new_master_key, .. } => {
-                let status = cli.write_alone(|db| match new_master_key {
+            KeyOp::Rotate { master: true, new_master_key, .. } => {
+                let status = cli.write_exclusive(|db| match new_master_key {
                     None => Ok(db.rotate_master_key()?),
                     Some(_) if cli.url().is_some() => Err(Error::invalid(
                         "a master key is never sent to a server: add it to the end of the server's own file, and leave \
@@ -172,15 +172,15 @@ impl Key {
                     .into()),
                     Some(path) => Ok(db.database().encryptor().rotate_master_key(MasterKey::file(path))?),
                 })?;
-                note(cli.output, NEEDED_KEY);
-                note(cli.output, RENEW_COPY);
-                note(
+                print_note(cli.output, NEW_MASTER_KEY_NOTE);
+                print_note(cli.output, RENEW_COPY_NOTE);
+                print_note(
                     cli.output,
                     "to protect the existing files from the previous key too, run `blockdb encrypt`",
                 );
                 encrypt::print(output, status)
             }
-            Act::Rotate {
+            KeyOp::Rotate {
                 overlap_days,
                 new_signing_key,
                 new_cose_key,
@@ -193,8 +193,8 @@ impl Key {
                     new_cose_key.as_deref(),
                     new_signing_command.as_deref(),
                 )?;
-                let outside = cli.signing_key.is_some() || cli.signing_command.is_some();
-                if source.is_none() && outside {
+                let has_external_keys = cli.signing_key.is_some() || cli.signing_command.is_some();
+                if source.is_none() && has_external_keys {
                     return Err(Error::invalid(
                         "the current keys are stored outside the database; name the new ones with \
                          --new-signing-key or --new-signing-command",
@@ -202,48 +202,48 @@ impl Key {
                     .into());
                 }
                 let overlap = Duration::from_secs(overlap_days * 24 * 3600);
-                let keys = cli.write_alone(|db| {
+                let keys = cli.write_exclusive(|db| {
                     let source = source.unwrap_or_default();
                     if *lost && cli.url().is_none() {
                         db.database().keys().replace_lost(&source)?;
                     } else {
                         db.rotate_key_with(&source, overlap)?;
                     }
-                    Ok(verifier_key::all(db)?)
+                    Ok(verifier_key::all_keys(db)?)
                 })?;
                 verifier_key::print(output, &keys)?;
-                let what = "send these lines to everyone who checks receipts";
+                let advice = "send these lines to everyone who checks receipts";
                 if *lost {
-                    note(
+                    print_note(
                         cli.output,
                         &format!(
-                            "{what}, and to each witness for its logs.txt; only the new key signs"
+                            "{advice}, and to each witness for its logs.txt; only the new key signs"
                         ),
                     );
                 } else {
-                    note(
+                    print_note(
                         cli.output,
-                        &format!("{what}; the old keys also sign for {overlap_days} days"),
+                        &format!("{advice}; the old keys also sign for {overlap_days} days"),
                     );
-                    note(
+                    print_note(
                         cli.output,
                         "each witness must add them to its logs.txt before this time ends",
                     );
                 }
                 if new_signing_command.is_none() {
-                    note(cli.output, RENEW_COPY);
+                    print_note(cli.output, RENEW_COPY_NOTE);
                 }
                 Ok(())
             }
-            Act::Revoke { id } => {
-                let keys = cli.write_alone(|db| {
+            KeyOp::Revoke { id } => {
+                let keys = cli.write_exclusive(|db| {
                     db.revoke_key(id)?;
-                    Ok(verifier_key::all(db)?)
+                    Ok(verifier_key::all_keys(db)?)
                 })?;
                 verifier_key::print(output, &keys)?;
-                let what = "send these lines to everyone who checks receipts now";
-                note(cli.output, &format!("{what}; without them, {id} is still trusted"));
-                note(
+                let advice = "send these lines to everyone who checks receipts now";
+                print_note(cli.output, &format!("{advice}; without them, {id} is still trusted"));
+                print_note(
                     cli.output,
                     "make a backup now, because a restore keeps only the revocations that its backup has",
                 );
@@ -253,10 +253,10 @@ impl Key {
     }
 }
 
-impl Shown {
-    fn of(pair: &KeyPair, next: Option<&KeyPair>, now_us: i64) -> Self {
+impl KeyPairRow {
+    fn new(pair: &KeyPair, next: Option<&KeyPair>, now_us: i64) -> Self {
         let time = |us: i64| Timestamp::from_micros(us).to_string();
-        Shown {
+        KeyPairRow {
             number: pair.number,
             id: format!("{:08x}", pair.log.id()),
             created_at: time(pair.created_us),
@@ -272,7 +272,7 @@ impl Shown {
         }
     }
 
-    fn row(&self) -> Vec<String> {
+    fn cells(&self) -> Vec<String> {
         let overlap = self.overlap_until.clone().unwrap_or_default();
         let number = self.number.to_string();
         let state = self.state.to_owned();

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 const NO_MATCH: &str = "no record has this value in a field that is marked with \"x-subject\"; check the value, and \
                         the collections that were not searched";
@@ -47,23 +47,25 @@ pub fn erase(
         false => cli.write(|db| {
             let report = db.erase_subject_with(subject, reason, options)?;
             for name in report.collections.iter().map(|searched| &searched.collection) {
-                super::erase::note_source(db, name, cli)?;
+                super::erase::warn_if_followed(db, name, cli)?;
             }
             Ok(report)
         })?,
     };
     print(&report, output)?;
-    note_revisions(&report, cli, output);
+    explain_other_revisions(&report, cli, output);
     let erasable = report.erasable();
     let retained = report.retained();
-    let postponed = format!(
+    let retention_note = format!(
         "a retention rule or a legal hold protects {retained} records; they are erased automatically when it ends"
     );
-    let searched = report.collections.iter().map(|found| found.collection.as_str());
+    let searched = report.collections.iter().map(|result| result.collection.as_str());
     let names = searched.chain(report.not_searched.iter().filter_map(|it| it.split(' ').next()));
     check_scope(options, &report.on, &names.collect::<Vec<_>>(), output)?;
     match report.outcome {
-        SubjectOutcome::Incomplete => return Err(incomplete(&report.damaged(), cli).into()),
+        SubjectOutcome::Incomplete => {
+            return Err(incomplete_search_error(&report.damaged(), cli).into());
+        }
         SubjectOutcome::NotFound => return Err(Error::new(Code::NotFound, NO_MATCH).into()),
         _ if options.dry_run => {
             return Err(Error::invalid(format!(
@@ -72,9 +74,9 @@ pub fn erase(
             ))
             .into());
         }
-        SubjectOutcome::Retained => return Err(Error::new(Code::Retained, postponed).into()),
-        SubjectOutcome::PartlyRetained => note(output.format(), &postponed),
-        SubjectOutcome::Repeated => note(
+        SubjectOutcome::Retained => return Err(Error::new(Code::Retained, retention_note).into()),
+        SubjectOutcome::PartlyRetained => print_note(output.format(), &retention_note),
+        SubjectOutcome::Repeated => print_note(
             output.format(),
             "no record matches now, and nothing was erased; the report lists earlier erasures with the same reason. If \
              these were for another person, check the identifier and use a new reason",
@@ -93,21 +95,22 @@ fn check_scope(
 ) -> Outcome {
     let matches =
         |on: &str, name: &str| on.strip_suffix('*').map_or(on == name, |on| name.starts_with(on));
-    let unused = on.iter().filter(|on| !names.iter().any(|name| matches(on, name)));
-    let unused: Vec<&str> = unused.map(String::as_str).collect();
-    if unused.is_empty() || options.on.is_empty() && options.tenant.is_none() {
+    let unmatched = on.iter().filter(|on| !names.iter().any(|name| matches(on, name)));
+    let unmatched: Vec<&str> = unmatched.map(String::as_str).collect();
+    if unmatched.is_empty() || options.on.is_empty() && options.tenant.is_none() {
         return Ok(());
     }
-    let sentence = format!("no collection matches {}; check --on and --tenant", unused.join(", "));
-    if unused.len() == on.len() {
+    let sentence =
+        format!("no collection matches {}; check --on and --tenant", unmatched.join(", "));
+    if unmatched.len() == on.len() {
         return Err(Error::new(Code::NotFound, sentence).into());
     }
-    note(output.format(), &sentence);
+    print_note(output.format(), &sentence);
     Ok(())
 }
 
 /// The error after a search that has skipped damaged leaves.
-fn incomplete(damaged: &[&str], cli: &Cli) -> Error {
+fn incomplete_search_error(damaged: &[&str], cli: &Cli) -> Error {
     let names = damaged.join(", ");
     let program = &cli.program;
     let detail = format!(
@@ -128,11 +131,11 @@ fn print(report: &SubjectReport, output: &mut Output) -> Outcome {
 }
 
 /// Explains how to erase the revisions that do not name the person.
-fn note_revisions(report: &SubjectReport, cli: &Cli, output: &Output) {
+fn explain_other_revisions(report: &SubjectReport, cli: &Cli, output: &Output) {
     let program = &cli.program;
-    for found in report.collections.iter().filter(|found| found.other_revisions > 0) {
-        let name = &found.collection;
-        let count = found.other_revisions;
+    for result in report.collections.iter().filter(|result| result.other_revisions > 0) {
+        let name = &result.collection;
+        let count = result.other_revisions;
         let advice = match report.is_dry_run {
             true => format!("add --all-revisions --on {name} for this collection"),
             false => format!("run {program} erase {name} KEY --all-revisions --reason TEXT --yes"),
@@ -141,7 +144,7 @@ fn note_revisions(report: &SubjectReport, cli: &Cli, output: &Output) {
             "revisions in {name} that do not name the person stay ({count}); {program} history {name} KEY shows \
              them. If they are about the same person, {advice}"
         );
-        note(output.format(), &sentence);
+        print_note(output.format(), &sentence);
     }
 }
 
@@ -151,14 +154,14 @@ pub fn export(cli: &Cli, subject: &str, options: SubjectOptions, output: &mut Ou
     let mut page = db.export_subject(subject, &options)?;
     let format = output.format();
     if !page.on.is_empty() {
-        note(format, &format!("searched only: {}", page.on.join(", ")));
+        print_note(format, &format!("searched only: {}", page.on.join(", ")));
     }
     if !page.not_searched.is_empty() {
-        note(format, &format!("not searched: {}", page.not_searched.join(", ")));
+        print_note(format, &format!("not searched: {}", page.not_searched.join(", ")));
     }
     if page.other_revisions > 0 {
         let count = page.other_revisions;
-        note(
+        print_note(
             format,
             &format!(
                 "{count} other revisions of the same keys do not name the person; --all-revisions adds them"
@@ -167,29 +170,30 @@ pub fn export(cli: &Cli, subject: &str, options: SubjectOptions, output: &mut Ou
     }
     if page.other_case > 0 {
         let count = page.other_case;
-        note(
+        print_note(
             format,
             &format!("{count} records with the identifier in another letter case were left out"),
         );
     }
     if page.mentions > 0 {
-        let place = "in their key or within a marked field";
-        note(
+        let location = "in their key or within a marked field";
+        print_note(
             format,
-            &format!("{} records with the identifier {place} were left out", page.mentions),
+            &format!("{} records with the identifier {location} were left out", page.mentions),
         );
     }
     if !options.on.is_empty() || options.tenant.is_some() {
-        let all = db.collections("")?;
-        let names: Vec<&str> = all.iter().map(|info| info.name.as_str()).collect();
+        let collections = db.collections("")?;
+        let names: Vec<&str> = collections.iter().map(|info| info.name.as_str()).collect();
         check_scope(&options, &page.on, &names, output)?;
     }
-    let damage = (!page.damaged().is_empty()).then(|| incomplete(&page.damaged(), cli));
+    let damage =
+        (!page.damaged().is_empty()).then(|| incomplete_search_error(&page.damaged(), cli));
     if page.records.is_empty() && page.cursor.is_none() {
         return Err(damage.unwrap_or_else(|| Error::new(Code::NotFound, NO_MATCH)).into());
     }
     loop {
-        page.records.iter().try_for_each(|record| output.line(&line_of(record)))?;
+        page.records.iter().try_for_each(|record| output.line(&json_line(record)))?;
         let Some(cursor) = page.cursor else {
             output.flush()?;
             return damage.map_or(Ok(()), |error| Err(error.into()));
@@ -200,7 +204,7 @@ pub fn export(cli: &Cli, subject: &str, options: SubjectOptions, output: &mut Ou
 }
 
 /// A record in the form of `export`.
-fn line_of(record: &SubjectRecord) -> String {
+fn json_line(record: &SubjectRecord) -> String {
     let SubjectRecord { collection, key, seq, revision, timestamp, document_json } = record;
     let collection = json!(collection);
     let key = json!(key);
@@ -211,18 +215,18 @@ fn line_of(record: &SubjectRecord) -> String {
 }
 
 /// Prints a note if the keys of a collection identify people, and an erasure cannot remove them.
-pub fn note_lasting_keys(info: &CollectionInfo, output: &Output) -> Outcome {
+pub fn warn_of_unerasable_keys(info: &CollectionInfo, output: &Output) -> Outcome {
     let (Some(field), Some(schema)) = (&info.settings.key_field, &info.schema) else {
         return Ok(());
     };
     let source = Document::from_json(&schema.source.to_string())?.try_to_object()?;
-    let is_marked = SubjectMarks::of(&source).is_some_and(|marks| marks.covers(field));
+    let is_marked = SubjectMarks::from_schema(&source).is_some_and(|marks| marks.covers(field));
     if is_marked && !info.settings.personal_keys {
         let sentence = format!(
             "the key field {field:?} identifies a person, and keys stay in the log when their records are erased; to \
              erase keys too, create the collection with --personal-keys"
         );
-        note(output.format(), &sentence);
+        print_note(output.format(), &sentence);
     }
     Ok(())
 }

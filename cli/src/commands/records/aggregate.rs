@@ -1,7 +1,7 @@
 //! `aggregate`: groups records, and shows the number of records, sums and other values of each group.
 
 use blockdb::hosting::collections::Reading;
-use blockdb::{Aggregate as Query, Document, Period, Result, Tally, Value};
+use blockdb::{Aggregate as Query, Document, Period, QueryWarnings, Result, Value};
 use blockdb_transfer::presentation::Presentation;
 use blockdb_transfer::similar;
 use blockdb_transfer::spreadsheet::cell::cell as text_of;
@@ -9,11 +9,11 @@ use blockdb_transfer::spreadsheet::restore;
 use blockdb_transfer::steps;
 use clap::Args;
 
-use crate::args::{Cli, Moment, field_list, parsed};
+use crate::args::{AsOfArgs, Cli, field_list, option_parser};
 use crate::commands::records::find::parse_filter;
-use crate::commands::records::query::{TypedQuery, note_query};
+use crate::commands::records::query::{QueryArg, print_query_notes};
 use crate::exit::Outcome;
-use crate::output::{Output, note, note_left_out};
+use crate::output::{Output, print_note, print_skipped_values};
 use crate::period;
 
 #[derive(Args, Debug)]
@@ -38,8 +38,8 @@ pub struct Aggregate {
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     by: Vec<String>,
     /// Form a group for each minute, hour, day, week, month or year
-    #[arg(long, value_name = "PERIOD", value_parser = parsed(Per::parse))]
-    per: Option<Per>,
+    #[arg(long, value_name = "PERIOD", value_parser = option_parser(TimeBucket::parse))]
+    per: Option<TimeBucket>,
     /// Add up these fields
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     sum: Vec<String>,
@@ -59,7 +59,7 @@ pub struct Aggregate {
     #[arg(long, value_name = "JSON")]
     filter: Option<String>,
     #[command(flatten)]
-    query: TypedQuery,
+    query: QueryArg,
     /// Values to sort by; prefix a value with - for descending order
     #[arg(long, value_name = "X,-Y", value_delimiter = ',', allow_hyphen_values = true)]
     sort: Vec<String>,
@@ -72,21 +72,21 @@ pub struct Aggregate {
     #[command(flatten)]
     period: period::EventPeriod,
     #[command(flatten)]
-    moment: Moment,
+    moment: AsOfArgs,
 }
 
 /// The value of `--per`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Per {
+enum TimeBucket {
     Minute,
     Longer(Period),
 }
 
-impl Per {
+impl TimeBucket {
     fn parse(text: &str) -> Result<Self> {
         match text.parse() {
-            Ok(period) => Ok(Per::Longer(period)),
-            Err(_) if text == "minute" => Ok(Per::Minute),
+            Ok(period) => Ok(TimeBucket::Longer(period)),
+            Err(_) if text == "minute" => Ok(TimeBucket::Minute),
             Err(_) => Err(blockdb::Error::invalid(format!(
                 "invalid period {text:?}; use minute, hour, day, week, month or year"
             ))),
@@ -94,7 +94,7 @@ impl Per {
     }
 
     fn period(self) -> Option<Period> {
-        if let Per::Longer(period) = self { Some(period) } else { None }
+        if let TimeBucket::Longer(period) = self { Some(period) } else { None }
     }
 }
 
@@ -110,17 +110,17 @@ impl Aggregate {
         let filter = self.filter.as_deref().or(self.filter_argument.as_deref());
         let filter = filter.map(parse_filter).transpose()?.unwrap_or_default();
         // Without `--per` and without a period, the engine refuses the field of the time and the zone.
-        let is_zone_of_groups = self.per.is_some() || self.period.period.is_open();
+        let passes_time_options = self.per.is_some() || self.period.period.is_open();
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
-        let typed = self.query.and(filter, &collection)?;
+        let parsed_query = self.query.combine_with(filter, &collection)?;
         let query = Query {
-            filter: self.period.narrow(&collection, typed.filter.clone())?,
+            filter: self.period.add_to_filter(&collection, parsed_query.filter.clone())?,
             by: field_list(&self.by),
-            per: self.per.and_then(Per::period),
-            per_minute: self.per == Some(Per::Minute),
-            time: self.period.time.clone().filter(|_| is_zone_of_groups),
-            time_zone: self.period.period.time_zone.clone().filter(|_| is_zone_of_groups),
+            per: self.per.and_then(TimeBucket::period),
+            per_minute: self.per == Some(TimeBucket::Minute),
+            time: self.period.time.clone().filter(|_| passes_time_options),
+            time_zone: self.period.period.time_zone.clone().filter(|_| passes_time_options),
             sum: field_list(&self.sum),
             min: field_list(&self.min),
             max: field_list(&self.max),
@@ -133,24 +133,25 @@ impl Aggregate {
             all_revisions: self.all_revisions,
         };
         // Run the query, and print notes about records that it may have missed.
-        let tally = Tally::default();
-        let groups = collection.aggregate_tallying(&query, &tally)?;
+        let skip_counter = QueryWarnings::default();
+        let groups = collection.aggregate_tallying(&query, &skip_counter)?;
         // Without `by` and `per`, there is a group even without records.
         let is_empty = |group: &Document| matches!(group.get("count"), Ok(Some(Value::Int(0))));
         let has_matches = self.limit == Some(0) || !groups.iter().all(is_empty);
-        self.period.note(!has_matches, output.format());
+        self.period.print_time_source(!has_matches, output.format());
         if self.per.is_some() && self.period.time.is_none() && self.period.period.is_open() {
             let field = collection.describe()?.settings.time_field;
-            let clock = field.map_or("the commit time".into(), |it| format!("the field {it:?}"));
-            note(output.format(), &format!("the periods are those of {clock}"));
+            let time_source =
+                field.map_or("the commit time".into(), |it| format!("the field {it:?}"));
+            print_note(output.format(), &format!("the periods are those of {time_source}"));
         }
-        note_query(&typed, !has_matches, output.format());
-        let mut named = typed.filter;
+        print_query_notes(&parsed_query, !has_matches, output.format());
+        let mut used_fields = parsed_query.filter;
         let fields = [&query.by, &query.sum, &query.min, &query.max, &query.avg, &query.distinct];
         let fields = fields.into_iter().flatten().chain(&self.period.time);
-        named.extend(fields.map(|field| (field.as_str(), Value::Null)));
-        let sentences = similar::unknown_fields_in(&collection, &named, self.all_revisions)?;
-        note_left_out(&tally.take(), &sentences, output.format());
+        used_fields.extend(fields.map(|field| (field.as_str(), Value::Null)));
+        let warnings = similar::unknown_fields_in(&collection, &used_fields, self.all_revisions)?;
+        print_skipped_values(&skip_counter.take(), &warnings, output.format());
         // Print the groups as JSON, as CSV in a pipe, or as a table on a terminal.
         if output.is_json() {
             groups.iter().try_for_each(|group| output.line(&group.to_json()))?;
@@ -162,12 +163,12 @@ impl Aggregate {
             let mut table = csv::Writer::from_writer(output.writer());
             table.write_record(&headings).map_err(steps::Failure::from)?;
             for group in &groups {
-                table.write_record(cells(&columns, group)?).map_err(steps::Failure::from)?;
+                table.write_record(csv_cells(&columns, group)?).map_err(steps::Failure::from)?;
             }
             return Ok(table.flush()?);
         }
         let presentation = Presentation::of(&collection)?;
-        let rows = groups.iter().map(|group| shown(&columns, group, &presentation));
+        let rows = groups.iter().map(|group| terminal_cells(&columns, group, &presentation));
         output.rows(&headings, rows.collect::<Result<_>>()?)?;
         output.flush()?;
         Ok(())
@@ -182,8 +183,10 @@ impl Aggregate {
             Column { heading: if is_taken { path.clone() } else { field }, path }
         });
         let mut columns: Vec<Column> = by.collect();
-        let own = self.per.map(|_| "time").into_iter().chain(["count"]);
-        columns.extend(own.map(|name| Column { heading: name.to_owned(), path: name.to_owned() }));
+        let built_in = self.per.map(|_| "time").into_iter().chain(["count"]);
+        columns.extend(
+            built_in.map(|name| Column { heading: name.to_owned(), path: name.to_owned() }),
+        );
         let functions = [
             ("sum", &self.sum),
             ("min", &self.min),
@@ -200,24 +203,28 @@ impl Aggregate {
 }
 
 /// The cells of a group on a terminal. It runs no formulas, so texts need no apostrophe.
-fn shown(columns: &[Column], group: &Document, presentation: &Presentation) -> Result<Vec<String>> {
+fn terminal_cells(
+    columns: &[Column],
+    group: &Document,
+    presentation: &Presentation,
+) -> Result<Vec<String>> {
     let text = |(cell, Column { path, .. }): (String, &Column)| {
         let (function, field) = path.split_once('.').unwrap_or_default();
         let value = group.get(path)?.unwrap_or_default();
         let is_time = ["min", "max"].contains(&function)
             && presentation.time_field().is_some_and(|it| it.as_str() == field);
-        let presented = if is_time {
+        let formatted = if is_time {
             presentation.time(field, &value)
         } else {
             presentation.amount(field, &value)
         };
-        Ok(presented.or_else(|| restore(&cell).map(str::to_owned)).unwrap_or(cell))
+        Ok(formatted.or_else(|| restore(&cell).map(str::to_owned)).unwrap_or(cell))
     };
-    cells(columns, group)?.into_iter().zip(columns).map(text).collect()
+    csv_cells(columns, group)?.into_iter().zip(columns).map(text).collect()
 }
 
 /// The values of a group as cells of a CSV file. Null becomes an empty cell.
-fn cells(columns: &[Column], group: &Document) -> Result<Vec<String>> {
+fn csv_cells(columns: &[Column], group: &Document) -> Result<Vec<String>> {
     let value = |path: &str| {
         let value = group.get(path)?.unwrap_or_default();
         // A negative amount is not a formula. With an apostrophe, a spreadsheet could not compute with it.
@@ -239,7 +246,7 @@ mod tests {
         let command = Aggregate {
             name: "parts".to_owned(),
             by: names(&["count", "maker.city"]),
-            per: Some(Per::Longer(Period::Year)),
+            per: Some(TimeBucket::Longer(Period::Year)),
             sum: names(&["size"]),
             min: Vec::new(),
             max: Vec::new(),
@@ -247,12 +254,12 @@ mod tests {
             distinct: Vec::new(),
             filter: None,
             filter_argument: None,
-            query: TypedQuery::default(),
+            query: QueryArg::default(),
             sort: Vec::new(),
             limit: None,
             all_revisions: false,
             period: period::EventPeriod::default(),
-            moment: Moment::default(),
+            moment: AsOfArgs::default(),
         };
         let columns = command.columns();
         let headings: Vec<&str> = columns.iter().map(|column| column.heading.as_str()).collect();
@@ -261,9 +268,9 @@ mod tests {
             "by": { "count": 7, "maker": { "city": "=Ulm" } }, "time": "2026", "count": 2,
             "sum": { "size": null },
         };
-        assert_eq!(cells(&columns, &group).unwrap(), ["7", "'=Ulm", "2026", "2", ""]);
+        assert_eq!(csv_cells(&columns, &group).unwrap(), ["7", "'=Ulm", "2026", "2", ""]);
         assert_eq!(
-            shown(&columns, &group, &Presentation::default()).unwrap(),
+            terminal_cells(&columns, &group, &Presentation::default()).unwrap(),
             ["7", "=Ulm", "2026", "2", ""]
         );
     }

@@ -3,10 +3,10 @@
 use blockdb::{Change, ChangeKind, Code, Db, Error, LogBound, Result, Timestamp, Value};
 use clap::Args;
 
-use crate::args::{Cli, parsed};
+use crate::args::{Cli, option_parser};
 use crate::exit::Outcome;
-use crate::output::{Output, note, printable, warn};
-use crate::period::Period;
+use crate::output::{Output, print_note, print_warnings, printable};
+use crate::period::PeriodArgs;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -34,28 +34,28 @@ pub struct Diff {
     #[arg(long, value_name = "N", requires = "key", conflicts_with_all = ["after", "since", "until"])]
     to: Option<u64>,
     /// Compare with the state after this sequence number, time or SEQ@TIME
-    #[arg(long, value_name = "X", value_parser = parsed(LogBound::parse), requires = "name")]
+    #[arg(long, value_name = "X", value_parser = option_parser(LogBound::parse), requires = "name")]
     after: Option<LogBound>,
     #[command(flatten)]
-    period: Period,
+    period: PeriodArgs,
 }
 
 impl Diff {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let (after, until) = self.period.span(self.after)?;
-        let has_moments = self.after.is_some() || !self.period.is_open();
-        if !has_moments && self.key.is_none() {
+        let has_period = self.after.is_some() || !self.period.is_open();
+        if !has_period && self.key.is_none() {
             let detail =
                 "there is nothing to compare; give a key, or a period such as --since yesterday";
             return Err(Error::invalid(detail).into());
         }
         let db = cli.open_to_read()?;
         let mut is_same = true;
-        for name in self.names(&db)? {
+        for name in self.collection_names(&db)? {
             let collection = db.collection(&name);
-            warn(output.format(), &collection.warnings_between(after, until)?);
+            print_warnings(output.format(), &collection.warnings_between(after, until)?);
             let changes: blockdb::Diff = match &self.key {
-                Some(key) if has_moments => collection.diff_key(key, after, until)?,
+                Some(key) if has_period => collection.diff_key(key, after, until)?,
                 Some(key) => {
                     Box::new(std::iter::once(collection.diff_revisions(key, self.from, self.to)))
                 }
@@ -67,22 +67,22 @@ impl Diff {
             }
         }
         if let (true, Some(name), Some(key)) = (is_same, &self.name, &self.key) {
-            refuse_unknown(&db, name, key)?;
+            require_key_exists(&db, name, key)?;
         }
         if is_same && output.is_terminal() {
-            note(output.format(), "the two states do not differ");
+            print_note(output.format(), "the two states do not differ");
         }
         Ok(())
     }
 
     /// The collections to compare.
-    fn names(&self, db: &Db) -> Result<Vec<String>> {
+    fn collection_names(&self, db: &Db) -> Result<Vec<String>> {
         if let Some(name) = &self.name {
             return Ok(vec![name.clone()]);
         }
         // A sequence number belongs to one collection.
         self.period.times()?;
-        let journals = super::read::journals(db)?;
+        let journals = super::read::journal_names(db)?;
         Ok(db
             .collections("")?
             .into_iter()
@@ -93,7 +93,7 @@ impl Diff {
 }
 
 /// Refuses a key that never existed, so that a typing error does not look like an unchanged record.
-fn refuse_unknown(db: &Db, name: &str, key: &str) -> Result<()> {
+fn require_key_exists(db: &Db, name: &str, key: &str) -> Result<()> {
     match db.collection(name).get(key) {
         Ok(None) => Err(Error::new(Code::NotFound, format!("there is no key {key:?} in {name:?}"))),
         Err(error) if error.code() != Code::Erased => Err(error),
@@ -105,21 +105,21 @@ fn print(change: &Change, output: &mut Output) -> std::io::Result<()> {
     if output.is_json() || !output.is_terminal() {
         return output.line(&serde_json::to_string(change)?);
     }
-    lines(change)?.iter().try_for_each(|line| output.line(&printable(line)))
+    terminal_lines(change)?.iter().try_for_each(|line| output.line(&printable(line)))
 }
 
 /// The lines of a change on a terminal.
-fn lines(change: &Change) -> serde_json::Result<Vec<String>> {
+fn terminal_lines(change: &Change) -> serde_json::Result<Vec<String>> {
     let erased: Vec<String> = change.erased_revisions.iter().map(u64::to_string).collect();
-    let what = match (change.from_revision, change.revision, &change.key) {
+    let subject = match (change.from_revision, change.revision, &change.key) {
         (Some(from), Some(to), Some(key)) => format!("{key}, revision {from} -> {to}"),
         (_, Some(to), Some(key)) => format!("{key}, revision {to}"),
         (.., Some(key)) => format!("{key}, revision {}", erased.join(", ")),
         (.., None) => format!("records with personal keys: {}", erased.len()),
     };
-    let when = written(change.timestamp, change.actor.as_deref());
+    let attribution = time_and_actor(change.timestamp, change.actor.as_deref());
     let mut lines =
-        vec![format!("{} {} {what}  ({when})", change.kind.as_str(), change.collection)];
+        vec![format!("{} {} {subject}  ({attribution})", change.kind.as_str(), change.collection)];
     for field in &change.fields {
         let text = |value: &Value| serde_json::to_string(value);
         let name = &field.field;
@@ -135,8 +135,8 @@ fn lines(change: &Change) -> serde_json::Result<Vec<String>> {
         if field.migrated {
             line += "  (migration)";
         } else if Some(field.revision) != change.revision {
-            let when = written(field.timestamp, field.actor.as_deref());
-            line += &format!("  (revision {}, {when})", field.revision);
+            let attribution = time_and_actor(field.timestamp, field.actor.as_deref());
+            line += &format!("  (revision {}, {attribution})", field.revision);
         }
         lines.push(line);
     }
@@ -148,7 +148,7 @@ fn lines(change: &Change) -> serde_json::Result<Vec<String>> {
     Ok(lines)
 }
 
-fn written(time: Timestamp, actor: Option<&str>) -> String {
+fn time_and_actor(time: Timestamp, actor: Option<&str>) -> String {
     actor.map_or_else(|| time.to_string(), |actor| format!("{time} by {actor}"))
 }
 
@@ -173,6 +173,6 @@ mod tests {
             "  - b: \"x\"".to_owned(),
             "  + c: null".to_owned(),
         ];
-        assert_eq!(lines(&change).unwrap(), expected);
+        assert_eq!(terminal_lines(&change).unwrap(), expected);
     }
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::args::{Cli, field_list};
 use crate::commands::protection::subject::{self, SubjectScope};
 use crate::exit::Outcome;
-use crate::output::{self, Output, note};
+use crate::output::{self, Output, print_note};
 use crate::stopwatch::Stopwatch;
 
 use selection::Selection;
@@ -99,11 +99,11 @@ enum Format {
 
 /// Prints the notes of an export.
 #[derive(Debug)]
-struct Notes(output::Format);
+struct NotePrinter(output::OutputFormat);
 
-impl Observer for Notes {
+impl Observer for NotePrinter {
     fn note(&self, sentence: &str) {
-        note(self.0, sentence);
+        print_note(self.0, sentence);
     }
 }
 
@@ -112,7 +112,7 @@ impl Export {
         if let Some(subject) = &self.subject {
             return subject::export(cli, subject, self.scope.options(self.all_revisions), output);
         }
-        let clock = Stopwatch::start();
+        let stopwatch = Stopwatch::start();
         let path = self.file.as_deref().filter(|file| *file != Path::new("-"));
         if path.and_then(Path::to_str).is_some_and(|it| it.starts_with('{') && it.ends_with('}')) {
             let detail = "the name of the file looks like a filter; write --filter before it";
@@ -129,13 +129,13 @@ impl Export {
         let options = self.selection.add_to(options)?;
         let collection = db.collection(self.name.as_deref().unwrap_or_default());
         let as_of = options.as_of.unwrap_or_default();
-        crate::output::warn(output.format(), &collection.warnings_at(as_of)?);
+        crate::output::print_warnings(output.format(), &collection.warnings_at(as_of)?);
         let mut export = steps::Export::new(&collection, &options)?;
         if !self.skip_damaged {
-            self.selection.period.note(&collection, output.format())?;
+            self.selection.period.print_time_source(&collection, output.format())?;
         }
         match path {
-            Some(path) => print(&export.write_file(path)?, path, clock.seconds(), output)?,
+            Some(path) => print(&export.write_file(path)?, path, stopwatch.seconds(), output)?,
             None => drop(export.write(output.writer())?),
         }
         Ok(export.finish()?)
@@ -154,7 +154,7 @@ impl Export {
             documents: self.documents,
             extended_json: self.extended_json,
             skip_damaged: self.skip_damaged,
-            observer: Some(Arc::new(Notes(output.format()))),
+            observer: Some(Arc::new(NotePrinter(output.format()))),
             caller: Caller::Command,
             ..ExportOptions::default()
         }

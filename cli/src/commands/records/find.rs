@@ -1,17 +1,17 @@
 //! `find` and `count`: read records that match a filter.
 
 use blockdb::hosting::collections::{FieldPath, Sort};
-use blockdb::{Document, Error, Object, Result, Tally, Value};
+use blockdb::{Document, Error, Object, QueryWarnings, Result, Value};
 use blockdb_transfer::similar;
 use clap::Args;
 use serde_json::json;
 
-use crate::args::{Cli, Moment};
+use crate::args::{AsOfArgs, Cli};
 use crate::commands::records::listing::Listing;
-use crate::commands::records::query::{TypedQuery, note_query};
-use crate::commands::records::write::quoted;
+use crate::commands::records::query::{QueryArg, print_query_notes};
+use crate::commands::records::write::with_quoting_advice;
 use crate::exit::Outcome;
-use crate::output::{Output, note, note_left_out};
+use crate::output::{Output, print_note, print_skipped_values};
 use crate::period::EventPeriod;
 
 #[derive(Args, Debug)]
@@ -45,7 +45,7 @@ pub struct Find {
     #[arg(long = "filter", value_name = "JSON", hide = true, conflicts_with = "filter")]
     filter_option: Option<String>,
     #[command(flatten)]
-    query: TypedQuery,
+    query: QueryArg,
     /// Fields to sort by; prefix a field with - for descending order
     #[arg(long, value_name = "F,-G", allow_hyphen_values = true)]
     sort: Option<String>,
@@ -66,7 +66,7 @@ pub struct Find {
     #[command(flatten)]
     period: EventPeriod,
     #[command(flatten)]
-    moment: Moment,
+    moment: AsOfArgs,
 }
 
 impl Find {
@@ -74,16 +74,16 @@ impl Find {
         let filter = parse_filter(self.filter_option.as_ref().unwrap_or(&self.filter))?;
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
-        let tally = Tally::default();
-        let typed = self.query.and(filter, &collection)?;
-        let filter = self.period.narrow(&collection, typed.filter.clone())?;
-        let find = collection.find(filter.clone())?.tallying(&tally);
-        let as_of = self.moment.read()?;
+        let skip_counter = QueryWarnings::default();
+        let parsed_query = self.query.combine_with(filter, &collection)?;
+        let filter = self.period.add_to_filter(&collection, parsed_query.filter.clone())?;
+        let find = collection.find(filter.clone())?.tallying(&skip_counter);
+        let as_of = self.moment.to_bound()?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);
         if let Some(fields) = &self.sort {
             find = find.sort(fields)?;
         }
-        find = self.listing.narrow(&collection, find)?.skip(self.skip.unwrap_or(0));
+        find = self.listing.project(&collection, find)?.skip(self.skip.unwrap_or(0));
         if let Some(limit) = self.limit {
             find = find.limit(limit);
         }
@@ -94,17 +94,17 @@ impl Find {
         output.flush()?;
         let is_empty = count == 0 && self.limit != Some(0);
         if is_empty && output.is_terminal() {
-            note(output.format(), "no record matches the filter");
+            print_note(output.format(), "no record matches the filter");
         }
         // A sort by a misspelt field looks like a sorted result.
         let sort =
             Sort::parse(&self.sort.as_deref().map(FieldPath::split_list).unwrap_or_default())?;
-        let mut named = if is_empty || output.is_terminal() { filter } else { Object::new() };
-        named.extend(sort.paths().map(|path| (path.as_str(), Value::Null)));
-        let sentences = similar::unknown_fields_in(&collection, &named, self.all_revisions)?;
-        self.period.note(is_empty, output.format());
-        note_query(&typed, is_empty, output.format());
-        note_left_out(&tally.take(), &sentences, output.format());
+        let mut used_fields = if is_empty || output.is_terminal() { filter } else { Object::new() };
+        used_fields.extend(sort.paths().map(|path| (path.as_str(), Value::Null)));
+        let warnings = similar::unknown_fields_in(&collection, &used_fields, self.all_revisions)?;
+        self.period.print_time_source(is_empty, output.format());
+        print_query_notes(&parsed_query, is_empty, output.format());
+        print_skipped_values(&skip_counter.take(), &warnings, output.format());
         Ok(())
     }
 }
@@ -123,14 +123,14 @@ pub struct Count {
     #[arg(long = "filter", value_name = "JSON", hide = true, conflicts_with = "filter")]
     filter_option: Option<String>,
     #[command(flatten)]
-    query: TypedQuery,
+    query: QueryArg,
     /// Count all revisions of each key, not only the newest one
     #[arg(long)]
     all_revisions: bool,
     #[command(flatten)]
     period: EventPeriod,
     #[command(flatten)]
-    moment: Moment,
+    moment: AsOfArgs,
 }
 
 impl Count {
@@ -139,22 +139,22 @@ impl Count {
         let filter = filter.map(parse_filter).transpose()?.unwrap_or_default();
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
-        let typed = self.query.and(filter, &collection)?;
-        let filter = self.period.narrow(&collection, typed.filter.clone())?;
+        let parsed_query = self.query.combine_with(filter, &collection)?;
+        let filter = self.period.add_to_filter(&collection, parsed_query.filter.clone())?;
         let find = collection.find(filter.clone())?.all_revisions(self.all_revisions);
-        let tally = Tally::default();
-        let as_of = self.moment.read()?;
-        let count = find.as_of(as_of).tallying(&tally).count()?;
+        let skip_counter = QueryWarnings::default();
+        let as_of = self.moment.to_bound()?;
+        let count = find.as_of(as_of).tallying(&skip_counter).count()?;
         match output.is_json() {
             true => output.object(&json!({ "count": count }))?,
             false => output.line(&count.to_string())?,
         }
         output.flush()?;
-        self.period.note(count == 0, output.format());
-        note_query(&typed, count == 0, output.format());
-        let named = if count == 0 || output.is_terminal() { filter } else { Object::new() };
-        let sentences = similar::unknown_fields_in(&collection, &named, self.all_revisions)?;
-        note_left_out(&tally.take(), &sentences, output.format());
+        self.period.print_time_source(count == 0, output.format());
+        print_query_notes(&parsed_query, count == 0, output.format());
+        let used_fields = if count == 0 || output.is_terminal() { filter } else { Object::new() };
+        let warnings = similar::unknown_fields_in(&collection, &used_fields, self.all_revisions)?;
+        print_skipped_values(&skip_counter.take(), &warnings, output.format());
         Ok(())
     }
 }
@@ -165,7 +165,7 @@ pub fn parse_filter(text: &str) -> Result<Object> {
     parsed.map_err(|error| {
         let detail = format!("the filter is not a JSON object: {}", error.detail());
         match text.starts_with('{') {
-            true => quoted(Error::invalid(detail), text),
+            true => with_quoting_advice(Error::invalid(detail), text),
             false => Error::invalid(detail)
                 .note("write it as '{\"field\": \"value\"}', or use --query 'field:value'"),
         }

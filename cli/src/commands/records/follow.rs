@@ -5,7 +5,7 @@ use std::io::Write;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-use blockdb::hosting::system::not_started;
+use blockdb::hosting::system::spawn_error;
 use blockdb::{Code, Db, Error, Reason, Result};
 use blockdb_postgres::client::Address;
 use blockdb_postgres::{Comparison, Difference, DifferenceKind, Phase, Progress, Settings, Status};
@@ -14,9 +14,9 @@ use indicatif::{HumanBytes, ProgressBar};
 use serde_json::json;
 
 use crate::args::Cli;
-use crate::exit::{Failure, Outcome};
+use crate::exit::{CommandFailure, Outcome};
 use crate::interrupt;
-use crate::output::{Format, Output, note, printable, progress_bar};
+use crate::output::{Output, OutputFormat, print_note, printable, progress_bar};
 
 /// The budget of an embedded database. A follower mostly writes, so a larger cache would hardly help it.
 const MEMORY_MB: u64 = 32;
@@ -111,17 +111,17 @@ impl Follow {
         if !has_database {
             check()?;
         }
-        cli.write_with(cli.writing()?.create(true).memory_mb(MEMORY_MB), |db| {
+        cli.write_with(cli.write_options()?.create(true).memory_mb(MEMORY_MB), |db| {
             if has_database && is_first_run(db, &settings)? {
                 check()?;
             }
-            let stop = interrupt::watch()?;
+            let stop = interrupt::install_handler()?;
             let follow =
                 |progress: &Progress| blockdb_postgres::follow(db, &settings, progress, &stop);
             shown(format, true, |progress, _| follow(progress))?;
             let sentence =
                 "stopped; PostgreSQL keeps its WAL until follow runs again, or runs with --remove";
-            note(format, sentence);
+            print_note(format, sentence);
             Ok(())
         })
     }
@@ -153,7 +153,7 @@ fn remove(cli: &Cli, settings: &Settings, output: &mut Output) -> Outcome {
     if !removed.recorded {
         let sentence = "this database does not have the history of the slot, so its end is not recorded; \
                         in the one that has it, follow reports a gap";
-        note(output.format(), sentence);
+        print_note(output.format(), sentence);
     }
     match output.is_json() {
         true => Ok(output.object(&removed)?),
@@ -186,8 +186,8 @@ impl Compare {
         let totals = shown(format, false, |progress, bar| {
             blockdb_postgres::compare(&db, &settings, progress, |difference| {
                 let line = match format {
-                    Format::Json => json!(difference).to_string(),
-                    Format::Table => printable(&sentence(&difference)),
+                    OutputFormat::Json => json!(difference).to_string(),
+                    OutputFormat::Table => printable(&sentence(&difference)),
                 };
                 // Also a closed pipe is an error, because the status 0 would mean that no row differs.
                 let printed = bar.suspend(|| output.line(&line).and_then(|()| output.flush()));
@@ -196,20 +196,20 @@ impl Compare {
         })?;
         let Comparison { rows, tables, differences, erased, pending, unfollowed, .. } = totals;
         if erased > 0 {
-            note(
+            print_note(
                 format,
                 &format!("rows with erased or missing values, which were left out: {erased}"),
             );
         }
         if pending > 0 {
-            note(
+            print_note(
                 format,
                 &format!("rows that were left out until follow stores their changes: {pending}"),
             );
         }
         match format {
-            Format::Json => output.object(&totals)?,
-            Format::Table => output
+            OutputFormat::Json => output.object(&totals)?,
+            OutputFormat::Table => output
                 .line(&format!("tables: {tables}, rows: {rows}, differences: {differences}"))?,
         }
         output.flush()?;
@@ -222,7 +222,7 @@ impl Compare {
                 "rows differ from their history; find the cause, and then store them with blockdb follow --resync"
             }
         };
-        Err(Failure::Alarm(Error::new(Code::IntegrityViolation, detail)))
+        Err(CommandFailure::Alarm(Error::new(Code::IntegrityViolation, detail)))
     }
 }
 
@@ -235,8 +235,8 @@ fn sentence(Difference { collection, key, kind, columns, .. }: &Difference) -> S
 }
 
 /// Prints each problem of an error on a line of its own.
-fn listed(error: Error, format: Format) -> Error {
-    if error.reason() != Some(Reason::SourceProblems) || format != Format::Table {
+fn listed(error: Error, format: OutputFormat) -> Error {
+    if error.reason() != Some(Reason::SourceProblems) || format != OutputFormat::Table {
         return error;
     }
     for problem in error.errors() {
@@ -249,17 +249,18 @@ fn listed(error: Error, format: Format) -> Error {
 
 /// Runs `work`, and shows its notes and its status on stderr. With `logs`, the status is also printed without a terminal.
 fn shown<T>(
-    format: Format,
+    format: OutputFormat,
     logs: bool,
     work: impl FnOnce(&Progress, &ProgressBar) -> Result<T>,
 ) -> Result<T> {
-    let bar = if format == Format::Json {
+    let bar = if format == OutputFormat::Json {
         ProgressBar::hidden()
     } else {
         progress_bar(0, "{spinner} {wide_msg}")
     };
     let noting = bar.clone();
-    let progress = Progress::new(move |_, sentence| noting.suspend(|| note(format, sentence)));
+    let progress =
+        Progress::new(move |_, sentence| noting.suspend(|| print_note(format, sentence)));
     let result = std::thread::scope(|scope| {
         // Nothing is sent. The channel closes when `work` has ended.
         let (_running, ended) = channel::<()>();
@@ -275,7 +276,7 @@ fn shown<T>(
                     draw(bar, &status);
                 } else if logs && (status.state != state || draws >= DRAWS_PER_LINE) {
                     (state, draws) = (status.state, 0);
-                    let line = if format == Format::Json {
+                    let line = if format == OutputFormat::Json {
                         json!(status).to_string()
                     } else {
                         summary(&status)
@@ -287,7 +288,7 @@ fn shown<T>(
         };
         std::thread::Builder::new()
             .spawn_scoped(scope, show)
-            .map_err(|error| not_started("status", &error))?;
+            .map_err(|error| spawn_error("status", &error))?;
         work(progress, bar)
     });
     bar.finish_and_clear();

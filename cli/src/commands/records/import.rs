@@ -16,8 +16,8 @@ use blockdb_transfer::{Caller, Encoding, ImportOptions, OnExisting};
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::{Failure, Outcome};
-use crate::output::{Output, note};
+use crate::exit::{CommandFailure, Outcome};
+use crate::output::{Output, print_note};
 use crate::stopwatch::Stopwatch;
 
 use console::Console;
@@ -181,9 +181,13 @@ impl Import {
             let rejected = self.import(cli, sources, &console, output);
             console.clear();
             let doubt = match (rejected, doubts.first()) {
-                (Err(Failure::Error(_)), Some(doubt)) if !output.is_json() => doubt,
+                (Err(CommandFailure::Error(_)), Some(doubt)) if !output.is_json() => doubt,
                 (rejected, _) => {
-                    return if rejected? == 0 { Ok(()) } else { Err(Failure::Rejected) };
+                    return if rejected? == 0 {
+                        Ok(())
+                    } else {
+                        Err(CommandFailure::RejectedLines)
+                    };
                 }
             };
             question::choose(&doubt, &console)?.apply(&mut options);
@@ -209,14 +213,14 @@ impl Import {
             console.clear();
             summary::print_preview(&preview, output)?;
             output.flush()?;
-            note(cli.output, "nothing was stored");
+            print_note(cli.output, "nothing was stored");
             return Ok(preview.rejected);
         }
         // The key field of an existing collection is needed before reading. Without a database there is none.
         if !cli.has_database() {
             import = import.read_ahead()?;
         }
-        let report = cli.write_with(cli.writing()?.create(true), |db| {
+        let report = cli.write_with(cli.write_options()?.create(true), |db| {
             let report = import.store(db);
             console.clear();
             Ok(report?)

@@ -2,7 +2,7 @@
 
 mod overview;
 
-use blockdb::hosting::collections::{FieldPath, Reached};
+use blockdb::hosting::collections::{FieldPath, PathValues};
 use blockdb::{Collection, Find, Object, Record, Result};
 use blockdb_transfer::fields::Hits;
 use blockdb_transfer::presentation::{EVENT_TIME, Presentation};
@@ -12,7 +12,7 @@ use clap::{Args, ValueEnum};
 
 use crate::args::field_list;
 use crate::exit::Outcome;
-use crate::output::{Columns, Output};
+use crate::output::{Output, RecordColumns};
 
 #[derive(Args, Debug)]
 pub struct Listing {
@@ -31,7 +31,7 @@ enum Format {
 
 impl Listing {
     /// Limits `find` to the fields that are shown.
-    pub fn narrow(&self, collection: &Collection, find: Find) -> Result<Find> {
+    pub fn project(&self, collection: &Collection, find: Find) -> Result<Find> {
         if self.fields.is_empty() || self.format.is_some() {
             return Ok(find);
         }
@@ -43,7 +43,7 @@ impl Listing {
 
     /// The chosen fields, with the field of the event time instead of `$event_time`.
     fn stored_fields(&self, collection: &Collection) -> Result<Vec<String>> {
-        let stored = |field: String| match field.as_str() {
+        let resolve = |field: String| match field.as_str() {
             EVENT_TIME => collection.describe()?.settings.time_field.ok_or_else(|| {
                 blockdb::Error::invalid(
                     "the collection has no event time; configure its time_field",
@@ -51,7 +51,7 @@ impl Listing {
             }),
             _ => Ok(field),
         };
-        field_list(&self.fields).into_iter().map(stored).collect()
+        field_list(&self.fields).into_iter().map(resolve).collect()
     }
 
     /// Writes the records, and returns their number. A terminal shows `hits` instead of the documents.
@@ -69,7 +69,8 @@ impl Listing {
             return Ok(write_table(find, &fields, Presentation::of(collection)?, output.writer())?);
         }
         if output.is_json() || !output.is_terminal() {
-            let columns = if all_revisions { Columns::WithActor } else { Columns::Usual };
+            let columns =
+                if all_revisions { RecordColumns::WithActor } else { RecordColumns::Standard };
             return output.records_with(columns, records());
         }
         let presentation = Presentation::of(collection)?;
@@ -95,34 +96,34 @@ impl Listing {
             if all_revisions {
                 row.extend([revision.to_string(), actor.unwrap_or_default()]);
             }
-            let value = |path| shown(&object, path, &presentation);
+            let value = |path| format_field(&object, path, &presentation);
             row.splice(..0, time.map(value));
             row.extend(paths.iter().map(value));
             if let Some(hits) = hits {
-                let whole = || (String::new(), document.to_json());
-                let (field, text) = hits.first_in(&object).unwrap_or_else(whole);
+                let whole_document = || (String::new(), document.to_json());
+                let (field, text) = hits.first_in(&object).unwrap_or_else(whole_document);
                 row.extend([seq.to_string(), field, text]);
             }
             Ok(row)
         };
-        output.cut_rows(&headings, records().map(row))
+        output.truncated_rows(&headings, records().map(row))
     }
 }
 
 /// The text of a field on a terminal.
-fn shown(document: &Object, path: &FieldPath, presentation: &Presentation) -> String {
-    let value = Reached::in_object(document, path).into_value();
+fn format_field(document: &Object, path: &FieldPath, presentation: &Presentation) -> String {
+    let value = PathValues::in_object(document, path).into_value();
     let name = path.as_str();
-    let timed = name.strip_prefix("$time(").and_then(|it| it.strip_suffix(')'));
-    let presented = match presentation.time_field().map(FieldPath::as_str) {
-        Some(field) if field == timed.unwrap_or(name) => presentation.event_time(document),
-        _ if timed.is_some() => presentation.time("time", &value),
+    let time_argument = name.strip_prefix("$time(").and_then(|it| it.strip_suffix(')'));
+    let formatted = match presentation.time_field().map(FieldPath::as_str) {
+        Some(field) if field == time_argument.unwrap_or(name) => presentation.event_time(document),
+        _ if time_argument.is_some() => presentation.time("time", &value),
         _ => {
             // Whole amounts line up with the others.
-            let whole =
+            let integer_amount =
                 value.as_i64().and_then(|it| i32::try_from(it).ok()).map(|it| f64::from(it).into());
-            presentation.amount(name, whole.as_ref().unwrap_or(&value))
+            presentation.amount(name, integer_amount.as_ref().unwrap_or(&value))
         }
     };
-    presented.unwrap_or_else(|| text(&value).into_owned())
+    formatted.unwrap_or_else(|| text(&value).into_owned())
 }

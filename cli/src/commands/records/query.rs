@@ -4,31 +4,31 @@ use blockdb::{Collection, Object, Result};
 use blockdb_transfer::typed::{self, Typed, joined};
 use clap::Args;
 
-use crate::output::{Format, note};
+use crate::output::{OutputFormat, print_note};
 
 #[derive(Args, Debug, Default)]
-pub struct TypedQuery {
+pub struct QueryArg {
     /// A query as in the console: words, "phrases", field:value, amount > 100, OR, -word
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     query: Option<String>,
 }
 
-impl TypedQuery {
+impl QueryArg {
     /// Parses the query, and returns a filter for the records that match both the query and `filter`.
-    pub fn and(&self, filter: Object, collection: &Collection) -> Result<Typed> {
+    pub fn combine_with(&self, filter: Object, collection: &Collection) -> Result<Typed> {
         let Some(text) = &self.query else {
             return Ok(Typed { filter, hints: Vec::new(), warnings: Vec::new() });
         };
-        let mut typed = typed::parse(text, collection)?;
+        let mut parsed_query = typed::parse(text, collection)?;
         if !filter.is_empty() {
-            typed.filter = joined("$and", vec![filter, typed.filter]);
+            parsed_query.filter = joined("$and", vec![filter, parsed_query.filter]);
         }
-        Ok(typed)
+        Ok(parsed_query)
     }
 }
 
 /// Prints the warnings of a query, and its hints if it has found nothing.
-pub fn note_query(typed: &Typed, is_empty: bool, format: Format) {
-    let hints = typed.hints.iter().filter(|_| is_empty);
-    typed.warnings.iter().chain(hints).for_each(|sentence| note(format, sentence));
+pub fn print_query_notes(parsed_query: &Typed, is_empty: bool, format: OutputFormat) {
+    let hints = parsed_query.hints.iter().filter(|_| is_empty);
+    parsed_query.warnings.iter().chain(hints).for_each(|sentence| print_note(format, sentence));
 }

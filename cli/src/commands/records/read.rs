@@ -4,10 +4,10 @@ use blockdb::proof::answer::followed::{GAPS_KEY, author, committed, is_journal_n
 use blockdb::{Code, Error, KeyRange, LogBound, Record, Result};
 use clap::Args;
 
-use crate::args::{Cli, Moment, quoted};
+use crate::args::{AsOfArgs, Cli, shell_quote};
 use crate::exit::Outcome;
-use crate::output::{Columns, Output, warn};
-use crate::period::{LogPeriod, Period};
+use crate::output::{Output, RecordColumns, print_warnings};
+use crate::period::{LogPeriod, PeriodArgs};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -26,15 +26,15 @@ pub struct Get {
     #[arg(long, value_name = "N", conflicts_with_all = ["as_of", "as_of_seq"])]
     revision: Option<u64>,
     #[command(flatten)]
-    moment: Moment,
+    moment: AsOfArgs,
 }
 
 impl Get {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
-        let as_of = self.moment.read()?;
-        warn(output.format(), &collection.warnings_at(as_of)?);
+        let as_of = self.moment.to_bound()?;
+        print_warnings(output.format(), &collection.warnings_at(as_of)?);
         let found = collection.get_given(&self.key, self.revision, as_of)?;
         match (found, self.revision) {
             (Some(record), _) => output.record(&record),
@@ -42,12 +42,12 @@ impl Get {
                 let detail = format!("key {:?} in {:?} did not exist then", self.key, self.name);
                 Err(Error::new(Code::NotFound, detail).into())
             }
-            (None, None) => Err(missing(cli, &self.name, &self.key).into()),
+            (None, None) => Err(key_not_found(cli, &self.name, &self.key).into()),
             (None, Some(revision)) => {
                 let key = &self.key;
                 let detail = format!("key {key:?} in {:?} has no revision {revision}", self.name);
-                let name = quoted(&self.name);
-                let key = quoted(key);
+                let name = shell_quote(&self.name);
+                let key = shell_quote(key);
                 let history = format!("{} history {name} {key}", cli.program);
                 Err(Error::new(Code::NotFound, format!("{detail}; {history} shows all")).into())
             }
@@ -71,38 +71,42 @@ pub struct History {
     /// Key of the record; all keys by default
     key: Option<String>,
     #[command(flatten)]
-    period: Period,
+    period: PeriodArgs,
 }
 
 impl History {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let is_within = self.period.includes()?;
+        let is_in_period = self.period.includes()?;
         let last = self.period.times()?.1;
         let (after, until) = self.period.span(None)?;
         let db = cli.open_to_read()?;
-        let named = self.name.as_ref().map(|name| db.collection(name));
-        let is_followed = named
+        let chosen_collection = self.name.as_ref().map(|name| db.collection(name));
+        let is_followed = chosen_collection
             .as_ref()
             .map(|it| it.describe())
             .transpose()?
             .is_some_and(|it| it.settings.is_followed());
-        if let Some(collection) = named.filter(|_| is_followed) {
-            warn(output.format(), &collection.warnings_between(after, until)?);
+        if let Some(collection) = chosen_collection.filter(|_| is_followed) {
+            print_warnings(output.format(), &collection.warnings_between(after, until)?);
         }
         // Programs read the time of storing and the token from pipes and from JSON.
-        let is_attributed = is_followed && output.is_terminal() && !output.is_json();
-        let shown = |record: Record| if is_attributed { attributed(record) } else { Ok(record) };
+        let shows_source_author = is_followed && output.is_terminal() && !output.is_json();
+        let for_display = |record: Record| {
+            if shows_source_author { with_source_author(record) } else { Ok(record) }
+        };
         let count = match (&self.name, &self.key) {
             (Some(name), Some(key)) => {
                 let mut revisions = db.collection(name).history(key)?;
                 if revisions.is_empty() {
-                    return Err(missing(cli, name, key).into());
+                    return Err(key_not_found(cli, name, key).into());
                 }
-                let in_source = |record: &Record| {
+                let source_time = |record: &Record| {
                     committed(&record.document).ok().flatten().filter(|_| is_followed)
                 };
-                revisions.retain(|record| is_within(in_source(record).unwrap_or(record.timestamp)));
-                output.records_with(Columns::WithActor, revisions.into_iter().map(shown))
+                revisions
+                    .retain(|record| is_in_period(source_time(record).unwrap_or(record.timestamp)));
+                output
+                    .records_with(RecordColumns::WithActor, revisions.into_iter().map(for_display))
             }
             (Some(name), None) => {
                 let collection = db.collection(name);
@@ -111,20 +115,22 @@ impl History {
                 let records = collection.changes(bound(after)?, bound(until)?)?;
                 let rows = records
                     .filter(|it| !it.as_ref().is_ok_and(|it| is_followed && it.key == GAPS_KEY));
-                output.records_with(Columns::WithActor, rows.map(|it| it.and_then(shown)))
+                output
+                    .records_with(RecordColumns::WithActor, rows.map(|it| it.and_then(for_display)))
             }
             (None, _) => {
                 let after = (after != LogBound::Open).then(|| after.to_string());
-                let journals = journals(&db)?;
+                let journals = journal_names(&db)?;
                 let events = db.changes("", after.as_deref())?;
-                let is_late = |record: &Record| last.is_some_and(|last| record.timestamp > last);
+                let is_after_period =
+                    |record: &Record| last.is_some_and(|last| record.timestamp > last);
                 let records = events
                     .map(|event| event.map(|event| event.record))
-                    .take_while(|record| !record.as_ref().is_ok_and(is_late))
+                    .take_while(|record| !record.as_ref().is_ok_and(is_after_period))
                     .filter(|record| {
                         !record.as_ref().is_ok_and(|it| journals.contains(&it.collection))
                     });
-                output.records_with(Columns::WithCollection, records)
+                output.records_with(RecordColumns::WithCollection, records)
             }
         };
         count.map(drop)
@@ -160,7 +166,7 @@ pub struct Scan {
     #[command(flatten)]
     period: LogPeriod,
     #[command(flatten)]
-    moment: Moment,
+    moment: AsOfArgs,
 }
 
 impl Scan {
@@ -169,33 +175,35 @@ impl Scan {
         let prefix = self.prefix.as_deref().unwrap_or_default();
         let range = KeyRange::between(prefix, self.start.clone(), self.end.clone(), self.reverse);
         let collection = db.collection(&self.name);
-        let as_of = self.moment.read()?;
-        warn(output.format(), &collection.warnings_at(as_of)?);
+        let as_of = self.moment.to_bound()?;
+        print_warnings(output.format(), &collection.warnings_at(as_of)?);
         let mut scan = collection.scan_range(range).as_of(as_of);
-        let period = self.period.narrow(&collection, Default::default())?;
-        self.period.note(&collection, output.format())?;
-        let within = blockdb_transfer::period::filter_in(&collection, &period)?;
+        let period = self.period.add_to_filter(&collection, Default::default())?;
+        self.period.print_time_source(&collection, output.format())?;
+        let period_filter = blockdb_transfer::period::filter_in(&collection, &period)?;
         if let Some(limit) = self.limit.filter(|_| self.period.is_open()) {
             scan = scan.limit(limit);
         }
-        let checked = |record: Record| Ok(within.check(&record.encoded())?.then_some(record));
-        let records = scan.into_iter().filter_map(|record| record.and_then(checked).transpose());
+        let keep_if_in_period =
+            |record: Record| Ok(period_filter.check(&record.encoded())?.then_some(record));
+        let records =
+            scan.into_iter().filter_map(|record| record.and_then(keep_if_in_period).transpose());
         output.records(records.take(self.limit.map_or(usize::MAX, |limit| limit as usize)))?;
-        let find = collection.find(period)?.as_of(self.moment.read()?);
-        crate::output::note_types(&find, output.format());
+        let find = collection.find(period)?.as_of(self.moment.to_bound()?);
+        crate::output::print_type_notes(&find, output.format());
         Ok(())
     }
 }
 
 /// A revision of a followed row with the time of PostgreSQL's commit, and with the application's user.
-fn attributed(record: Record) -> Result<Record> {
+fn with_source_author(record: Record) -> Result<Record> {
     let timestamp = committed(&record.document)?.unwrap_or(record.timestamp);
     Ok(Record { timestamp, actor: author(&record.document.try_to_object()?), ..record })
 }
 
 /// The collections in which `follow` keeps its own journals. They hold no user data, so commands for all collections
 /// skip them.
-pub(super) fn journals(db: &blockdb::Db) -> Result<Vec<String>> {
+pub(super) fn journal_names(db: &blockdb::Db) -> Result<Vec<String>> {
     let mut journals = Vec::new();
     for info in db.collections("")?.into_iter().filter(|it| is_journal_name(&it.name)) {
         journals.extend(db.collection(&info.name).journal()?);
@@ -203,8 +211,8 @@ pub(super) fn journals(db: &blockdb::Db) -> Result<Vec<String>> {
     Ok(journals)
 }
 
-fn missing(cli: &Cli, name: &str, key: &str) -> Error {
-    let scan = format!("{} scan {}", cli.program, quoted(name));
+fn key_not_found(cli: &Cli, name: &str, key: &str) -> Error {
+    let scan = format!("{} scan {}", cli.program, shell_quote(name));
     Error::new(
         Code::NotFound,
         format!("there is no key {key:?} in {name:?}; {scan} shows all keys"),

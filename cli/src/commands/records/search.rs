@@ -1,18 +1,18 @@
 //! `search`: reads the records that contain some words. It is `find` with the operator `$words`, newest first.
 
-use blockdb::hosting::collections::{QUOTES, WORDS};
+use blockdb::hosting::collections::{QUOTES, WORDS_OPERATOR};
 use blockdb::{Collection, Object, Result};
 use blockdb_transfer::fields::Hits;
 use blockdb_transfer::similar;
 use blockdb_transfer::typed::{self, joined};
 use clap::Args;
 
-use crate::args::{Cli, Moment, field_list};
+use crate::args::{AsOfArgs, Cli, field_list};
 use crate::commands::records::find::parse_filter;
 use crate::commands::records::listing::Listing;
-use crate::commands::records::query::{TypedQuery, note_query};
+use crate::commands::records::query::{QueryArg, print_query_notes};
 use crate::exit::Outcome;
-use crate::output::{Output, note, note_left_out};
+use crate::output::{Output, print_note, print_skipped_values};
 use crate::period::EventPeriod;
 
 #[derive(Args, Debug)]
@@ -37,7 +37,7 @@ pub struct Search {
     #[arg(required_unless_present = "query")]
     words: Vec<String>,
     #[command(flatten)]
-    query: TypedQuery,
+    query: QueryArg,
     /// Search only these fields, not all texts
     #[arg(long = "in", value_name = "A,B", value_delimiter = ',', conflicts_with = "query")]
     within: Vec<String>,
@@ -58,24 +58,24 @@ pub struct Search {
     #[command(flatten)]
     period: EventPeriod,
     #[command(flatten)]
-    moment: Moment,
+    moment: AsOfArgs,
 }
 
 impl Search {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let given = self.filter.as_deref().map(parse_filter).transpose()?;
+        let user_filter = self.filter.as_deref().map(parse_filter).transpose()?;
         let db = cli.open_to_read()?;
         let collection = db.collection(&self.name);
         let mut conditions = self.conditions(&collection)?;
-        conditions.extend(given);
+        conditions.extend(user_filter);
         let filter = if conditions.is_empty() { Object::new() } else { joined("$and", conditions) };
-        let typed = self.query.and(filter, &collection)?;
-        let filter = self.period.narrow(&collection, typed.filter.clone())?;
-        let tally = blockdb::Tally::default();
-        let find = collection.find(filter.clone())?.sort("-$seq")?.tallying(&tally);
-        let as_of = self.moment.read()?;
+        let parsed_query = self.query.combine_with(filter, &collection)?;
+        let filter = self.period.add_to_filter(&collection, parsed_query.filter.clone())?;
+        let skip_counter = blockdb::QueryWarnings::default();
+        let find = collection.find(filter.clone())?.sort("-$seq")?.tallying(&skip_counter);
+        let as_of = self.moment.to_bound()?;
         let mut find = find.all_revisions(self.all_revisions).as_of(as_of);
-        find = self.listing.narrow(&collection, find)?;
+        find = self.listing.project(&collection, find)?;
         if let Some(limit) = self.limit {
             find = find.limit(limit);
         }
@@ -86,17 +86,20 @@ impl Search {
         let count =
             self.listing.write(&collection, &find, self.all_revisions, Some(&hits), output)?;
         output.flush()?;
-        self.period.note(count == 0, output.format());
-        note_query(&typed, count == 0, output.format());
+        self.period.print_time_source(count == 0, output.format());
+        print_query_notes(&parsed_query, count == 0, output.format());
         let hints = self.words.iter().filter_map(|word| typed::word_hint(word));
-        hints.filter(|_| count == 0).for_each(|hint| note(output.format(), &hint));
+        hints.filter(|_| count == 0).for_each(|hint| print_note(output.format(), &hint));
         let is_empty = count == 0 && self.limit != Some(0);
         if is_empty && output.is_terminal() {
-            note(output.format(), "no record matches; to find a part of a word, write '*PART*'");
+            print_note(
+                output.format(),
+                "no record matches; to find a part of a word, write '*PART*'",
+            );
         }
-        let named = if is_empty { filter } else { Object::new() };
-        let sentences = similar::unknown_fields_in(&collection, &named, self.all_revisions)?;
-        note_left_out(&tally.take(), &sentences, output.format());
+        let used_fields = if is_empty { filter } else { Object::new() };
+        let warnings = similar::unknown_fields_in(&collection, &used_fields, self.all_revisions)?;
+        print_skipped_values(&skip_counter.take(), &warnings, output.format());
         Ok(())
     }
 
@@ -104,17 +107,18 @@ impl Search {
     fn conditions(&self, collection: &Collection) -> Result<Vec<Object>> {
         let fields = field_list(&self.within);
         let condition = |argument: &String| {
-            let words = Object::from_iter([(WORDS, operand(argument))]);
+            let words = Object::from_iter([(WORDS_OPERATOR, quote_phrase(argument))]);
             let in_field = |field: &String| Object::from_iter([(field.as_str(), words.clone())]);
             match self.within.is_empty() {
                 true => {
-                    let mut meanings = vec![typed::anywhere(&operand(argument), collection)?];
+                    let mut alternatives =
+                        vec![typed::anywhere(&quote_phrase(argument), collection)?];
                     // `user=ada` can be a condition, and a text in a message. A malformed condition is only a text.
                     if typed::is_condition(argument, collection)? {
-                        meanings
+                        alternatives
                             .extend(typed::parse(argument, collection).ok().map(|it| it.filter));
                     }
-                    Ok(joined("$or", meanings))
+                    Ok(joined("$or", alternatives))
                 }
                 false => Ok(joined("$or", fields.iter().map(in_field).collect())),
             }
@@ -124,7 +128,7 @@ impl Search {
 }
 
 /// The shell has removed the quotes around a phrase, so they are added again. Quotes in the argument become spaces.
-fn operand(argument: &str) -> String {
+fn quote_phrase(argument: &str) -> String {
     match argument.contains(char::is_whitespace) {
         true => format!("\"{}\"", argument.replace(QUOTES, " ")),
         false => argument.to_owned(),

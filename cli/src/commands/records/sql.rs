@@ -12,7 +12,7 @@ use clap::Args;
 use crate::args::Cli;
 use crate::exit::Outcome;
 use crate::open::check_folder;
-use crate::output::Format;
+use crate::output::OutputFormat;
 
 const PROGRAM: &str = "blockdb-sql";
 
@@ -72,7 +72,7 @@ impl Sql {
                 "the file given by --token-file does not exist; do not pass the token itself";
             return Err(Error::invalid(detail).into());
         }
-        let mut command = Command::new(program());
+        let mut command = Command::new(program_path());
         command.args(self.arguments(cli));
         #[cfg(feature = "server")]
         if let Some(config) = cli.settings_with_key()? {
@@ -99,7 +99,7 @@ impl Sql {
         let text = |text: &Option<String>| text.clone().map(OsString::from);
         let options: [(&str, Option<OsString>); 12] = [
             ("--db=", Some(cli.db.clone().into())),
-            ("--output=", (cli.output == Format::Json).then(|| "json".into())),
+            ("--output=", (cli.output == OutputFormat::Json).then(|| "json".into())),
             ("--token-file=", path(&cli.token_file)),
             ("--ca=", path(&cli.ca)),
             ("--reads=", cli.reads.as_ref().map(|reads| reads.to_string().into())),
@@ -111,22 +111,22 @@ impl Sql {
             ("--memory-mb=", text(&self.memory_mb)),
             ("--sample-records=", text(&self.sample_records)),
         ];
-        let given = options.into_iter().filter_map(|(name, value)| {
+        let flags = options.into_iter().filter_map(|(name, value)| {
             let mut word = OsString::from(name);
             word.push(value?);
             Some(word)
         });
         // A statement can begin with a comment, which looks like an option.
         let statement = self.statement.iter().flat_map(|text| ["--", text.as_str()]);
-        given.chain(statement.map(OsString::from)).collect()
+        flags.chain(statement.map(OsString::from)).collect()
     }
 }
 
 /// The program next to this command, or else its name, which the system searches in `PATH`.
-fn program() -> PathBuf {
+fn program_path() -> PathBuf {
     let name = format!("{PROGRAM}{}", std::env::consts::EXE_SUFFIX);
-    let own = std::env::current_exe().map(|command| command.with_file_name(&name));
-    own.ok().filter(|path| path.is_file()).unwrap_or_else(|| name.into())
+    let sibling = std::env::current_exe().map(|command| command.with_file_name(&name));
+    sibling.ok().filter(|path| path.is_file()).unwrap_or_else(|| name.into())
 }
 
 /// Runs `command` instead of this process, so that it gets signals and sets the exit status. Only returns an error.

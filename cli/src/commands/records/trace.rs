@@ -1,12 +1,12 @@
 //! `trace`: prints the spans and log records of one OpenTelemetry trace as a tree.
 
 use blockdb::{Code, Collection, Db, Error, Object, Result, Timestamp, Value};
-use blockdb_otlp::trace::{self, Node, TRACE_ID, TRACE_INDEX};
+use blockdb_otlp::trace::{self, TRACE_ID, TRACE_INDEX, TraceNode};
 use clap::Args;
 
-use crate::args::{Cli, parsed, quoted};
+use crate::args::{Cli, option_parser, shell_quote};
 use crate::exit::Outcome;
-use crate::output::{Output, note, printable};
+use crate::output::{Output, print_note, printable};
 
 /// Deeper spans are not indented further, so that the size of the output grows only with their number.
 const INDENTS_MAX: usize = 32;
@@ -26,7 +26,7 @@ span with its spans and log records below it. With --output json, it prints the 
 same order. It searches logs, spans, and all other collections that have an index on trace_id.")]
 pub struct Trace {
     /// Id of the trace, or a traceparent header
-    #[arg(value_name = "TRACE_ID", value_parser = parsed(trace::parse_id))]
+    #[arg(value_name = "TRACE_ID", value_parser = option_parser(trace::parse_id))]
     id: String,
     /// Search only this collection; can be repeated
     #[arg(long, value_name = "NAME")]
@@ -39,12 +39,12 @@ impl Trace {
         let nodes = trace::read(&collections, &self.id)?;
         let names: Vec<&str> = collections.iter().map(Collection::name).collect();
         if nodes.is_empty() {
-            let place = match names.is_empty() {
+            let location = match names.is_empty() {
                 true => "because no collection has logs or spans".to_owned(),
                 false => format!("in {}", names.join(", ")),
             };
             let detail = format!(
-                "there is no trace {} {place}; --collection names another collection",
+                "there is no trace {} {location}; --collection names another collection",
                 self.id
             );
             return Err(Error::new(Code::NotFound, detail).into());
@@ -55,7 +55,7 @@ impl Trace {
         let first_ns = nodes.iter().filter_map(|node| node.time_ns).min();
         let spans = nodes.iter().filter(|node| node.is_span).count();
         let begin = first_ns.map(|ns| format!(" at {}", Timestamp::from_micros(ns / 1000)));
-        let counts = [counted(spans, "span"), counted(nodes.len() - spans, "log record")];
+        let counts = [pluralize(spans, "span"), pluralize(nodes.len() - spans, "log record")];
         output.line(&format!(
             "trace {}{}: {} in {}",
             self.id,
@@ -65,7 +65,7 @@ impl Trace {
         ))?;
         output.line(&format!("{:>10}  {:>10}", "start", "duration"))?;
         for node in &nodes {
-            output.line(&printable(&line(node, first_ns.unwrap_or_default())?))?;
+            output.line(&printable(&format_node(node, first_ns.unwrap_or_default())?))?;
         }
         Ok(())
     }
@@ -83,8 +83,8 @@ impl Trace {
         if self.collection.is_empty() {
             infos.retain(|info| match db.collection(&info.name).count() {
                 Err(error) if error.code() == Code::PermissionDenied => {
-                    let name = quoted(&info.name);
-                    note(
+                    let name = shell_quote(&info.name);
+                    print_note(
                         output.format(),
                         &format!("{name} is left out, because you may not read it"),
                     );
@@ -99,11 +99,11 @@ impl Trace {
         for info in
             infos.iter().filter(|it| it.records > UNINDEXED_RECORDS_MAX && !trace::is_indexed(it))
         {
-            let name = quoted(&info.name);
+            let name = shell_quote(&info.name);
             let program = &cli.program;
             let command =
                 format!("{program} index create {name} {TRACE_INDEX} {TRACE_ID} --sparse");
-            note(
+            print_note(
                 output.format(),
                 &format!("all records of {name} are read; `{command}` avoids this"),
             );
@@ -113,20 +113,22 @@ impl Trace {
 }
 
 /// The line of a span or a log record. Its start is relative to `first_ns`.
-fn line(node: &Node, first_ns: i64) -> Result<String> {
+fn format_node(node: &TraceNode, first_ns: i64) -> Result<String> {
     let fields = node.record.document.try_to_object()?;
     let mut words = Vec::new();
     if node.is_span {
-        words.push(shown(&fields, "name")?.unwrap_or_else(|| "(no name)".to_owned()));
-        words.extend(shown(&fields, "service.name")?.map(|service| format!("[{service}]")));
+        words.push(truncated_field(&fields, "name")?.unwrap_or_else(|| "(no name)".to_owned()));
+        words.extend(
+            truncated_field(&fields, "service.name")?.map(|service| format!("[{service}]")),
+        );
         if fields.get("status").and_then(Value::as_str) == Some("error") {
             words.push("ERROR".to_owned());
-            words.extend(shown(&fields, "status_message")?);
+            words.extend(truncated_field(&fields, "status_message")?);
         }
     } else {
         words.push("-".to_owned());
         for name in ["severity", "event_name", "body"] {
-            words.extend(shown(&fields, name)?);
+            words.extend(truncated_field(&fields, name)?);
         }
         if words.len() == 1 {
             words.push(format!("{} {}", node.record.collection, node.record.key));
@@ -135,15 +137,16 @@ fn line(node: &Node, first_ns: i64) -> Result<String> {
     if node.lacks_parent {
         words.push("(the span above it is missing)".to_owned());
     }
-    let start = node.time_ns.map(|ns| duration(ns.saturating_sub(first_ns))).unwrap_or_default();
-    let took = fields.get("duration_ns").and_then(Value::as_i64).filter(|_| node.is_span);
-    let took = took.map(duration).unwrap_or_default();
+    let start =
+        node.time_ns.map(|ns| format_duration(ns.saturating_sub(first_ns))).unwrap_or_default();
+    let elapsed = fields.get("duration_ns").and_then(Value::as_i64).filter(|_| node.is_span);
+    let elapsed = elapsed.map(format_duration).unwrap_or_default();
     let indent = "  ".repeat(node.depth.min(INDENTS_MAX));
-    Ok(format!("{start:>10}  {took:>10}  {indent}{}", words.join(" ")))
+    Ok(format!("{start:>10}  {elapsed:>10}  {indent}{}", words.join(" ")))
 }
 
 /// The beginning of a field as text.
-fn shown(fields: &Object, name: &str) -> Result<Option<String>> {
+fn truncated_field(fields: &Object, name: &str) -> Result<Option<String>> {
     let mut text = match fields.get(name) {
         None | Some(Value::Null) => return Ok(None),
         Some(Value::String(text)) => text.clone(),
@@ -158,13 +161,13 @@ fn shown(fields: &Object, name: &str) -> Result<Option<String>> {
     Ok(Some(text))
 }
 
-fn duration(ns: i64) -> String {
+fn format_duration(ns: i64) -> String {
     match ns < 1_000_000_000 {
         true => format!("{:.3} ms", ns as f64 / 1e6),
         false => format!("{:.3} s", ns as f64 / 1e9),
     }
 }
 
-fn counted(count: usize, noun: &str) -> String {
+fn pluralize(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

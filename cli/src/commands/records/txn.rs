@@ -8,7 +8,7 @@ use clap::Args;
 use crate::args::Cli;
 use crate::exit::Outcome;
 use crate::input;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -36,11 +36,11 @@ impl Txn {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let list = OperationList::from_json(&input::read_text(&self.file, "list of operations")?)?;
         let options = TransactionOptions::default().timeout_ms(self.timeout_ms);
-        let done = cli.write_once(|db| Ok(db.run(&list, options)?))?;
+        let outcome = cli.write_once(|db| Ok(db.run(&list, options)?))?;
         if output.is_json() {
-            return Ok(output.line(&done.to_json())?);
+            return Ok(output.line(&outcome.to_json())?);
         }
-        for result in &done.results {
+        for result in &outcome.results {
             match result {
                 OperationResult::Written(written) => {
                     let key = written.key.clone();
@@ -56,7 +56,7 @@ impl Txn {
                 OperationResult::Read(None) => output.line("null")?,
             }
         }
-        note(cli.output, &format!("transaction {}", done.transaction));
+        print_note(cli.output, &format!("transaction {}", outcome.transaction));
         Ok(())
     }
 }

@@ -7,13 +7,13 @@ use blockdb_transfer::spreadsheet::cell::cell;
 use blockdb_transfer::spreadsheet::restore;
 use blockdb_transfer::{When, similar};
 use blockdb_unusual::LEARNING_DAYS;
-use blockdb_unusual::stored::{self, Episode, Judgement, Question};
+use blockdb_unusual::stored::{self, AnomalyQuery, AnomalyReport, Episode};
 use clap::Args;
 
-use crate::args::{Cli, field_list, parsed};
+use crate::args::{Cli, field_list, option_parser};
 use crate::commands::records::find::parse_filter;
 use crate::exit::Outcome;
-use crate::output::{Output, note, note_left_out};
+use crate::output::{Output, print_note, print_skipped_values};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -37,10 +37,10 @@ pub struct Unusual {
     #[arg(long, value_name = "JSON")]
     filter: Option<String>,
     /// Show only periods after this time: yesterday, 7d, 2026-03-03 or 2026-03-03T12:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = parsed(When::parse))]
+    #[arg(long, value_name = "TIME", value_parser = option_parser(When::parse))]
     since: Option<When>,
     /// Judge up to this time [default: now, or with --time the newest record]
-    #[arg(long, value_name = "TIME", value_parser = parsed(When::parse))]
+    #[arg(long, value_name = "TIME", value_parser = option_parser(When::parse))]
     until: Option<When>,
     /// Also show slight differences, which would raise no alert
     #[arg(long)]
@@ -59,40 +59,44 @@ impl Unusual {
         let now = Timestamp::from_micros(Host::real().clock.wall_us());
         let until = until.map(|until| until.min(now)).or(time.is_none().then_some(now));
         let records = Aggregate { filter, by, time, all_revisions: true, ..Aggregate::new() };
-        let question = Question { records, since, until };
-        let judgement = stored::judge(&collection, &question)?;
+        let query = AnomalyQuery { records, since, until };
+        let report = stored::find_anomalies(&collection, &query)?;
 
-        let Aggregate { filter: mut named, by, time, .. } = question.records;
-        let shown = judgement.episodes.iter().filter(|episode| self.all || episode.is_strong);
-        let shown: Vec<Document> = shown.map(document_of).collect::<Result<_>>()?;
+        let Aggregate { filter: mut used_fields, by, time, .. } = query.records;
+        let documents = report.episodes.iter().filter(|episode| self.all || episode.is_strong);
+        let documents: Vec<Document> = documents.map(episode_document).collect::<Result<_>>()?;
         if output.is_json() {
-            shown.iter().try_for_each(|episode| output.line(&episode.to_json()))?;
-        } else if !shown.is_empty() {
+            documents.iter().try_for_each(|episode| output.line(&episode.to_json()))?;
+        } else if !documents.is_empty() {
             let headings = by.iter().map(String::as_str).chain(COLUMNS);
-            let rows = shown.iter().map(|episode| row(&by, episode)).collect::<Result<_>>()?;
+            let rows = documents.iter().map(|episode| row(&by, episode)).collect::<Result<_>>()?;
             output.rows(&headings.collect::<Vec<_>>(), rows)?;
         }
         output.flush()?;
-        note(output.format(), &summary(&judgement, shown.len(), time.as_deref()));
-        let Judgement { untimed, strays, .. } = judgement;
-        for (count, why) in
-            [(untimed, "without a time"), (strays, "with a time far from all others")]
-        {
-            if count > 0 && judgement.end.is_some() {
-                note(output.format(), &format!("left out {} {why}", counted(count, "record")));
+        print_note(output.format(), &summary(&report, documents.len(), time.as_deref()));
+        let AnomalyReport { untimed_records, time_outliers, .. } = report;
+        for (count, why) in [
+            (untimed_records, "without a time"),
+            (time_outliers, "with a time far from all others"),
+        ] {
+            if count > 0 && report.end.is_some() {
+                print_note(
+                    output.format(),
+                    &format!("left out {} {why}", pluralize(count, "record")),
+                );
             }
         }
-        if judgement.coarse_groups > 0 {
-            let groups = counted(judgement.coarse_groups, "quiet group");
+        if report.coarse_groups > 0 {
+            let groups = pluralize(report.coarse_groups, "quiet group");
             let sentence = format!(
                 "in {groups}, only days with far more records were searched; a filter or a shorter period also finds \
                  drops and slight differences"
             );
-            note(output.format(), &sentence);
+            print_note(output.format(), &sentence);
         }
-        named.extend(by.iter().chain(&time).map(|field| (field.as_str(), Value::Null)));
-        let sentences = similar::unknown_fields_in(&collection, &named, true)?;
-        note_left_out(&judgement.left_out, &sentences, output.format());
+        used_fields.extend(by.iter().chain(&time).map(|field| (field.as_str(), Value::Null)));
+        let warnings = similar::unknown_fields_in(&collection, &used_fields, true)?;
+        print_skipped_values(&report.skipped, &warnings, output.format());
         Ok(())
     }
 }
@@ -100,10 +104,10 @@ impl Unusual {
 /// The fields of an episode, after those of its group.
 const COLUMNS: [&str; 5] = ["from", "to", "seen", "usual", "finding"];
 
-fn document_of(episode: &Episode) -> Result<Document> {
-    let finding = match (episode.is_strong, episode.seen > episode.usual) {
+fn episode_document(episode: &Episode) -> Result<Document> {
+    let finding = match (episode.is_strong, episode.observed > episode.baseline) {
         (true, true) => "far more",
-        (true, false) if episode.seen == 0 => "silent",
+        (true, false) if episode.observed == 0 => "silent",
         (true, false) => "far fewer",
         (false, true) => "more",
         (false, false) => "fewer",
@@ -113,10 +117,10 @@ fn document_of(episode: &Episode) -> Result<Document> {
         fields.insert("by", episode.by.clone());
     }
     for (name, time) in [("from", episode.from), ("to", episode.to)] {
-        fields.insert(name, to_second(time));
+        fields.insert(name, format_time(time));
     }
-    fields.insert("seen", Value::try_from(episode.seen)?);
-    fields.insert("usual", Value::try_from(episode.usual)?);
+    fields.insert("seen", Value::try_from(episode.observed)?);
+    fields.insert("usual", Value::try_from(episode.baseline)?);
     fields.insert("finding", finding);
     Document::from_value(&fields)
 }
@@ -128,22 +132,22 @@ fn row(by: &[String], episode: &Document) -> Result<Vec<String>> {
     paths.map(|path| Ok(text(cell(&episode.get(&path)?.unwrap_or_default())))).collect()
 }
 
-fn to_second(time: Timestamp) -> String {
+fn format_time(time: Timestamp) -> String {
     time.to_string().replace(".000000", "")
 }
 
-fn counted(count: u64, unit: &str) -> String {
+fn pluralize(count: u64, unit: &str) -> String {
     format!("{count} {unit}{}", if count == 1 { "" } else { "s" })
 }
 
 /// States what was judged, so that an empty result is not taken for ordinary activity. `time` is the field with the times.
-fn summary(judgement: &Judgement, shown: usize, time: Option<&str>) -> String {
-    let Judgement { history_hours, judged_hours, groups, episodes, .. } = judgement;
-    let length = |hours: u64| match hours {
-        ..48 => counted(hours, "hour"),
-        _ => counted(hours / 24, "day"),
+fn summary(report: &AnomalyReport, shown_count: usize, time: Option<&str>) -> String {
+    let AnomalyReport { history_hours, analyzed_hours, groups, episodes, .. } = report;
+    let format_hours = |hours: u64| match hours {
+        ..48 => pluralize(hours, "hour"),
+        _ => pluralize(hours / 24, "day"),
     };
-    let Some(end) = judgement.end.map(to_second) else {
+    let Some(end) = report.end.map(format_time) else {
         return match time {
             Some(field) => format!("nothing to judge: no record has a time in {field:?}"),
             None => "nothing to judge: the collection has no records in this period".to_owned(),
@@ -164,30 +168,31 @@ fn summary(judgement: &Judgement, shown: usize, time: Option<&str>) -> String {
         };
         return format!(
             "too little history to judge: the records cover {}, and more than {LEARNING_DAYS} days are needed{advice}",
-            length(*history_hours)
+            format_hours(*history_hours)
         );
     }
-    if *judged_hours == 0 {
+    if *analyzed_hours == 0 {
         return format!(
             "nothing to judge: --since is after the end, {end}; use an earlier --since or a later --until"
         );
     }
-    if let Some(since) = judgement.silent_since.filter(|_| shown == 0).map(to_second) {
+    if let Some(since) = report.silent_since.filter(|_| shown_count == 0).map(format_time) {
         return format!("nothing to judge: no matching record has come since {since}");
     }
-    let found = match shown {
+    let finding = match shown_count {
         0 => "nothing unusual".to_owned(),
-        _ => counted(shown as u64, "unusual period"),
+        _ => pluralize(shown_count as u64, "unusual period"),
     };
-    let hidden = match episodes.len() - shown {
+    let hidden = match episodes.len() - shown_count {
         0 => String::new(),
-        count => format!("; --all also shows {}", counted(count as u64, "slight difference")),
+        count => format!("; --all also shows {}", pluralize(count as u64, "slight difference")),
     };
-    let judged = length(*judged_hours);
-    let groups = counted(*groups, "group");
+    let span = format_hours(*analyzed_hours);
+    let groups = pluralize(*groups, "group");
     // Without `--time` the end is the present.
     let until = time.map(|_| format!(", until {end}")).unwrap_or_default();
-    let has_gap = *history_hours <= judged_hours + 24 * LEARNING_DAYS.unsigned_abs();
-    let learned = has_gap.then(|| format!("; the first {LEARNING_DAYS} days were not judged"));
-    format!("{found} in {judged} of {groups}{until}{}{hidden}", learned.unwrap_or_default())
+    let includes_learning = *history_hours <= analyzed_hours + 24 * LEARNING_DAYS.unsigned_abs();
+    let learning_note =
+        includes_learning.then(|| format!("; the first {LEARNING_DAYS} days were not judged"));
+    format!("{finding} in {span} of {groups}{until}{}{hidden}", learning_note.unwrap_or_default())
 }

@@ -6,7 +6,7 @@ use blockdb::hosting::system::Host;
 use blockdb::{Error, LogBound, Record, Timestamp};
 use clap::Args;
 
-use crate::args::{Cli, parsed};
+use crate::args::{Cli, option_parser};
 use crate::commands::records::find::parse_filter;
 use crate::exit::Outcome;
 use crate::output::Output;
@@ -31,7 +31,7 @@ pub struct Watch {
     /// Name of the collection
     name: String,
     /// Start after this sequence number, time or SEQ@TIME instead of now
-    #[arg(long, value_name = "X", value_parser = parsed(LogBound::parse))]
+    #[arg(long, value_name = "X", value_parser = option_parser(LogBound::parse))]
     after: Option<LogBound>,
     /// Only records that match this JSON object
     #[arg(long, value_name = "FILTER")]
@@ -59,7 +59,7 @@ impl Watch {
         let db = cli.open_files()?;
         let collection = db.collection(&self.name);
         if self.period.field().is_some() {
-            filter = Some(self.period.narrow(&collection, filter.unwrap_or_default())?);
+            filter = Some(self.period.add_to_filter(&collection, filter.unwrap_or_default())?);
         }
         let mut watch = match &filter {
             Some(filter) => collection.watch_matching(after, filter.clone())?,
@@ -74,8 +74,8 @@ impl Watch {
             Ok(output.flush()?)
         };
         let Some(last) = last else { return watch.try_for_each(|event| show(&event?.record)) };
-        while let left_us @ 1.. = last.micros() - now().micros() {
-            let wait = Duration::from_micros(left_us.min(WAIT_US_MAX).unsigned_abs());
+        while let remaining_us @ 1.. = last.micros() - now().micros() {
+            let wait = Duration::from_micros(remaining_us.min(WAIT_US_MAX).unsigned_abs());
             let Some(event) = watch.next_within(wait)? else { continue };
             if event.record.timestamp > last {
                 return Ok(());

@@ -31,7 +31,7 @@ pub struct Insert {
 
 impl Insert {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let item = Keyed { key: self.key.clone(), document: document(&self.document)? };
+        let item = Keyed { key: self.key.clone(), document: parse_document(&self.document)? };
         let record = cli.write_once(|db| Ok(db.collection(&self.name).insert(item)?))?;
         output.record(&record)
     }
@@ -60,7 +60,7 @@ pub struct Put {
 
 impl Put {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let document = document(&self.document)?;
+        let document = parse_document(&self.document)?;
         let record = cli.write_once(|db| {
             Ok(db.collection(&self.name).put(&self.key, document, self.expect)?)
         })?;
@@ -68,15 +68,15 @@ impl Put {
     }
 }
 
-fn document(word: &str) -> blockdb::Result<Document> {
-    match word {
+fn parse_document(argument: &str) -> blockdb::Result<Document> {
+    match argument {
         "-" => Document::from_json(&input::read_text(Path::new("-"), "JSON document")?),
-        text => Document::from_json(text).map_err(|error| quoted(error, text)),
+        text => Document::from_json(text).map_err(|error| with_quoting_advice(error, text)),
     }
 }
 
 /// Adds advice if the shell has removed the double quotes of a JSON argument.
-pub fn quoted(error: Error, text: &str) -> Error {
+pub fn with_quoting_advice(error: Error, text: &str) -> Error {
     match text.starts_with('{') && text.len() > 2 && !text.contains('"') {
         true => error.note(
             "field names and texts need double quotes, and the shell needs single quotes around the JSON: \

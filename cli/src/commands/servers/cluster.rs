@@ -3,19 +3,19 @@
 use std::path::Path;
 
 use blockdb::hosting::node::founding;
-use blockdb::hosting::node::members::Member;
+use blockdb::hosting::node::members::MemberAddresses;
 use blockdb::{Code, ConnectOptions, Error, Result};
 use blockdb_server::config::Config;
 use blockdb_server::node::cluster::{
-    PEER_ADDRESS_DEFAULT, Question, RecoverGroupRequest, StatusResponse, ask_as, check_address,
-    check_announced, full_status, status_to_json,
+    NodeAdminRequest, PEER_ADDRESS_DEFAULT, RecoverGroupRequest, StatusResponse, check_address,
+    check_advertised_address, full_status, send_node_request_as, status_to_json,
 };
 use clap::{Args, Subcommand};
 
 use super::{groups, invite, recover_group, recover_node};
-use crate::args::{Cli, DB_DEFAULT, quoted};
+use crate::args::{Cli, DB_DEFAULT, shell_quote};
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 const HEADINGS: [&str; 5] = ["node", "role", "address", "entries behind", "last heard"];
 
@@ -30,11 +30,11 @@ grow the server of `init` into a cluster:
   blockdb --db ./shop cluster invite db2.example.com --recovery ./safe")]
 pub struct Cluster {
     #[command(subcommand)]
-    action: Action,
+    action: ClusterOp,
 }
 
 #[derive(Subcommand, Debug)]
-enum Action {
+enum ClusterOp {
     /// Let new machines join the server of `init`, or its cluster
     Invite(invite::Invite),
     /// Make a database the first node of a new cluster, without copying it
@@ -71,7 +71,7 @@ Example:
 Afterwards, stop the node and delete its folder.")]
     Leave,
     #[command(flatten)]
-    OfGroups(groups::Action),
+    OfGroups(groups::GroupOp),
     /// Continue after half of the voters or more are permanently lost, in the cluster or in one group
     #[command(after_help = "\
 Example:
@@ -128,19 +128,21 @@ struct Init {
 
 impl Cluster {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let question = match &self.action {
-            Action::Init(init) => return init.run(cli, output),
-            Action::Invite(invite) => return invite.run(cli, output),
-            Action::Status => Question::Status,
-            Action::TransferLeader { node } => Question::TransferLead(*node),
-            Action::Drain => Question::Drain,
-            Action::Remove { node } => Question::Remove(*node),
-            Action::OfGroups(action) => return action.run(cli, output),
-            Action::Leave => return leave(cli, output),
-            Action::Recover { rejoin: true, yes, .. } => {
+        let cluster_request = match &self.action {
+            ClusterOp::Init(init) => return init.run(cli, output),
+            ClusterOp::Invite(invite) => return invite.run(cli, output),
+            ClusterOp::Status => NodeAdminRequest::Status,
+            ClusterOp::TransferLeader { node } => NodeAdminRequest::TransferLead(*node),
+            ClusterOp::Drain => NodeAdminRequest::Drain,
+            ClusterOp::Remove { node } => NodeAdminRequest::Remove(*node),
+            ClusterOp::OfGroups(action) => return action.run(cli, output),
+            ClusterOp::Leave => return leave(cli, output),
+            ClusterOp::Recover { rejoin: true, yes, .. } => {
                 return recover_node::rejoin(*yes, cli, output);
             }
-            &Action::Recover { group, give_up: gives_up, yes: confirmed, ref erasures, .. } => {
+            &ClusterOp::Recover {
+                group, give_up: gives_up, yes: confirmed, ref erasures, ..
+            } => {
                 let erasures =
                     erasures.as_ref().map(|file| crate::input::read_text(file, "file of erasures"));
                 let erasures = erasures.transpose()?;
@@ -149,35 +151,38 @@ impl Cluster {
                         let request = RecoverGroupRequest { group, confirmed, gives_up, erasures };
                         recover_group::run(&request, cli, output)
                     }
-                    None if cli.url().is_some() => {
-                        recover_group::run_for_waiting(confirmed, erasures.as_deref(), cli, output)
-                    }
+                    None if cli.url().is_some() => recover_group::recover_waiting_groups(
+                        confirmed,
+                        erasures.as_deref(),
+                        cli,
+                        output,
+                    ),
                     None => recover_node::run(confirmed, erasures.as_deref(), cli, output),
                 };
             }
         };
-        let urls = urls_of(cli)?;
+        let urls = cluster_urls(cli)?;
         let options = cli.connect_options()?;
-        if question == Question::Drain && urls.contains(',') {
+        if cluster_request == NodeAdminRequest::Drain && urls.contains(',') {
             let detail = "`cluster drain` needs the URL of one node: `blockdb --db http://NODE cluster drain`";
             return Err(Error::invalid(detail).into());
         }
-        let status = match question {
-            Question::Status => full_status(&urls, &options)?,
-            Question::Remove(node) => remove(&urls, node, &options, output)?,
-            change => ask_as(&urls, change, &options)?,
+        let status = match cluster_request {
+            NodeAdminRequest::Status => full_status(&urls, &options)?,
+            NodeAdminRequest::Remove(node) => remove(&urls, node, &options, output)?,
+            change => send_node_request_as(&urls, change, &options)?,
         };
         if output.is_json() {
             return Ok(output.object(&status_to_json(&status))?);
         }
         let rows = status.nodes.iter().map(|node| {
-            let heard = |ms: u64| format!("{:.1} s ago", ms as f64 / 1000.0);
+            let format_age = |ms: u64| format!("{:.1} s ago", ms as f64 / 1000.0);
             vec![
                 node.node.to_string(),
                 node.role.clone(),
                 node.client_address.clone(),
                 node.behind.map(|behind| behind.to_string()).unwrap_or_default(),
-                node.silent_ms.map(heard).unwrap_or_default(),
+                node.silent_ms.map(format_age).unwrap_or_default(),
             ]
         });
         output.rows(&HEADINGS, rows.collect())?;
@@ -190,33 +195,33 @@ impl Cluster {
 
 /// Returns the URLs in `--db`, or that of the node whose folder it names. If no folder is named, returns the default address
 /// of a server.
-pub(super) fn urls_of(cli: &Cli) -> Result<String> {
+pub(super) fn cluster_urls(cli: &Cli) -> Result<String> {
     if let Some(urls) = cli.url() {
         return Ok(urls.to_owned());
     }
     let dir = cli.folder()?;
     let options = cli.options()?;
-    let shown = dir.display();
-    let other = "use the folder of a node, or its URL, such as `--db http://127.0.0.1:7420`";
+    let dir_name = dir.display();
+    let advice = "use the folder of a node, or its URL, such as `--db http://127.0.0.1:7420`";
     let address = match founding::is_member(&options, dir)? {
         true => founding::client_address(&options, dir)?,
         false if cli.has_database() => {
             return Err(Error::invalid(format!(
-                "{shown} belongs to no cluster: create one with `blockdb --db {shown} cluster init`, or {other}"
+                "{dir_name} belongs to no cluster: create one with `blockdb --db {dir_name} cluster init`, or {advice}"
             )));
         }
         false if cli.db == Path::new(DB_DEFAULT) => Config::default().server.listen,
         false => {
-            let detail = format!("there is no database in {shown}: {other}");
+            let detail = format!("there is no database in {dir_name}: {advice}");
             return Err(Error::new(Code::NotFound, detail));
         }
     };
-    Ok(url_of(cli, &address))
+    Ok(server_url(cli, &address))
 }
 
 /// Returns the URL of the server at `address`. It uses TLS if an authority was given.
-pub(super) fn url_of(cli: &Cli, address: &str) -> String {
-    format!("{}://{address}", if cli.has_authority() { "https" } else { "http" })
+pub(super) fn server_url(cli: &Cli, address: &str) -> String {
+    format!("{}://{address}", if cli.has_ca() { "https" } else { "http" })
 }
 
 /// Removes a node, after its replicas of shards have moved to other nodes.
@@ -226,11 +231,11 @@ fn remove(
     options: &ConnectOptions,
     output: &Output,
 ) -> Result<StatusResponse> {
-    let mut waiting = groups::Waiting::new(output.format());
+    let mut backoff = groups::PollBackoff::new(output.format());
     loop {
-        match ask_as(urls, Question::Remove(node), options) {
-            Err(error) if error.code() == Code::Conflict => waiting.pause(error.detail()),
-            answer => return answer,
+        match send_node_request_as(urls, NodeAdminRequest::Remove(node), options) {
+            Err(error) if error.code() == Code::Conflict => backoff.pause(error.detail()),
+            result => return result,
         }
     }
 }
@@ -243,18 +248,18 @@ fn leave(cli: &Cli, output: &mut Output) -> Outcome {
         )
     })?;
     let options = cli.connect_options()?;
-    let node = ask_as(url, Question::Status, &options)?.node;
+    let node = send_node_request_as(url, NodeAdminRequest::Status, &options)?.node;
     remove(url, node, &options, output)?;
     let text = format!("node {node} has left the cluster: stop it, and delete its folder");
-    note(output.format(), &text);
+    print_note(output.format(), &text);
     Ok(())
 }
 
 impl Init {
     fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let dir = cli.folder()?;
-        cli.check_not_lost()?;
-        let options = cli.writing()?.create(true);
+        cli.check_server_database()?;
+        let options = cli.write_options()?.create(true);
         if founding::is_member(&options, dir)? {
             let detail = format!("{} already belongs to a cluster", dir.display());
             return Err(Error::invalid(detail).into());
@@ -262,24 +267,24 @@ impl Init {
         for address in [&self.listen, &self.peer_listen] {
             // `serve` checks whether the node has certificates.
             check_address(address, true)?;
-            check_announced(address)?;
+            check_advertised_address(address)?;
         }
-        let member = Member::new(&self.peer_listen, &self.listen)?;
-        founding::found_together(&options, &[(dir.to_owned(), member)])?;
-        let shown = dir.display();
+        let member = MemberAddresses::new(&self.peer_listen, &self.listen)?;
+        founding::bootstrap_cluster(&options, &[(dir.to_owned(), member)])?;
+        let dir_name = dir.display();
         let peer = &self.peer_listen;
         let next_steps = match &cli.server_folder {
             Some(folder) => format!(
                 "`blockdb serve {}`, and add others with `blockdb cluster invite`",
-                quoted(&folder.root().to_string_lossy())
+                shell_quote(&folder.root().to_string_lossy())
             ),
             None => format!(
-                "`blockdb --db {shown} serve`, and others with `blockdb --db FOLDER serve --join {peer}`"
+                "`blockdb --db {dir_name} serve`, and others with `blockdb --db FOLDER serve --join {peer}`"
             ),
         };
-        note(
+        print_note(
             output.format(),
-            &format!("{shown} is node 1 of a new cluster. Start it with {next_steps}"),
+            &format!("{dir_name} is node 1 of a new cluster. Start it with {next_steps}"),
         );
         Ok(())
     }

@@ -9,26 +9,26 @@ use std::thread;
 use std::time::Duration;
 
 use blockdb::hosting::node::founding;
-use blockdb::hosting::node::members::Member;
+use blockdb::hosting::node::members::MemberAddresses;
 use blockdb::{Code, Error, Options, Result};
 use clap::Args;
 
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 /// Delay before a node that has ended is restarted, so that users can see the cluster without it.
-const AGAIN: Duration = Duration::from_secs(5);
+const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// Interval at which the nodes and the shutdown flag are polled.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a node may take to end on Windows.
 #[cfg(not(unix))]
 const ENDS_WITHIN: Duration = Duration::from_secs(30);
 /// Offset of the ports for other nodes from those for clients.
-const PEER_PORTS: u16 = 10;
+const PEER_PORT_OFFSET: u16 = 10;
 const NODES_MAX: u16 = 9;
 /// The last node needs a port for other nodes, too.
-const PORT_MAX: u16 = u16::MAX - PEER_PORTS - (NODES_MAX - 1);
+const PORT_MAX: u16 = u16::MAX - PEER_PORT_OFFSET - (NODES_MAX - 1);
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -53,59 +53,67 @@ impl Dev {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let dir = cli.folder()?;
         let folder = |node: u16| dir.join(format!("node-{node}"));
-        let options = cli.writing()?.create(true);
+        let options = cli.write_options()?.create(true);
         // Bootstrap the cluster at the first start.
         if !founding::is_member(&options, &folder(1))? {
             let address = |port: u16| format!("127.0.0.1:{port}");
             let member = |node: u16| {
                 let port = self.port + node - 1;
-                Ok((folder(node), Member::new(address(port + PEER_PORTS), address(port))?))
+                Ok((
+                    folder(node),
+                    MemberAddresses::new(address(port + PEER_PORT_OFFSET), address(port))?,
+                ))
             };
             let nodes = (1..=self.nodes).map(member).collect::<Result<Vec<_>>>()?;
-            founding::found_together(&options, &nodes)?;
+            founding::bootstrap_cluster(&options, &nodes)?;
         }
         let nodes: Vec<u16> =
             (1..=NODES_MAX).filter(|node| is_node(&options, &folder(*node))).collect();
         if nodes.len() != usize::from(self.nodes) {
-            let shown = dir.display();
-            let found = nodes.len();
+            let dir_name = dir.display();
+            let node_count = nodes.len();
             let text = format!(
-                "{shown} contains a cluster with {found} nodes, which are started. For another number of nodes, use a new folder"
+                "{dir_name} contains a cluster with {node_count} nodes, which are started. For another number of nodes, use a new folder"
             );
-            note(output.format(), &text);
+            print_note(output.format(), &text);
         }
         // Supervise each node in a thread, and print the output of all until Ctrl-C.
-        let ending = Arc::new(AtomicBool::new(false));
-        let asked = ending.clone();
-        ctrlc::set_handler(move || asked.store(true, Ordering::Release)).map_err(|error| {
-            Error::new(Code::Unavailable, format!("cannot install the handler for Ctrl-C: {error}"))
-        })?;
-        let (say, said) = mpsc::channel::<String>();
+        let shutdown = Arc::new(AtomicBool::new(false));
+        let handler_flag = shutdown.clone();
+        ctrlc::set_handler(move || handler_flag.store(true, Ordering::Release)).map_err(
+            |error| {
+                Error::new(
+                    Code::Unavailable,
+                    format!("cannot install the handler for Ctrl-C: {error}"),
+                )
+            },
+        )?;
+        let (line_sender, line_receiver) = mpsc::channel::<String>();
         let nodes: Vec<_> = nodes
             .into_iter()
             .map(|node| {
                 let folder = folder(node);
-                let say = say.clone();
-                let ending = ending.clone();
+                let line_sender = line_sender.clone();
+                let shutdown = shutdown.clone();
                 let options = options.clone();
-                thread::spawn(move || keep_running(node, &folder, &options, &say, &ending))
+                thread::spawn(move || supervise(node, &folder, &options, &line_sender, &shutdown))
             })
             .collect();
-        drop(say);
-        let mut printed = Ok(());
-        for line in said {
-            if printed.is_ok() {
-                printed = output.line(&line).and_then(|()| output.flush());
+        drop(line_sender);
+        let mut print_result = Ok(());
+        for line in line_receiver {
+            if print_result.is_ok() {
+                print_result = output.line(&line).and_then(|()| output.flush());
             }
             // The reader of the output may have ended. No node must outlive this process.
-            if printed.is_err() {
-                ending.store(true, Ordering::Release);
+            if print_result.is_err() {
+                shutdown.store(true, Ordering::Release);
             }
         }
         for node in nodes {
             node.join().map_err(|_| Error::new(Code::Internal, "a thread panicked"))??;
         }
-        Ok(printed?)
+        Ok(print_result?)
     }
 }
 
@@ -116,68 +124,68 @@ fn is_node(options: &Options, folder: &Path) -> bool {
 }
 
 /// Runs a node and restarts it when it exits, until `shutdown` is set or its folder is deleted.
-fn keep_running(
+fn supervise(
     node: u16,
     folder: &PathBuf,
     options: &Options,
-    say: &mpsc::Sender<String>,
-    ending: &AtomicBool,
+    line_sender: &mpsc::Sender<String>,
+    shutdown: &AtomicBool,
 ) -> Result<()> {
-    let tell = |text: String| drop(say.send(format!("node {node} | {text}")));
-    while !ending.load(Ordering::Acquire) {
+    let log = |text: String| drop(line_sender.send(format!("node {node} | {text}")));
+    while !shutdown.load(Ordering::Acquire) {
         if !is_node(options, folder) {
-            tell(format!(
+            log(format!(
                 "the folder of this node was deleted: remove the node with `blockdb cluster remove`, and join again with \
                  `blockdb --db {} serve --join`",
                 folder.display()
             ));
             return Ok(());
         }
-        let mut child = start(folder)?;
-        tell(format!("process {}: `kill -9 {}` ends it", child.id(), child.id()));
+        let mut child = spawn_node(folder)?;
+        log(format!("process {}: `kill -9 {}` ends it", child.id(), child.id()));
         let out = child.stdout.take();
         let errors = child.stderr.take();
         let status = thread::scope(|scope| {
-            scope.spawn(|| pass_on(node, out, say));
-            scope.spawn(|| pass_on(node, errors, say));
-            wait(&mut child, ending)
+            scope.spawn(|| forward_output(node, out, line_sender));
+            scope.spawn(|| forward_output(node, errors, line_sender));
+            wait(&mut child, shutdown)
         })?;
-        if ending.load(Ordering::Acquire) {
+        if shutdown.load(Ordering::Acquire) {
             break;
         }
-        tell(format!("ended ({status}); it restarts in {} seconds", AGAIN.as_secs()));
-        let looks = AGAIN.as_millis() / LOOK.as_millis();
-        (0..looks).filter(|_| !ending.load(Ordering::Acquire)).for_each(|_| pause());
+        log(format!("ended ({status}); it restarts in {} seconds", RESTART_DELAY.as_secs()));
+        let polls = RESTART_DELAY.as_millis() / POLL_INTERVAL.as_millis();
+        (0..polls).filter(|_| !shutdown.load(Ordering::Acquire)).for_each(|_| pause());
     }
     Ok(())
 }
 
-fn start(folder: &PathBuf) -> Result<Child> {
-    let failed = |error| Error::new(Code::Unavailable, format!("cannot start a node: {error}"));
-    let program = std::env::current_exe().map_err(failed)?;
+fn spawn_node(folder: &PathBuf) -> Result<Child> {
+    let to_error = |error| Error::new(Code::Unavailable, format!("cannot start a node: {error}"));
+    let program = std::env::current_exe().map_err(to_error)?;
     let mut command = Command::new(program);
     command.arg("--db").arg(folder).arg("serve");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    command.spawn().map_err(failed)
+    command.spawn().map_err(to_error)
 }
 
 /// Waits until a node has exited. Sends SIGTERM when `shutdown` is set. After Ctrl-C in a terminal, the node has
 /// already received a signal.
-fn wait(child: &mut Child, ending: &AtomicBool) -> Result<ExitStatus> {
-    let failed = |error| Error::new(Code::Internal, format!("cannot wait for a node: {error}"));
-    while !ending.load(Ordering::Acquire) {
-        if let Some(status) = child.try_wait().map_err(failed)? {
+fn wait(child: &mut Child, shutdown: &AtomicBool) -> Result<ExitStatus> {
+    let to_error = |error| Error::new(Code::Internal, format!("cannot wait for a node: {error}"));
+    while !shutdown.load(Ordering::Acquire) {
+        if let Some(status) = child.try_wait().map_err(to_error)? {
             return Ok(status);
         }
         pause();
     }
     end(child);
-    child.wait().map_err(failed)
+    child.wait().map_err(to_error)
 }
 
 #[allow(clippy::disallowed_methods, reason = "this delay is never replayed")]
 fn pause() {
-    thread::sleep(LOOK);
+    thread::sleep(POLL_INTERVAL);
 }
 
 /// Sends SIGTERM to a node.
@@ -192,7 +200,7 @@ fn end(child: &Child) {
 /// writes are durable.
 #[cfg(not(unix))]
 fn end(child: &mut Child) {
-    let looks = ENDS_WITHIN.as_millis() / LOOK.as_millis();
+    let looks = ENDS_WITHIN.as_millis() / POLL_INTERVAL.as_millis();
     for _ in 0..looks {
         if !matches!(child.try_wait(), Ok(None)) {
             return;
@@ -203,10 +211,10 @@ fn end(child: &mut Child) {
 }
 
 /// Forwards the output of a node until it ends.
-fn pass_on(node: u16, from: Option<impl Read>, say: &mpsc::Sender<String>) {
-    let Some(from) = from else { return };
-    for text in BufReader::new(from).lines().map_while(std::result::Result::ok) {
-        if say.send(format!("node {node} | {text}")).is_err() {
+fn forward_output(node: u16, pipe: Option<impl Read>, line_sender: &mpsc::Sender<String>) {
+    let Some(pipe) = pipe else { return };
+    for text in BufReader::new(pipe).lines().map_while(std::result::Result::ok) {
+        if line_sender.send(format!("node {node} | {text}")).is_err() {
             return;
         }
     }

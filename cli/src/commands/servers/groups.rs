@@ -6,24 +6,25 @@ use std::time::{Duration, Instant};
 
 use blockdb::{Code, ConnectOptions, Error, Result};
 use blockdb_server::node::cluster::{
-    AddGroupsRequest, GroupStatus, GroupsResponse, Order, PlaceStatus, PlannedStep, order,
+    AddGroupsRequest, GroupAdminRequest, GroupStatus, GroupsResponse, PlaceStatus, PlannedStep,
+    send_group_request,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
-use super::cluster::urls_of;
+use super::cluster::cluster_urls;
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Format, Output, note, printable};
+use crate::output::{Output, OutputFormat, print_note, printable};
 
 const HEADINGS: [&str; 6] = ["group", "leader", "nodes", "collections", "bytes", "state"];
 /// A waiting command fails if the cluster does not respond for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A waiting command prints its reason after this time, and at most this often.
-const NOTE_EVERY: Duration = Duration::from_secs(2);
+const NOTE_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Subcommand, Debug)]
-pub enum Action {
+pub enum GroupOp {
     /// Show the groups, the collections that move, and problems
     #[command(after_help = "\
 Example:
@@ -53,7 +54,7 @@ Groups cannot be removed.")]
         #[arg(long, value_name = "N")]
         election_ms: Option<u32>,
         #[command(flatten)]
-        patience: Patience,
+        patience: WaitArg,
     },
     /// Move a collection to another group while it is in use
     #[command(after_help = "\
@@ -72,7 +73,7 @@ The cluster continues the move if this command is interrupted.")]
         #[arg(long, conflicts_with = "to")]
         cancel: bool,
         #[command(flatten)]
-        patience: Patience,
+        patience: WaitArg,
     },
     /// Show the steps that the cluster will take, and those that balance would add
     #[command(after_help = "Example:\n  blockdb --db http://127.0.0.1:7420 cluster plan")]
@@ -87,7 +88,7 @@ Example:
         #[arg(long)]
         stop: bool,
         #[command(flatten)]
-        patience: Patience,
+        patience: WaitArg,
     },
     /// Set whether each new collection goes to the group with the fewest collections
     #[command(after_help = "Example:\n  blockdb --db http://127.0.0.1:7420 cluster spread on")]
@@ -98,7 +99,7 @@ Example:
 }
 
 #[derive(Args, Debug)]
-pub struct Patience {
+pub struct WaitArg {
     /// Return at once; the cluster continues, and cluster groups shows its progress
     #[arg(long)]
     no_wait: bool,
@@ -110,37 +111,40 @@ pub enum Switch {
     Off,
 }
 
-impl Action {
+impl GroupOp {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let cluster = Asked::new(cli, output.format())?;
+        let cluster = GroupAdminClient::new(cli, output.format())?;
         let status = match self {
             Self::Groups { collection } => {
-                let mut status = cluster.send(&Order::Show(collection.clone()))?;
+                let mut status = cluster.send(&GroupAdminRequest::Show(collection.clone()))?;
                 if let Some(name) = collection {
-                    status.places.retain(|place| place.collection == *name);
+                    status.places.retain(|placement| placement.collection == *name);
                 }
                 status
             }
-            Self::AddGroups { count, replicas, lead_in, election_ms, patience } => {
-                let status = cluster.send(&Order::Add(AddGroupsRequest {
+            Self::AddGroups { count, replicas, lead_in, election_ms, patience: wait_arg } => {
+                let status = cluster.send(&GroupAdminRequest::Add(AddGroupsRequest {
                     count: *count,
                     replicas: *replicas,
                     lead_in: lead_in.clone(),
                     election_ms: *election_ms,
                 }))?;
-                let old = status.groups.len().saturating_sub(*count as usize);
-                cluster.wait(status, None, patience, |status| {
-                    let late = status.groups.iter().skip(old).find(|group| !group.is_complete)?;
-                    Some(format!("group {} is being set up", late.group))
+                let old_count = status.groups.len().saturating_sub(*count as usize);
+                cluster.poll_until_done(status, None, wait_arg, |status| {
+                    let unfinished =
+                        status.groups.iter().skip(old_count).find(|group| !group.is_complete)?;
+                    Some(format!("group {} is being set up", unfinished.group))
                 })?
             }
-            Self::Move { collection, to, patience, .. } => {
-                cluster.move_collection(collection, *to, patience)?
+            Self::Move { collection, to, patience: wait_arg, .. } => {
+                cluster.move_collection(collection, *to, wait_arg)?
             }
-            Self::Plan => return print_plan(&cluster.send(&Order::Show(None))?, output),
-            Self::Balance { stop, patience } => {
-                let status = cluster.send(&Order::Balance(!stop))?;
-                cluster.wait(status, None, patience, |status| {
+            Self::Plan => {
+                return print_plan(&cluster.send(&GroupAdminRequest::Show(None))?, output);
+            }
+            Self::Balance { stop, patience: wait_arg } => {
+                let status = cluster.send(&GroupAdminRequest::Balance(!stop))?;
+                cluster.poll_until_done(status, None, wait_arg, |status| {
                     let plan =
                         if status.is_balancing { &status.balanced_plan } else { &status.plan };
                     let next = plan.first().map(|next| {
@@ -151,11 +155,16 @@ impl Action {
                             next.step
                         )
                     });
-                    let late = || status.groups.iter().find(|group| is_changing(group));
-                    next.or_else(|| late().map(|late| format!("group {} is changing", late.group)))
+                    let unfinished = || status.groups.iter().find(|group| is_changing(group));
+                    next.or_else(|| {
+                        unfinished()
+                            .map(|unfinished| format!("group {} is changing", unfinished.group))
+                    })
                 })?
             }
-            Self::Spread { switch } => cluster.send(&Order::Spread(*switch == Switch::On))?,
+            Self::Spread { switch } => {
+                cluster.send(&GroupAdminRequest::Spread(*switch == Switch::On))?
+            }
         };
         print_status(&status, output)
     }
@@ -174,8 +183,9 @@ pub fn check_exists(cli: &Cli, group: u32) -> Result<()> {
             "--group needs the URL of a cluster, such as `--db http://127.0.0.1:7420`",
         ));
     }
-    let status = Asked::new(cli, Format::Table)?.send(&Order::Show(None))?;
-    if status.groups.iter().any(|found| found.group == group) {
+    let status =
+        GroupAdminClient::new(cli, OutputFormat::Table)?.send(&GroupAdminRequest::Show(None))?;
+    if status.groups.iter().any(|candidate| candidate.group == group) {
         return Ok(());
     }
     Err(Error::new(
@@ -185,65 +195,75 @@ pub fn check_exists(cli: &Cli, group: u32) -> Result<()> {
 }
 
 /// Moves a collection, and waits until it has arrived.
-pub fn move_collection(cli: &Cli, name: &str, to: u32, format: Format) -> Result<()> {
-    Asked::new(cli, format)?.move_collection(name, Some(to), &Patience { no_wait: false }).map(drop)
+pub fn move_collection(cli: &Cli, name: &str, to: u32, format: OutputFormat) -> Result<()> {
+    GroupAdminClient::new(cli, format)?
+        .move_collection(name, Some(to), &WaitArg { no_wait: false })
+        .map(drop)
 }
 
 /// Returns the groups that wait for their recovery, after that of group 0.
-pub fn waiting(cli: &Cli, format: Format) -> Result<Vec<u32>> {
-    let status = Asked::new(cli, format)?.send(&Order::Show(None))?;
+pub fn awaiting_recovery(cli: &Cli, format: OutputFormat) -> Result<Vec<u32>> {
+    let status = GroupAdminClient::new(cli, format)?.send(&GroupAdminRequest::Show(None))?;
     let waiting = status.groups.iter().filter(|it| it.is_recovering && it.voters.is_empty());
     Ok(waiting.map(|it| it.group).collect())
 }
 
 /// Waits until the recovery of a group has ended.
-pub fn await_recovery(cli: &Cli, group: u32, format: Format) -> Result<()> {
-    let asked = Asked::new(cli, format)?;
-    let left = |status: &GroupsResponse| {
+pub fn await_recovery(cli: &Cli, group: u32, format: OutputFormat) -> Result<()> {
+    let client = GroupAdminClient::new(cli, format)?;
+    let pending_work = |status: &GroupsResponse| {
         let recovering = status.groups.iter().find(|it| it.group == group && it.is_recovering);
         recovering.map(|_| format!("waiting for group {group}"))
     };
-    asked.wait(asked.send(&Order::Show(None))?, None, &Patience { no_wait: false }, left).map(drop)
+    client
+        .poll_until_done(
+            client.send(&GroupAdminRequest::Show(None))?,
+            None,
+            &WaitArg { no_wait: false },
+            pending_work,
+        )
+        .map(drop)
 }
 
 /// Sends admin requests about groups to the cluster of `--db`.
-struct Asked {
+struct GroupAdminClient {
     urls: String,
     options: ConnectOptions,
-    format: Format,
+    format: OutputFormat,
 }
 
-impl Asked {
-    fn new(cli: &Cli, format: Format) -> Result<Self> {
-        Ok(Self { urls: urls_of(cli)?, options: cli.connect_options()?, format })
+impl GroupAdminClient {
+    fn new(cli: &Cli, format: OutputFormat) -> Result<Self> {
+        Ok(Self { urls: cluster_urls(cli)?, options: cli.connect_options()?, format })
     }
 
-    fn send(&self, what: &Order) -> Result<GroupsResponse> {
-        order(&self.urls, what, &self.options)
+    fn send(&self, request: &GroupAdminRequest) -> Result<GroupsResponse> {
+        send_group_request(&self.urls, request, &self.options)
     }
 
     /// Polls the status until `pending_work` returns `None`.
-    fn wait(
+    fn poll_until_done(
         &self,
         mut status: GroupsResponse,
         collection: Option<&str>,
-        patience: &Patience,
-        left: impl Fn(&GroupsResponse) -> Option<String>,
+        wait_arg: &WaitArg,
+        pending_work: impl Fn(&GroupsResponse) -> Option<String>,
     ) -> Result<GroupsResponse> {
-        let mut waiting = Waiting::new(self.format);
-        let mut answered = Instant::now();
-        while let Some(left) = left(&status).filter(|_| !patience.no_wait) {
+        let mut backoff = PollBackoff::new(self.format);
+        let mut last_response = Instant::now();
+        while let Some(pending_work) = pending_work(&status).filter(|_| !wait_arg.no_wait) {
             let reasons: Vec<&str> =
-                [&left].into_iter().chain(&status.problems).map(String::as_str).collect();
-            waiting.pause(&reasons.join("; "));
-            match self.send(&Order::Show(collection.map(str::to_owned))) {
+                [&pending_work].into_iter().chain(&status.problems).map(String::as_str).collect();
+            backoff.pause(&reasons.join("; "));
+            match self.send(&GroupAdminRequest::Show(collection.map(str::to_owned))) {
                 Ok(newer) => {
                     status = newer;
-                    answered = Instant::now();
+                    last_response = Instant::now();
                 }
                 // The next leader continues with the request.
                 Err(error)
-                    if error.code() == Code::Unavailable && answered.elapsed() < SILENCE_MAX => {}
+                    if error.code() == Code::Unavailable
+                        && last_response.elapsed() < RESPONSE_TIMEOUT => {}
                 Err(error) => return Err(error),
             }
         }
@@ -255,18 +275,22 @@ impl Asked {
         &self,
         name: &str,
         to: Option<u32>,
-        patience: &Patience,
+        wait_arg: &WaitArg,
     ) -> Result<GroupsResponse> {
-        let status = self.send(&Order::Move(name.to_owned(), to))?;
-        let place_in = |status: &GroupsResponse| {
-            status.places.iter().find(|place| place.collection == name).cloned()
+        let status = self.send(&GroupAdminRequest::Move(name.to_owned(), to))?;
+        let placement_in = |status: &GroupsResponse| {
+            status.places.iter().find(|placement| placement.collection == name).cloned()
         };
-        let status = self.wait(status, Some(name), patience, |status| {
-            place_in(status).filter(|place| place.moves_to.is_some()).map(|place| sentence(&place))
+        let status = self.poll_until_done(status, Some(name), wait_arg, |status| {
+            placement_in(status)
+                .filter(|placement| placement.moves_to.is_some())
+                .map(|placement| describe_placement(&placement))
         })?;
-        match (place_in(&status), to) {
-            (Some(place), Some(to)) if place.moves_to.is_none() && place.group != to => {
-                Err(Error::new(Code::PreconditionFailed, sentence(&place)))
+        match (placement_in(&status), to) {
+            (Some(placement), Some(to))
+                if placement.moves_to.is_none() && placement.group != to =>
+            {
+                Err(Error::new(Code::PreconditionFailed, describe_placement(&placement)))
             }
             _ => Ok(status),
         }
@@ -274,16 +298,16 @@ impl Asked {
 }
 
 /// The growing delays between the polls of a command that waits for the cluster.
-pub struct Waiting {
-    format: Format,
+pub struct PollBackoff {
+    format: OutputFormat,
     pause: Duration,
     /// When the last reason was printed, or when the wait began.
     printed_at: Instant,
     printed_reason: String,
 }
 
-impl Waiting {
-    pub fn new(format: Format) -> Self {
+impl PollBackoff {
+    pub fn new(format: OutputFormat) -> Self {
         Self {
             format,
             pause: Duration::from_millis(10),
@@ -294,8 +318,8 @@ impl Waiting {
 
     /// Waits a little longer than the last time. Prints `reason` if it is new.
     pub fn pause(&mut self, reason: &str) {
-        if self.printed_at.elapsed() >= NOTE_EVERY && self.printed_reason != reason {
-            note(self.format, reason);
+        if self.printed_at.elapsed() >= NOTE_INTERVAL && self.printed_reason != reason {
+            print_note(self.format, reason);
             self.printed_at = Instant::now();
             reason.clone_into(&mut self.printed_reason);
         }
@@ -304,9 +328,9 @@ impl Waiting {
     }
 }
 
-fn sentence(place: &PlaceStatus) -> String {
-    let PlaceStatus { collection, group, phase, obstacle, failure, .. } = place;
-    let state = match place.moves_to {
+fn describe_placement(placement: &PlaceStatus) -> String {
+    let PlaceStatus { collection, group, phase, obstacle, failure, .. } = placement;
+    let state = match placement.moves_to {
         Some(to) => format!("moves from group {group} to group {to} ({phase})"),
         None if failure.is_empty() => format!("is in group {group}"),
         None => format!("is in group {group}; its last move was given up: {failure}"),
@@ -320,28 +344,28 @@ fn print_status(status: &GroupsResponse, output: &mut Output) -> Outcome {
     if output.is_json() {
         return Ok(output.object(&to_json(status))?);
     }
-    let named = |node: &u64| match status.regions.get(node) {
+    let format_node = |node: &u64| match status.regions.get(node) {
         Some(region) => format!("{node} ({region})"),
         None => node.to_string(),
     };
-    let listed = |nodes: &[u64]| nodes.iter().map(named).collect::<Vec<_>>().join(", ");
+    let format_nodes = |nodes: &[u64]| nodes.iter().map(format_node).collect::<Vec<_>>().join(", ");
     let rows = status.groups.iter().map(|group| {
         let state = match (&group.joining[..], &group.leaving[..]) {
             _ if group.is_complete => "complete".to_owned(),
             _ if group.is_recovering => "recovering".to_owned(),
             _ if group.leader == 0 => "no leader".to_owned(),
             ([], []) if !group.silent.is_empty() => {
-                let all = group.voters.len();
-                format!("{} of {all} replicas", all - group.silent.len())
+                let voter_count = group.voters.len();
+                format!("{} of {voter_count} replicas", voter_count - group.silent.len())
             }
             ([], []) => "changing".to_owned(),
-            ([], leaving) => format!("leaving: {}", listed(leaving)),
-            (joining, _) => format!("joining: {}", listed(joining)),
+            ([], leaving) => format!("leaving: {}", format_nodes(leaving)),
+            (joining, _) => format!("joining: {}", format_nodes(joining)),
         };
         vec![
             group.group.to_string(),
-            if group.leader == 0 { String::new() } else { named(&group.leader) },
-            listed(&group.voters),
+            if group.leader == 0 { String::new() } else { format_node(&group.leader) },
+            format_nodes(&group.voters),
             group.collections.to_string(),
             group.bytes.to_string(),
             state,
@@ -350,7 +374,7 @@ fn print_status(status: &GroupsResponse, output: &mut Output) -> Outcome {
     output.rows(&HEADINGS, rows.collect())?;
     let spreading = status.spreads.then(|| "new collections are spread over the groups".to_owned());
     let problems = status.problems.iter().map(|problem| format!("! {problem}"));
-    for line in status.places.iter().map(sentence).chain(spreading).chain(problems) {
+    for line in status.places.iter().map(describe_placement).chain(spreading).chain(problems) {
         output.line(&printable(&line))?;
     }
     Ok(())
@@ -398,19 +422,19 @@ fn to_json(status: &GroupsResponse) -> Value {
             "lead_in": group.lead_in,
         })
     });
-    let places = status.places.iter().map(|place| {
+    let placements = status.places.iter().map(|placement| {
         json!({
-            "collection": place.collection,
-            "group": place.group,
-            "moves_to": place.moves_to,
-            "phase": text(&place.phase),
-            "obstacle": text(&place.obstacle),
-            "failure": text(&place.failure),
+            "collection": placement.collection,
+            "group": placement.group,
+            "moves_to": placement.moves_to,
+            "phase": text(&placement.phase),
+            "obstacle": text(&placement.obstacle),
+            "failure": text(&placement.failure),
         })
     });
     json!({
         "groups": groups.collect::<Value>(),
-        "places": places.collect::<Value>(),
+        "places": placements.collect::<Value>(),
         "plan": steps(&status.plan),
         "balanced_plan": steps(&status.balanced_plan),
         "balancing": status.is_balancing,

@@ -10,7 +10,7 @@ use clap::Args;
 use crate::args::Cli;
 use crate::exit::Outcome;
 use crate::open::check_folder;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -42,14 +42,14 @@ impl Health {
                 // Otherwise another server would be asked.
                 check_folder(&cli.db)?;
                 let config = self.config(cli)?;
-                if !cli.has_authority() && !config.tls.authority.is_empty() {
+                if !cli.has_ca() && !config.tls.authority.is_empty() {
                     options = options.ca(&config.tls.authority);
                 }
-                let url = url_of(&config)?;
+                let url = local_url(&config)?;
                 // The server of this machine may have another folder.
                 if !cli.has_default_db && !cli.names_server_folder {
                     let folder = cli.db.display();
-                    note(cli.output, &format!("asking {url}, because {folder} is not a URL"));
+                    print_note(cli.output, &format!("asking {url}, because {folder} is not a URL"));
                 }
                 url
             }
@@ -76,29 +76,29 @@ impl Health {
             insecure: true,
             ..Sources::default()
         };
-        let mut config = sources.read()?;
+        let mut config = sources.load_unchecked()?;
         if cli.names_server_folder {
-            cli.listen_as_node(&mut config, &cli.options()?)?;
+            cli.set_node_listen_address(&mut config, &cli.options()?)?;
         }
         Ok(config)
     }
 }
 
 /// Returns the URL of the server whose folder the command line names.
-pub fn own_url(cli: &Cli) -> Result<String> {
-    url_of(&Health { config: None, certs: None }.config(cli)?)
+pub fn folder_server_url(cli: &Cli) -> Result<String> {
+    local_url(&Health { config: None, certs: None }.config(cli)?)
 }
 
 /// Returns the URL under which the machine itself reaches a server with this configuration.
-fn url_of(config: &Config) -> Result<String> {
-    let listens = config.listen_address()?;
-    let ip: IpAddr = match listens.ip() {
+fn local_url(config: &Config) -> Result<String> {
+    let listen_address = config.listen_address()?;
+    let ip: IpAddr = match listen_address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
         ip => ip,
     };
     let scheme = if config.tls.certificate.is_empty() { "http" } else { "https" };
-    Ok(format!("{scheme}://{}", SocketAddr::new(ip, listens.port())))
+    Ok(format!("{scheme}://{}", SocketAddr::new(ip, listen_address.port())))
 }
 
 #[cfg(test)]
@@ -116,7 +116,7 @@ mod tests {
             let mut config = Config { insecure: true, ..Config::default() };
             config.server.listen = listen.to_owned();
             config.tls.certificate = certificate.to_owned();
-            assert_eq!(url_of(&config).unwrap(), url);
+            assert_eq!(local_url(&config).unwrap(), url);
         }
     }
 }

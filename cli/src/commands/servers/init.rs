@@ -3,16 +3,16 @@
 
 use std::path::PathBuf;
 
-use blockdb_server::setup::{self, Choices};
+use blockdb_server::setup::{self, InitOptions};
 use blockdb_transfer::files::check_output;
 use clap::Args;
 
-use crate::args::{Cli, quoted};
+use crate::args::{Cli, shell_quote};
 use crate::exit::Outcome;
-use crate::output::{Output, note, printable};
+use crate::output::{Output, print_note, printable};
 
 /// What the operator does with each part of the folder.
-const PARTS: [(&str, &str); 5] = [
+const FOLDER_CONTENTS: [(&str, &str); 5] = [
     ("recovery", "move it to another machine: keys, and the administrator's token"),
     ("tokens", "app.token for your programs, operator.token for backups, keys and metrics"),
     ("certs/ca.crt", "give it to all clients (BLOCKDB_CA)"),
@@ -61,29 +61,29 @@ impl Init {
             return Err(blockdb::Error::invalid(detail).into());
         }
         check_output(&self.folder)?;
-        let choices = Choices {
+        let choices = InitOptions {
             hosts: self.host.clone(),
             backup: self.backup.clone(),
             publish: self.publish.clone(),
             witnesses: self.witness.clone(),
         };
-        let prepared = setup::prepare(&self.folder, &choices, cli.writing()?)?;
+        let report = setup::init(&self.folder, &choices, cli.write_options()?)?;
         if cli.signing_key.is_some() || cli.signing_command.is_some() {
             let text = "recovery has no copy of your signing keys, and serve needs the same options for them";
-            note(cli.output, text);
+            print_note(cli.output, text);
         }
         if output.is_json() {
-            return Ok(output.object(&prepared)?);
+            return Ok(output.object(&report)?);
         }
-        let folder = quoted(&self.folder.to_string_lossy());
-        output.line(&format!("Start the server for {}:", prepared.url))?;
+        let folder = shell_quote(&self.folder.to_string_lossy());
+        output.line(&format!("Start the server for {}:", report.url))?;
         output.line(&printable(&format!("  blockdb serve {folder}")))?;
         output.line(&printable(&format!("In {}:", self.folder.display())))?;
-        for (name, purpose) in PARTS {
+        for (name, purpose) in FOLDER_CONTENTS {
             output.line(&format!("  {name:14}{purpose}"))?;
         }
         output.line("These protections still depend on this machine:")?;
-        for risk in &prepared.local_risks {
+        for risk in &report.local_risks {
             output.line(&printable(&format!("  - {risk}.")))?;
         }
         Ok(())

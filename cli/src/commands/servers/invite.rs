@@ -8,7 +8,7 @@ use blockdb_server::setup::{self, RecoveryFolder};
 use clap::Args;
 
 use super::serve::environment;
-use crate::args::{Cli, quoted};
+use crate::args::{Cli, shell_quote};
 use crate::exit::Outcome;
 use crate::output::{Output, printable};
 
@@ -38,7 +38,7 @@ impl Invite {
                  `serve --join`",
             )
         })?;
-        let options = cli.writing()?;
+        let options = cli.write_options()?;
         let recovery = self.recovery.clone().unwrap_or_else(|| folder.root().join("recovery"));
         let mut config = folder.settings()?;
         let sources = Sources {
@@ -46,28 +46,33 @@ impl Invite {
             environment: environment(),
             ..Sources::default()
         };
-        config.server.listen = sources.read()?.server.listen;
-        let invited =
-            setup::invite(folder, &config, &RecoveryFolder::at(&recovery)?, &self.hosts, &options)?;
+        config.server.listen = sources.load_unchecked()?.server.listen;
+        let report = setup::invite(
+            folder,
+            &config,
+            &RecoveryFolder::open(&recovery)?,
+            &self.hosts,
+            &options,
+        )?;
         if output.is_json() {
-            return Ok(output.object(&invited)?);
+            return Ok(output.object(&report)?);
         }
 
-        let root = quoted(&folder.root().to_string_lossy());
+        let root = shell_quote(&folder.root().to_string_lossy());
         let mut lines = Vec::new();
-        if invited.is_new_cluster {
+        if report.is_new_cluster {
             lines.push(format!("This server is node 1 now. If it does not run, start it with `blockdb serve {root}`."));
         }
         lines.push(format!(
             "Move each invitation from {root} to its machine. It has secret keys. Then run there:"
         ));
-        for name in invited.invitations.iter().filter_map(|path| path.file_name()) {
+        for name in report.invitations.iter().filter_map(|path| path.file_name()) {
             lines.push(format!("  blockdb serve FOLDER --join {}", name.display()));
         }
         lines.push(
             "Give clients all addresses, so that they continue when a node fails:".to_owned(),
         );
-        lines.push(format!("  {}", invited.urls));
+        lines.push(format!("  {}", report.urls));
         Ok(lines.iter().try_for_each(|line| output.line(&printable(line)))?)
     }
 }

@@ -4,24 +4,24 @@ use blockdb::{Code, Error, Timestamp};
 use blockdb_server::node::cluster::{RecoverGroupRequest, RecoverGroupResponse, recover_group};
 use serde_json::{Value, json};
 
-use super::cluster::urls_of;
+use super::cluster::cluster_urls;
 use super::groups;
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Output, note, printable};
+use crate::output::{Output, print_note, printable};
 
 /// Names of transactions beyond this number are only in the JSON.
-const TRANSACTIONS_SHOWN: usize = 10;
+const TRANSACTIONS_SHOWN_MAX: usize = 10;
 
 pub fn run(request: &RecoverGroupRequest, cli: &Cli, output: &mut Output) -> Outcome {
-    let loss = recover_group(&urls_of(cli)?, request, &cli.connect_options()?)?;
+    let loss = recover_group(&cluster_urls(cli)?, request, &cli.connect_options()?)?;
     if !output.is_json() {
         print_loss(request.group, &loss, output)?;
         output.flush()?;
     }
     if request.confirmed {
         groups::await_recovery(cli, request.group, output.format())?;
-        note_erasures(request.erasures.is_some(), output);
+        print_erasure_hint(request.erasures.is_some(), output);
     }
     match output.is_json() {
         true => Ok(output.object(&to_json(request, &loss))?),
@@ -30,15 +30,15 @@ pub fn run(request: &RecoverGroupRequest, cli: &Cli, output: &mut Output) -> Out
 }
 
 /// Recovers all groups that wait after the recovery of group 0, or shows what they would lose.
-pub fn run_for_waiting(
+pub fn recover_waiting_groups(
     confirmed: bool,
     erasures: Option<&str>,
     cli: &Cli,
     output: &mut Output,
 ) -> Outcome {
-    let urls = urls_of(cli)?;
+    let urls = cluster_urls(cli)?;
     let options = cli.connect_options()?;
-    let waiting = groups::waiting(cli, output.format())?;
+    let waiting = groups::awaiting_recovery(cli, output.format())?;
     if waiting.is_empty() {
         let detail = "no group waits for its recovery. For one that has lost its majority, add --group N. For the whole cluster, \
                       name the folder of a stopped node";
@@ -46,17 +46,17 @@ pub fn run_for_waiting(
     }
     // Preview each group. Begin its recovery if this is confirmed, and if it does not need `--give-up`.
     let mut recovered = Vec::new();
-    let mut lost = Vec::new();
-    let mut held = Vec::new();
+    let mut without_replica = Vec::new();
+    let mut needing_export = Vec::new();
     for group in waiting {
         let erasures = erasures.map(str::to_owned);
         let mut request =
             RecoverGroupRequest { group, confirmed: false, gives_up: false, erasures };
         let mut loss = recover_group(&urls, &request, &options)?;
         if loss.node.is_none() {
-            lost.push(group.to_string());
+            without_replica.push(group.to_string());
         } else if loss.deletes_records {
-            held.push(group.to_string());
+            needing_export.push(group.to_string());
         } else if confirmed {
             request.confirmed = true;
             loss = recover_group(&urls, &request, &options)?;
@@ -70,29 +70,29 @@ pub fn run_for_waiting(
         }
         output.flush()?;
     }
-    if confirmed && !lost.is_empty() {
+    if confirmed && !without_replica.is_empty() {
         // The others may need this group to end a move or a transaction, so this does not wait for them.
         let detail = format!(
             "no running node has a replica of group {}: let one rejoin that has, or run `cluster recover --group N --give-up \
              --yes`. The recovery of all other groups has begun",
-            lost.join(", ")
+            without_replica.join(", ")
         );
         return Err(Error::new(Code::PreconditionFailed, detail).into());
     }
-    if confirmed && !held.is_empty() {
+    if confirmed && !needing_export.is_empty() {
         let detail = format!(
             "the recovery of group {} would delete records that only one copy of a collection has: export them, and then run \
              `cluster recover --group N --give-up --yes`. The recovery of all other groups has begun",
-            held.join(", ")
+            needing_export.join(", ")
         );
         return Err(Error::new(Code::PreconditionFailed, detail).into());
     }
     for group in recovered {
         groups::await_recovery(cli, group, output.format())?;
     }
-    note_erasures(confirmed && erasures.is_some(), output);
+    print_erasure_hint(confirmed && erasures.is_some(), output);
     if !output.is_json() {
-        output.line(match (confirmed, lost.is_empty()) {
+        output.line(match (confirmed, without_replica.is_empty()) {
             (true, _) => "All groups take writes again, and get new replicas.",
             (false, true) => "If all remaining nodes have rejoined, run this again with --yes.",
             (false, false) => {
@@ -104,11 +104,11 @@ pub fn run_for_waiting(
     Ok(())
 }
 
-fn note_erasures(were_repeated: bool, output: &Output) {
+fn print_erasure_hint(were_repeated: bool, output: &Output) {
     if were_repeated {
         let text = "`blockdb erasures --since 1h` lists the repeated erasures. The log of the node with the best replica names \
                     the parts of the file that were not applied";
-        note(output.format(), text);
+        print_note(output.format(), text);
     }
 }
 
@@ -120,8 +120,9 @@ fn print_loss(group: u32, loss: &RecoverGroupResponse, output: &mut Output) -> O
     output.rows(&["node", "term", "entry"], replicas.collect())?;
     if !loss.collections.is_empty() {
         let collections = loss.collections.iter().map(|it| {
-            let kept = it.records.map_or("none: it is lost".to_owned(), |count| count.to_string());
-            vec![it.name.clone(), kept]
+            let kept_records =
+                it.records.map_or("none: it is lost".to_owned(), |count| count.to_string());
+            vec![it.name.clone(), kept_records]
         });
         output.rows(&["collection", "records that are kept, at least"], collections.collect())?;
     }
@@ -139,7 +140,7 @@ fn print_loss(group: u32, loss: &RecoverGroupResponse, output: &mut Output) -> O
         output.line(&printable(finding))?;
     }
     if !loss.transactions.is_empty() {
-        let shown = &loss.transactions[..loss.transactions.len().min(TRANSACTIONS_SHOWN)];
+        let shown = &loss.transactions[..loss.transactions.len().min(TRANSACTIONS_SHOWN_MAX)];
         let more = match loss.transactions.len() - shown.len() {
             0 => String::new(),
             count => format!(" and {count} more"),

@@ -7,15 +7,15 @@ use blockdb::api::remote::Credentials;
 use blockdb::hosting::node::founding;
 use blockdb::{Code, Error, MasterKey, Result};
 use blockdb_server::node::cluster::{
-    JoinRequest, PEER_ADDRESS_DEFAULT, check_address, check_announced,
+    JoinRequest, PEER_ADDRESS_DEFAULT, check_address, check_advertised_address,
 };
 use blockdb_server::setup::Invitation;
 use blockdb_server::{Config, NodeFolder, Sources};
 use clap::Args;
 
-use crate::args::{Cli, quoted};
+use crate::args::{Cli, shell_quote};
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 use crate::server_folder::has_master_key;
 
 #[derive(Args, Debug)]
@@ -94,7 +94,7 @@ impl Serve {
     /// Reads the invitation that `--join` names, if it names one.
     pub fn invitation(&self) -> Result<Option<Invitation>> {
         let value = self.join.join(",");
-        if !Invitation::is_named_by(&value) {
+        if !Invitation::is_invitation_path(&value) {
             return Ok(None);
         }
         if self.folder.is_none() {
@@ -121,7 +121,7 @@ impl Serve {
             insecure: self.insecure,
         };
         if sources.file.is_none() {
-            sources.file = settings_of_folder(cli, &sources)?;
+            sources.file = folder_settings_file(cli, &sources)?;
         } else if cli.names_server_folder {
             let detail = "--config would replace all settings of this folder, with its tokens and backups; leave it \
                           out, and put your settings into its blockdb.toml";
@@ -139,10 +139,10 @@ impl Serve {
         let _service = blockdb_server::begin_service();
         // Refuse a wrong folder or user before anything is created.
         if cli.has_default_db && !cli.has_database() {
-            let shown = cli.db.display();
+            let dir_name = cli.db.display();
             let detail = format!(
-                "there is no database in {shown}, and no other folder is named; use `blockdb --db FOLDER serve` with the \
-                 folder of your database, or `blockdb --db {shown} serve` to create a new one here"
+                "there is no database in {dir_name}, and no other folder is named; use `blockdb --db FOLDER serve` with the \
+                 folder of your database, or `blockdb --db {dir_name} serve` to create a new one here"
             );
             return Err(Error::new(Code::NotFound, detail).into());
         }
@@ -152,7 +152,7 @@ impl Serve {
             return Err(Error::new(Code::Unsupported, detail).into());
         }
         if self.join.is_empty() {
-            cli.check_not_lost()?;
+            cli.check_server_database()?;
         }
         // A server that names only its database may always have run as root.
         if cli.names_server_folder {
@@ -170,12 +170,12 @@ impl Serve {
             return Err(Error::invalid(detail).into());
         }
         #[cfg(unix)]
-        allow_more_files();
+        raise_file_limit();
         // Run as a node of a cluster, if the folder belongs to one or joins one.
         if is_member || !self.join.is_empty() {
             let dir = cli.folder()?.to_owned();
             if self.listen.is_none() {
-                cli.listen_as_node(&mut config, &options)?;
+                cli.set_node_listen_address(&mut config, &options)?;
             }
             if is_member && config.server.listen == Config::default().server.listen {
                 // Use the client address that the node announced to the cluster.
@@ -196,11 +196,11 @@ impl Serve {
                 request.peer_address = invitation.addresses.peer;
                 request.client_address = invitation.addresses.client;
             }
-            let is_safe = config.insecure || !config.tls.node_certificate.is_empty();
-            check_address(&request.peer_address, is_safe)?;
+            let allows_remote_peers = config.insecure || !config.tls.node_certificate.is_empty();
+            check_address(&request.peer_address, allows_remote_peers)?;
             if !is_member {
-                check_announced(&request.peer_address)?;
-                check_announced(&request.client_address)?;
+                check_advertised_address(&request.peer_address)?;
+                check_advertised_address(&request.client_address)?;
             }
             let credentials = match is_member || !config.tls.node_certificate.is_empty() {
                 // The certificate proves that the node may join.
@@ -241,9 +241,10 @@ pub(super) fn environment() -> Vec<(String, String)> {
 
 /// Returns the file of settings in the server's folder. A command line that names only the database, and has a master key of its
 /// own, is complete without this file. Its clients may use neither TLS nor tokens, so it runs as it is written.
-fn settings_of_folder(cli: &Cli, sources: &Sources) -> Result<Option<PathBuf>> {
+fn folder_settings_file(cli: &Cli, sources: &Sources) -> Result<Option<PathBuf>> {
     let Some(folder) = &cli.server_folder else { return Ok(None) };
-    let has_own_key = MasterKey::of_environment().is_some() || has_master_key(&sources.read()?);
+    let has_own_key =
+        MasterKey::of_environment().is_some() || has_master_key(&sources.load_unchecked()?);
     if cli.names_server_folder || !has_own_key {
         // This refuses the settings of another folder.
         folder.settings()?;
@@ -252,22 +253,22 @@ fn settings_of_folder(cli: &Cli, sources: &Sources) -> Result<Option<PathBuf>> {
     let warning = format!(
         "warning: this start ignores {}, with its settings for TLS and tokens; use `blockdb serve {}`",
         folder.settings_file().display(),
-        quoted(&folder.root().to_string_lossy())
+        shell_quote(&folder.root().to_string_lossy())
     );
-    note(cli.output, &warning);
+    print_note(cli.output, &warning);
     Ok(None)
 }
 
 /// Raises the soft limit of open files. It is often 1,024, which is less than the default limit of connections.
 #[cfg(unix)]
-fn allow_more_files() {
+fn raise_file_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     /// The highest soft limit that macOS always accepts.
     const FILES: u64 = 10_240;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let wanted = maximum.map_or(FILES, |maximum| maximum.min(FILES));
-    if current.is_some_and(|current| current < wanted) {
+    let target = maximum.map_or(FILES, |maximum| maximum.min(FILES));
+    if current.is_some_and(|current| current < target) {
         // If the old limit stays, the server logs each connection that it cannot accept.
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(target), maximum });
     }
 }

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use blockdb::{Code, Db, Error, Result};
-use blockdb_console::pages::HOME;
+use blockdb_console::pages::BASE_PATH;
 use clap::Args;
 use tempfile::TempPath;
 
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Format, Output, note};
+use crate::output::{Output, OutputFormat, print_note};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -42,10 +42,10 @@ impl Ui {
                 format!("{url} is not the address of a server; begin it with http:// or https://");
             return Err(Error::invalid(detail).into());
         }
-        let address = format!("{url}{HOME}");
+        let address = format!("{url}{BASE_PATH}");
         output.line(&address)?;
         if !self.no_open {
-            browse(address.as_ref(), output.format());
+            open_in_browser(address.as_ref(), output.format());
         }
         Ok(())
     }
@@ -53,23 +53,23 @@ impl Ui {
 
 /// `demo --ui`: fills a new database, and serves its console. The database is kept only if the command line names its
 /// folder, because `BLOCKDB_DB` names the user's own database.
-pub fn demo(cli: &Cli, opens: bool, output: &mut Output) -> Outcome {
-    let failed = |error| Error::storage("make a temporary folder", Path::new("demo"), error);
-    let temporary = tempfile::Builder::new().prefix("blockdb-demo-").tempdir().map_err(failed)?;
+pub fn demo(cli: &Cli, opens_browser: bool, output: &mut Output) -> Outcome {
+    let to_error = |error| Error::storage("make a temporary folder", Path::new("demo"), error);
+    let temporary = tempfile::Builder::new().prefix("blockdb-demo-").tempdir().map_err(to_error)?;
     let dir = match cli.has_db_argument {
         true => cli.folder()?.to_owned(),
         false => temporary.path().join("data"),
     };
     if cli.has_db_argument && cli.has_database() {
-        let shown = dir.display();
+        let dir_name = dir.display();
         let program = &cli.program;
         let detail = format!(
-            "{shown} already has a database; name a new folder, leave --db out, or look at this one with `{program} ui`"
+            "{dir_name} already has a database; name a new folder, leave --db out, or look at this one with `{program} ui`"
         );
         return Err(Error::new(Code::PreconditionFailed, detail).into());
     }
     let count = blockdb_console::demo::create(&dir)?;
-    note(
+    print_note(
         output.format(),
         &format!(
             "{count} made-up records describe a month in a small company. On one night, money went to a wrong account. \
@@ -80,30 +80,31 @@ pub fn demo(cli: &Cli, opens: bool, output: &mut Output) -> Outcome {
     // The first line is the key for checkpoints.
     let keys = db.verifier_key()?;
     let key = keys.lines().next().unwrap_or_default();
-    note(output.format(), &format!("saved evidence asks for this verifier key: {key}"));
-    Ok(serve(db, opens, output)?)
+    print_note(output.format(), &format!("saved evidence asks for this verifier key: {key}"));
+    Ok(serve(db, opens_browser, output)?)
 }
 
 /// Serves the console for `db` until Ctrl-C.
-fn serve(db: Db, opens: bool, output: &mut Output) -> Result<()> {
+fn serve(db: Db, opens_browser: bool, output: &mut Output) -> Result<()> {
     let format = output.format();
     let mut page = None;
-    let ready = |address: &str| {
+    let on_ready = |address: &str| {
         let printed = output.line(address).and_then(|()| output.flush());
         printed.map_err(|error| Error::storage("write", Path::new("standard output"), error))?;
-        note(format, "the console is at this address until Ctrl-C");
-        if opens && has_browser() {
-            browse(page.insert(page_for(address)?), format);
+        print_note(format, "the console is at this address until Ctrl-C");
+        if opens_browser && has_browser() {
+            open_in_browser(page.insert(write_redirect_page(address)?), format);
         }
         Ok(())
     };
-    let next = move |address: &str| note(format, &format!("for another tab, open {address}"));
-    blockdb_server::view(db, ready, next)
+    let on_next_address =
+        move |address: &str| print_note(format, &format!("for another tab, open {address}"));
+    blockdb_server::view(db, on_ready, on_next_address)
 }
 
 /// Writes a private file that leads a browser to `address`. Other users can read the arguments of a process, so the ticket
 /// must not be one.
-fn page_for(address: &str) -> Result<TempPath> {
+fn write_redirect_page(address: &str) -> Result<TempPath> {
     let write = || {
         let mut file = tempfile::Builder::new().prefix("blockdb-ui-").suffix(".html").tempfile()?;
         write!(
@@ -123,7 +124,7 @@ fn has_browser() -> bool {
 }
 
 /// Lets the user's browser open a file or an address, if there is a browser.
-fn browse(target: &Path, format: Format) {
+fn open_in_browser(target: &Path, format: OutputFormat) {
     if !has_browser() {
         return;
     }
@@ -139,6 +140,9 @@ fn browse(target: &Path, format: Format) {
     std::os::unix::process::CommandExt::process_group(&mut command, 0);
     // The program can run as long as the browser, so it is not awaited.
     if let Err(error) = command.spawn() {
-        note(format, &format!("cannot start {program}: {error}; open the address in a browser"));
+        print_note(
+            format,
+            &format!("cannot start {program}: {error}; open the address in a browser"),
+        );
     }
 }

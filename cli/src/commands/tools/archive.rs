@@ -12,13 +12,13 @@ use serde::Serialize;
 
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 use crate::stopwatch::Stopwatch;
 
 const HEADINGS: [&str; 6] =
     ["collection", "archived leaves", "until", "archived bytes", "local bytes", "place"];
 /// Interval between two messages about the progress.
-const TELL: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -71,7 +71,7 @@ pub struct Archive {
 
 /// A row of the output.
 #[derive(Serialize)]
-struct Archived {
+struct ArchiveRow {
     collection: String,
     #[serde(flatten)]
     archive: ArchiveInfo,
@@ -79,7 +79,7 @@ struct Archived {
 
 impl Archive {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let has_flags = self.changed(ArchiveSettings::default())? != ArchiveSettings::default()
+        let has_flags = self.apply_flags(ArchiveSettings::default())? != ArchiveSettings::default()
             || self.after.is_some()
             || self.local_mb.is_some();
         if cli.url().is_some() && has_flags {
@@ -87,16 +87,16 @@ impl Archive {
             return Err(Error::invalid(detail).into());
         }
         if has_flags {
-            if let Some(former) = self.store(cli.folder()?, cli.has_database())? {
+            if let Some(old_location) = self.save_settings(cli.folder()?, cli.has_database())? {
                 let text = format!(
-                    "the objects in {former} stay there. If this folder owns them, erasures still reach them, and `blockdb archive \
+                    "the objects in {old_location} stay there. If this folder owns them, erasures still reach them, and `blockdb archive \
                      --clean --yes` deletes the unused ones"
                 );
-                note(cli.output, &text);
+                print_note(cli.output, &text);
             }
             if !cli.has_database() {
                 let text = "the folder has no database yet; the settings apply to the one that is created or restored there";
-                note(cli.output, text);
+                print_note(cli.output, text);
                 return Ok(());
             }
         }
@@ -105,16 +105,16 @@ impl Archive {
         }
         let rows = cli.write(|db| {
             if self.take_over.is_some() {
-                db.archive(&self.options())?.notes.iter().for_each(|text| note(cli.output, text));
+                db.archive(&self.options())?.notes.iter().for_each(|text| print_note(cli.output, text));
             }
             if db.is_embedded() {
-                move_due(cli, db)?;
+                move_due_segments(cli, db)?;
             } else if has_flags {
                 let text = "another process has the database open; the settings apply when it opens it again";
-                note(cli.output, text);
+                print_note(cli.output, text);
             }
             let collections = db.collections("")?.into_iter();
-            let row = |it: blockdb::CollectionInfo| Some(Archived { archive: it.archive?, collection: it.name });
+            let row = |it: blockdb::CollectionInfo| Some(ArchiveRow { archive: it.archive?, collection: it.name });
             Ok(collections.filter_map(row).collect::<Vec<_>>())
         })?;
         if rows.is_empty() {
@@ -126,9 +126,9 @@ impl Archive {
                     "no live collection has an archived segment. A segment closes at 8 MiB or more, and the last one always stays local"
                 }
             };
-            note(cli.output, text);
+            print_note(cli.output, text);
         }
-        Ok(output.list(&rows, &HEADINGS, |Archived { collection, archive }| {
+        Ok(output.list(&rows, &HEADINGS, |ArchiveRow { collection, archive }| {
             let [size, bytes, local] =
                 [archive.size, archive.bytes, archive.local_bytes].map(|it| it.to_string());
             vec![
@@ -152,24 +152,24 @@ impl Archive {
         let report = cli.write(|db| {
             // A take-over must come first, and it moves nothing.
             if db.is_embedded() && (self.back || self.to.is_some()) && self.take_over.is_none() {
-                move_due(cli, db)?;
+                move_due_segments(cli, db)?;
             }
             Ok(db.archive(&self.options())?)
         })?;
-        report.notes.iter().for_each(|text| note(cli.output, text));
+        report.notes.iter().for_each(|text| print_note(cli.output, text));
         let checked = report.checked;
         let unused = report.unused.iter().map(|it| it.objects).sum::<u64>();
-        let end = match (unused, report.is_deleted) {
+        let suffix = match (unused, report.is_deleted) {
             (0, _) => String::new(),
             (_, true) => "; they were deleted".to_owned(),
             (_, false) => {
                 "; nothing was deleted. To delete them, repeat the command with --yes".to_owned()
             }
         };
-        note(
+        print_note(
             cli.output,
             &format!(
-                "used objects that were read and are intact: {checked}. Unused objects: {unused}{end}"
+                "used objects that were read and are intact: {checked}. Unused objects: {unused}{suffix}"
             ),
         );
         Ok(output.list(&report.unused, &["folder", "unused objects", "bytes"], |it| {
@@ -178,14 +178,14 @@ impl Archive {
     }
 
     /// `settings` with the values of the flags.
-    fn changed(&self, settings: ArchiveSettings) -> Outcome<ArchiveSettings> {
-        let place = match &self.to {
+    fn apply_flags(&self, settings: ArchiveSettings) -> Outcome<ArchiveSettings> {
+        let location = match &self.to {
             Some(folder) if !folder.contains("://") => absolute(folder)?,
-            given => given.clone().unwrap_or(settings.place),
+            url => url.clone().unwrap_or(settings.place),
         };
         let is_moving = self.to.is_some() || self.after.is_some() || self.local_mb.is_some();
         Ok(ArchiveSettings {
-            place,
+            place: location,
             endpoint: self.endpoint.clone().unwrap_or(settings.endpoint),
             region: self.region.clone().unwrap_or(settings.region),
             after: self.after.clone().unwrap_or(settings.after),
@@ -197,10 +197,10 @@ impl Archive {
 
     /// Changes the settings in the folder `dir`, if their object store is reachable. Returns the former location if it
     /// has changed.
-    fn store(&self, dir: &Path, has_database: bool) -> Outcome<Option<String>> {
+    fn save_settings(&self, dir: &Path, has_database: bool) -> Outcome<Option<String>> {
         let before = ArchiveSettings::load(&RealVfs, dir)?;
-        let settings = self.changed(before.clone())?;
-        let in_flags = |error: Error| {
+        let settings = self.apply_flags(before.clone())?;
+        let with_flag_names = |error: Error| {
             let names = [
                 ("archive.place", "--to"),
                 ("archive.after", "--after"),
@@ -209,7 +209,7 @@ impl Archive {
             let renamed = |text: String, (name, flag)| text.replace::<&str>(name, flag);
             Error::invalid(names.into_iter().fold(error.detail().to_owned(), renamed))
         };
-        settings.check().map_err(in_flags)?;
+        settings.check().map_err(with_flag_names)?;
         if Path::new(&settings.place).starts_with(absolute(&dir.to_string_lossy())?) {
             return Err(Error::invalid(
                 "the archive must be outside of the folder of the database",
@@ -221,7 +221,7 @@ impl Archive {
         if !settings.place.is_empty()
             && (&settings.place, &settings.endpoint) != (&before.place, &before.endpoint)
         {
-            blockdb_storage::reach_archive(&settings)?;
+            blockdb_storage::probe_archive(&settings)?;
         }
         if !has_database {
             Options::new().make_private_folder(dir)?;
@@ -235,32 +235,35 @@ fn absolute(path: &str) -> Outcome<String> {
     let absolute = std::path::absolute(path);
     let absolute =
         absolute.map_err(|error| Error::invalid(format!("invalid path {path:?}: {error}")))?;
-    let mut plain = PathBuf::new();
+    let mut normalized = PathBuf::new();
     for part in absolute.components() {
         // After a link, `..` leads elsewhere.
-        match part == Component::ParentDir && !plain.is_symlink() && !plain.ends_with("..") {
-            true => _ = plain.pop(),
-            false => plain.push(part),
+        match part == Component::ParentDir
+            && !normalized.is_symlink()
+            && !normalized.ends_with("..")
+        {
+            true => _ = normalized.pop(),
+            false => normalized.push(part),
         }
     }
-    Ok(plain.to_string_lossy().into_owned())
+    Ok(normalized.to_string_lossy().into_owned())
 }
 
-fn move_due(cli: &Cli, db: &Db) -> Outcome {
+fn move_due_segments(cli: &Cli, db: &Db) -> Outcome {
     let database = db.database();
     if !database.has_archive_settings() {
-        note(
+        print_note(
             cli.output,
             &format!("the folder has no {SETTINGS_FILE}; name a destination with --to"),
         );
     }
-    let mut told = Stopwatch::start();
+    let mut last_report = Stopwatch::start();
     let mut segments = 0;
     Ok(database.archive().move_due(&mut || {
         segments += 1;
-        if told.elapsed() >= TELL {
-            told = Stopwatch::start();
-            note(cli.output, &format!("{segments} segments have moved"));
+        if last_report.elapsed() >= PROGRESS_INTERVAL {
+            last_report = Stopwatch::start();
+            print_note(cli.output, &format!("{segments} segments have moved"));
         }
     })?)
 }

@@ -10,8 +10,8 @@ use blockdb_transfer::files::check_output;
 use clap::Args;
 
 use crate::args::Cli;
-use crate::exit::{Failure, Outcome};
-use crate::output::{Output, note, printable};
+use crate::exit::{CommandFailure, Outcome};
+use crate::output::{Output, print_note, printable};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -50,8 +50,8 @@ pub struct Backup {
 
 impl Backup {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        if let Some(place) = &self.verify {
-            return self.verify(cli, place, output);
+        if let Some(location) = &self.verify {
+            return self.verify(cli, location, output);
         }
         if self.now && cli.url().is_none() {
             return Err(Error::invalid(
@@ -72,14 +72,14 @@ impl Backup {
             };
             let report = db.backup(&dir)?;
             if self.now {
-                describe_place(db).iter().for_each(|text| note(cli.output, text));
+                destination_notes(db).iter().for_each(|text| print_note(cli.output, text));
             }
             Ok(report)
         })?;
-        report.warning().iter().for_each(|text| note(cli.output, text));
-        if let Some(keys) = cli.own_keys() {
+        report.warning().iter().for_each(|text| print_note(cli.output, text));
+        if let Some(keys) = cli.internal_keys_dir() {
             let keys = keys.display();
-            note(
+            print_note(
                 cli.output,
                 &format!("the backup does not contain the signing keys; copy {keys} separately"),
             );
@@ -88,9 +88,9 @@ impl Backup {
     }
 
     #[cfg(feature = "server")]
-    fn verify(&self, cli: &Cli, place: &Path, output: &mut Output) -> Outcome {
-        let recovery = self.recovery.as_deref().map(RecoveryFolder::at).transpose()?;
-        let keys = match &recovery {
+    fn verify(&self, cli: &Cli, location: &Path, output: &mut Output) -> Outcome {
+        let recovery = self.recovery.as_deref().map(RecoveryFolder::open).transpose()?;
+        let options = match &recovery {
             Some(recovery) => crate::open::options().master_key(recovery.master_key()),
             None => cli.options()?,
         };
@@ -99,14 +99,15 @@ impl Backup {
             (None, Some(recovery)) => recovery.settings()?,
             (None, None) => None,
         };
-        let access = settings.map(|config| config.backup.access_to(place)).unwrap_or_default();
-        let report = blockdb_storage::verify_backup(&keys, place, &access)?;
-        if report.place != place.to_string_lossy() {
+        let access =
+            settings.map(|config| config.backup.store_options_for(location)).unwrap_or_default();
+        let report = blockdb_storage::verify_backup(&options, location, &access)?;
+        if report.place != location.to_string_lossy() {
             let text = format!(
                 "a restore has replaced this database, so its backups continue in {}",
                 report.place
             );
-            note(cli.output, &text);
+            print_note(cli.output, &text);
         }
         print_verified(&report, output)
     }
@@ -142,16 +143,16 @@ fn print_verified(report: &VerifiedBackup, output: &mut Output) -> Outcome {
         }
     }
     output.flush()?;
-    let place = &report.place;
+    let location = &report.place;
     if report.faults.is_empty() {
         let key = report.master_key.as_ref().map(|id| format!(", and needs the master key {id}"));
-        note(
+        print_note(
             output.format(),
-            &format!("the backup in {place} is intact{}", key.unwrap_or_default()),
+            &format!("the backup in {location} is intact{}", key.unwrap_or_default()),
         );
         return Ok(());
     }
-    let cure = match &report.not_marked {
+    let advice = match &report.not_marked {
         None => "the next backup repairs it from the database: run `blockdb backup DIR`, or `blockdb backup --now` for a server, and \
                  verify it again. If the repair fails, back up to a new destination"
             .to_owned(),
@@ -160,19 +161,19 @@ fn print_verified(report: &VerifiedBackup, output: &mut Output) -> Outcome {
              destination"
         ),
     };
-    Err(Failure::Alarm(Error::new(
+    Err(CommandFailure::Alarm(Error::new(
         Code::Corrupt,
-        format!("the backup in {place} is damaged; {cure}"),
+        format!("the backup in {location} is damaged; {advice}"),
     )))
 }
 
 /// Returns notes with the destination of the scheduled backup that was just made, and its risk. A token may have the
 /// right to make a backup, but not to read the statistics.
-fn describe_place(db: &Db) -> Vec<String> {
+fn destination_notes(db: &Db) -> Vec<String> {
     const SETTING: &str = "the backup is in the `backup.place` of the server";
     match db.stats().map(|stats| stats.backup) {
-        Ok(Some(ScheduledBackups { place: Some(place), warning, .. })) => {
-            [format!("the backup is in {place}")].into_iter().chain(warning).collect()
+        Ok(Some(ScheduledBackups { place: Some(location), warning, .. })) => {
+            [format!("the backup is in {location}")].into_iter().chain(warning).collect()
         }
         Ok(_) => vec![SETTING.to_owned()],
         Err(error) => vec![format!("{SETTING}, which cannot be shown: {}", error.detail())],

@@ -13,11 +13,11 @@ use serde::Serialize;
 
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 use crate::stopwatch::Stopwatch;
 
 const THREADS: u64 = 8;
-const BATCH: u64 = 1000;
+const BATCH_RECORDS: u64 = 1000;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -35,7 +35,7 @@ pub struct Bench {
 
 /// Result of one measurement.
 #[derive(Debug, Serialize)]
-struct Measured {
+struct Measurement {
     test: &'static str,
     records: u64,
     records_per_second: f64,
@@ -48,85 +48,99 @@ struct Measured {
 
 /// A measurement with the SHA-256 implementation in use, because a slow one explains low rates.
 #[derive(Serialize)]
-struct Explained<'a> {
+struct MeasurementRow<'a> {
     #[serde(flatten)]
-    measured: Measured,
+    measured: Measurement,
     sha256: &'a str,
 }
 
 impl Bench {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
-        let time = Duration::try_from_secs_f64(self.seconds)
+        let duration = Duration::try_from_secs_f64(self.seconds)
             .map_err(|_| Error::invalid("--seconds must be a positive number, such as 2"))?;
-        let beside = cli.db.parent().filter(|dir| !dir.as_os_str().is_empty());
-        let beside = beside.unwrap_or(Path::new("."));
+        let parent_dir = cli.db.parent().filter(|dir| !dir.as_os_str().is_empty());
+        let parent_dir = parent_dir.unwrap_or(Path::new("."));
         let folder = tempfile::Builder::new()
             .prefix("blockdb-bench-")
-            .tempdir_in(beside)
-            .map_err(|error| Error::storage("make a temporary folder", beside, error))?;
+            .tempdir_in(parent_dir)
+            .map_err(|error| Error::storage("make a temporary folder", parent_dir, error))?;
         let db = match cli.is_in_memory() {
             true => Db::open(&cli.db)?,
             false => Db::open(folder.path().join("data"))?,
         };
         let sha256 = db.stats()?.sha256;
         let seconds = self.seconds * 4.5;
-        note(output.format(), &format!("measuring for about {seconds:.0} s; SHA-256 by {sha256}"));
-        let measured = measure(&db, time)?.into_iter();
+        print_note(
+            output.format(),
+            &format!("measuring for about {seconds:.0} s; SHA-256 by {sha256}"),
+        );
+        let measured = measure(&db, duration)?.into_iter();
         let measured: Vec<_> =
-            measured.map(|measured| Explained { measured, sha256: &sha256 }).collect();
+            measured.map(|measured| MeasurementRow { measured, sha256: &sha256 }).collect();
         db.close()?;
         // Some file systems of Windows do not delete a folder while its files are open.
         drop(db);
         output.list(
             &measured,
             &["", "records/s", "median us", "99 % us"],
-            |Explained { measured: one, .. }| {
+            |MeasurementRow { measured: result, .. }| {
                 let latency = |us: Option<u64>| us.map_or("-".to_owned(), |us| us.to_string());
-                let rate = HumanCount(one.records_per_second as u64).to_string();
-                vec![one.test.to_owned(), rate, latency(one.median_us), latency(one.p99_us)]
+                let rate = HumanCount(result.records_per_second as u64).to_string();
+                vec![
+                    result.test.to_owned(),
+                    rate,
+                    latency(result.median_us),
+                    latency(result.p99_us),
+                ]
             },
         )?;
-        folder.close().map_err(|error| Error::storage("remove", beside, error).into())
+        folder.close().map_err(|error| Error::storage("remove", parent_dir, error).into())
     }
 }
 
-fn measure(db: &Db, time: Duration) -> Result<Vec<Measured>> {
-    let next = AtomicU64::new(0);
+fn measure(db: &Db, duration: Duration) -> Result<Vec<Measurement>> {
+    let next_number = AtomicU64::new(0);
     let records = db.create_collection("records", Default::default())?;
     let insert = |records: &Collection| {
-        let number = next.fetch_add(1, Ordering::Relaxed);
+        let number = next_number.fetch_add(1, Ordering::Relaxed);
         records.insert((key(number), document(number))).map(|_| 1)
     };
     let mut measured = vec![
-        calls("durable inserts, 1 thread", &records, 1, time, &insert)?,
-        calls("durable inserts, 8 threads", &records, THREADS, time, &insert)?,
+        measure_calls("durable inserts, 1 thread", &records, 1, duration, &insert)?,
+        measure_calls("durable inserts, 8 threads", &records, THREADS, duration, &insert)?,
     ];
-    let mut bulk = calls("bulk inserts of 1,000", &records, 1, time, &|records| {
-        let first = next.fetch_add(BATCH, Ordering::Relaxed);
-        let items = (first..first + BATCH).map(|number| (key(number), document(number)));
+    let mut bulk = measure_calls("bulk inserts of 1,000", &records, 1, duration, &|records| {
+        let first = next_number.fetch_add(BATCH_RECORDS, Ordering::Relaxed);
+        let items = (first..first + BATCH_RECORDS).map(|number| (key(number), document(number)));
         records.insert_many(items).map(|done| done.inserted)
     })?;
     bulk.median_us = None;
     bulk.p99_us = None;
     measured.push(bulk);
     db.settle()?;
-    let count = next.load(Ordering::Relaxed);
+    let count = next_number.load(Ordering::Relaxed);
     let reads = AtomicU64::new(0);
-    measured.push(calls("point reads, 8 threads", &records, THREADS, time, &|records| {
-        // The stride is prime, so the reads spread over all keys for most record counts.
-        let number = reads.fetch_add(1, Ordering::Relaxed).wrapping_mul(7_919) % count;
-        match records.get(&key(number))? {
-            Some(_) => Ok(1),
-            None => Err(Error::new(Code::Internal, "a record that was written is missing")),
-        }
-    })?);
+    measured.push(measure_calls(
+        "point reads, 8 threads",
+        &records,
+        THREADS,
+        duration,
+        &|records| {
+            // The stride is prime, so the reads spread over all keys for most record counts.
+            let number = reads.fetch_add(1, Ordering::Relaxed).wrapping_mul(7_919) % count;
+            match records.get(&key(number))? {
+                Some(_) => Ok(1),
+                None => Err(Error::new(Code::Internal, "a record that was written is missing")),
+            }
+        },
+    )?);
     let clock = Stopwatch::start();
     let report = db.verify_as_given(&VerifyOptions::default(), &|_, _| {})?;
     if let Some(fault) = report.faults.first() {
         return Err(Error::new(Code::IntegrityViolation, fault.what.clone()));
     }
     let records = report.collections.iter().map(|each| each.records).sum();
-    measured.push(of("verify", records, clock.elapsed(), Vec::new()));
+    measured.push(summarize("verify", records, clock.elapsed(), Vec::new()));
     Ok(measured)
 }
 
@@ -144,44 +158,55 @@ fn document(number: u64) -> Document {
 
 /// Calls `call` repeatedly for `time` on each of `threads` threads. `call` returns the number of records it
 /// processed.
-fn calls(
+fn measure_calls(
     test: &'static str,
     records: &Collection,
     threads: u64,
-    time: Duration,
+    duration: Duration,
     call: &(dyn Fn(&Collection) -> Result<u64> + Sync),
-) -> Result<Measured> {
+) -> Result<Measurement> {
     let clock = Stopwatch::start();
     let run = || -> Result<(u64, Vec<u64>)> {
         let mut count = 0;
         let mut latencies = Vec::new();
         // A thread can start after the time is over.
-        while latencies.is_empty() || clock.elapsed() < time {
-            let begun = clock.elapsed();
+        while latencies.is_empty() || clock.elapsed() < duration {
+            let start = clock.elapsed();
             count += call(records)?;
-            latencies.push((clock.elapsed() - begun).as_micros() as u64);
+            latencies.push((clock.elapsed() - start).as_micros() as u64);
         }
         Ok((count, latencies))
     };
-    let done: Vec<Result<(u64, Vec<u64>)>> = thread::scope(|scope| {
-        let running: Vec<_> = (0..threads).map(|_| scope.spawn(run)).collect();
-        let lost = |_| Err(Error::new(Code::Internal, "a benchmark thread panicked"));
-        running.into_iter().map(|thread| thread.join().unwrap_or_else(lost)).collect()
+    let results: Vec<Result<(u64, Vec<u64>)>> = thread::scope(|scope| {
+        let workers: Vec<_> = (0..threads).map(|_| scope.spawn(run)).collect();
+        let on_panic = |_| Err(Error::new(Code::Internal, "a benchmark thread panicked"));
+        workers.into_iter().map(|thread| thread.join().unwrap_or_else(on_panic)).collect()
     });
     let elapsed = clock.elapsed();
     let mut count = 0;
     let mut latencies = Vec::new();
-    for one in done {
-        let (own_count, own_latencies) = one?;
-        count += own_count;
-        latencies.extend(own_latencies);
+    for result in results {
+        let (thread_records, thread_latencies) = result?;
+        count += thread_records;
+        latencies.extend(thread_latencies);
     }
-    Ok(of(test, count, elapsed, latencies))
+    Ok(summarize(test, count, elapsed, latencies))
 }
 
-fn of(test: &'static str, records: u64, took: Duration, mut latencies: Vec<u64>) -> Measured {
+fn summarize(
+    test: &'static str,
+    records: u64,
+    elapsed: Duration,
+    mut latencies: Vec<u64>,
+) -> Measurement {
     latencies.sort_unstable();
-    let at = |percent: usize| latencies.get(latencies.len() * percent / 100).copied();
-    let records_per_second = (records as f64 / took.as_secs_f64().max(1e-9)).round();
-    Measured { test, records, records_per_second, median_us: at(50), p99_us: at(99) }
+    let percentile = |percent: usize| latencies.get(latencies.len() * percent / 100).copied();
+    let records_per_second = (records as f64 / elapsed.as_secs_f64().max(1e-9)).round();
+    Measurement {
+        test,
+        records,
+        records_per_second,
+        median_us: percentile(50),
+        p99_us: percentile(99),
+    }
 }

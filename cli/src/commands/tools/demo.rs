@@ -23,7 +23,7 @@ use crate::stopwatch::Stopwatch;
 
 /// Packages of a Linux distribution, one per line; see cli/data/README.md.
 const SAMPLE: &[u8] = include_bytes!("../../../data/packages-sample.jsonl.gz");
-const NAME: &str = "packages";
+const COLLECTION: &str = "packages";
 const KEY: &str = "bash";
 
 #[derive(Args, Debug)]
@@ -61,14 +61,14 @@ fn tour(output: &mut Output) -> Outcome {
         .tempdir()
         .map_err(|error| Error::storage("make a temporary folder", Path::new("demo"), error))?;
     let dir = folder.path().join("data");
-    let mut story = Story { output, steps: 0 };
-    story.say("A tour of BlockDB, on a temporary database that is deleted afterwards.\n")?;
+    let mut printer = StepPrinter { output, steps: 0 };
+    printer.print("A tour of BlockDB, on a temporary database that is deleted afterwards.\n")?;
     let total = Stopwatch::start();
-    let keys = write(&mut story, &dir)?;
-    tamper(&mut story, &dir, &keys)?;
-    let steps = story.steps;
-    story.say(&format!("\nAll {steps} steps succeeded in {:.1} s.", total.seconds()))?;
-    story.say(&next_steps())?;
+    let keys = run_normal_steps(&mut printer, &dir)?;
+    run_tampering_steps(&mut printer, &dir, &keys)?;
+    let steps = printer.steps;
+    printer.print(&format!("\nAll {steps} steps succeeded in {:.1} s.", total.seconds()))?;
+    printer.print(&next_steps())?;
     folder
         .close()
         .map_err(|error| Error::storage("remove the temporary folder", &dir, error).into())
@@ -77,7 +77,7 @@ fn tour(output: &mut Output) -> Outcome {
 /// Shows how to do the same with the user's own file. It calls this program as the user did, who may not have it in `PATH`.
 fn next_steps() -> String {
     let program = std::env::args_os().next().unwrap_or_else(|| "blockdb".into());
-    let program = crate::args::quoted(&program.to_string_lossy());
+    let program = crate::args::shell_quote(&program.to_string_lossy());
     format!(
         "\nNow with your own FILE of JSON lines or CSV. FIELD is a field that identifies each record, and KEY one of its values.\n\
          The database is the folder ./blockdb-data.\n\n  \
@@ -92,39 +92,42 @@ fn next_steps() -> String {
 
 /// The part without manipulation: create, import, read, revise, seal, prove, verify. Returns the key of each record
 /// by its sequence number.
-fn write(story: &mut Story<'_>, dir: &Path) -> Outcome<BTreeMap<u64, String>> {
-    let (db, packages) = story.step("Create a database and a collection in it", || {
+fn run_normal_steps(printer: &mut StepPrinter<'_>, dir: &Path) -> Outcome<BTreeMap<u64, String>> {
+    let (db, packages) = printer.step("Create a database and a collection in it", || {
         let db = Db::open(dir)?;
         let options = CollectionOptions::new().key_field("name").revisions(true);
-        let packages = db.create_collection(NAME, options)?;
-        Ok(((db, packages), vec![format!("{NAME:?}, keyed by the field \"name\", revisions on")]))
+        let packages = db.create_collection(COLLECTION, options)?;
+        Ok((
+            (db, packages),
+            vec![format!("{COLLECTION:?}, keyed by the field \"name\", revisions on")],
+        ))
     })?;
-    story.step("Import records", || import(&packages))?;
-    let old = story.step("Get a record by its key", || {
-        let record = packages.get(KEY)?.ok_or_else(|| unlike("the record is missing"))?;
-        let told = format!("{KEY}: seq {}, {}", record.seq, short(&record.document)?);
-        Ok((record.document, vec![told]))
+    printer.step("Import records", || import(&packages))?;
+    let old = printer.step("Get a record by its key", || {
+        let record = packages.get(KEY)?.ok_or_else(|| demo_failure("the record is missing"))?;
+        let lines = format!("{KEY}: seq {}, {}", record.seq, package_summary(&record.document)?);
+        Ok((record.document, vec![lines]))
     })?;
-    story.step("Scan the keys that begin with \"lib\"", || scan(&packages))?;
-    story.step("Set a schema, and try an invalid document", || model(&packages))?;
-    story.step("Create an index on two fields, and query by them", || query(&packages))?;
-    story.step("Append a revision; the previous one is kept", || revise(&packages, &old))?;
-    story.step("Seal pending records into a block", || {
-        let block = packages.seal()?.ok_or_else(|| unlike("nothing was sealed"))?;
+    printer.step("Scan the keys that begin with \"lib\"", || scan(&packages))?;
+    printer.step("Set a schema, and try an invalid document", || enforce_schema(&packages))?;
+    printer.step("Create an index on two fields, and query by them", || query(&packages))?;
+    printer.step("Append a revision; the previous one is kept", || revise(&packages, &old))?;
+    printer.step("Seal pending records into a block", || {
+        let block = packages.seal()?.ok_or_else(|| demo_failure("nothing was sealed"))?;
         let last = block.first_seq + block.count.max(1) - 1;
         let leaves = format!("leaves {} to {last}", block.first_seq);
-        let told = format!("block {}: {leaves}, hash {}", block.id, block.hash);
-        Ok(((), vec![told, "each block contains the hash of the previous one".to_owned()]))
+        let lines = format!("block {}: {leaves}, hash {}", block.id, block.hash);
+        Ok(((), vec![lines, "each block contains the hash of the previous one".to_owned()]))
     })?;
-    let receipt = story.step("Prove a record", || prove(&packages))?;
+    let receipt = printer.step("Prove a record", || prove(&packages))?;
     let keys = VerifierKeys::parse(&db.verifier_key()?)?;
-    story
+    printer
         .step("Check the receipt offline, with only the verifier key", || check(&receipt, &keys))?;
-    story.step("Flip one bit of the receipt", || refuse(&receipt, &keys))?;
-    story.step("Verify: re-hash all data", || {
+    printer.step("Flip one bit of the receipt", || check_forged_receipt(&receipt, &keys))?;
+    printer.step("Verify: re-hash all data", || {
         let report = db.verify_as_given(&VerifyOptions::default(), &|_, _| {})?;
-        expect(report.is_clean(), "an untouched database has faults")?;
-        Ok(((), clean(&report)))
+        ensure(report.is_clean(), "an untouched database has faults")?;
+        Ok(((), clean_report_lines(&report)))
     })?;
     let keys = packages.scan(..).into_iter().map(|record| record.map(|one| (one.seq, one.key)));
     let keys = keys.collect::<Result<_>>()?;
@@ -133,35 +136,39 @@ fn write(story: &mut Story<'_>, dir: &Path) -> Outcome<BTreeMap<u64, String>> {
 }
 
 /// The part with manipulation: changes one byte on disk, and expects `verify` and `get` to report it.
-fn tamper(story: &mut Story<'_>, dir: &Path, keys: &BTreeMap<u64, String>) -> Outcome {
-    let (path, offset) = story.step("Flip one bit of one byte in the ledger on disk", || {
+fn run_tampering_steps(
+    printer: &mut StepPrinter<'_>,
+    dir: &Path,
+    keys: &BTreeMap<u64, String>,
+) -> Outcome {
+    let (path, offset) = printer.step("Flip one bit of one byte in the ledger on disk", || {
         let (path, length) = ledger_file(dir)?;
         let offset = length / 2;
         let (before, after) = files::flip_bit(&path, offset)?;
         let file = relative(&path, dir);
-        let told = format!("{file} at byte {offset}: {before:#04x} is now {after:#04x}");
-        Ok(((path, offset), vec![told]))
+        let lines = format!("{file} at byte {offset}: {before:#04x} is now {after:#04x}");
+        Ok(((path, offset), vec![lines]))
     })?;
     let db = Options::new().create(false).read_only(true).open(dir)?;
-    let fault = story.step("Verify again", || {
+    let fault = printer.step("Verify again", || {
         let report = db.verify_as_given(&VerifyOptions::default(), &|_, _| {})?;
-        let fault = named(&report, &path)
-            .ok_or_else(|| unlike(&format!("the changed byte {offset} was not reported")))?;
+        let fault = fault_in_file(&report, &path)
+            .ok_or_else(|| demo_failure(&format!("the changed byte {offset} was not reported")))?;
         let mut fault = fault.clone();
         fault.file = fault.file.strip_prefix(dir).unwrap_or(&fault.file).to_owned();
-        let told = vec![verify::describe(&fault)];
-        Ok((fault, told))
+        let lines = vec![verify::describe_fault(&fault)];
+        Ok((fault, lines))
     })?;
-    story.step("Read the damaged record", || {
+    printer.step("Read the damaged record", || {
         let key = fault.seq.and_then(|seq| keys.get(&seq));
-        let key = key.ok_or_else(|| unlike("the fault names no record"))?;
-        match db.collection(NAME).get(key) {
+        let key = key.ok_or_else(|| demo_failure("the fault names no record"))?;
+        match db.collection(COLLECTION).get(key) {
             Err(error) if error.code() == Code::Corrupt => {
-                let told = format!("{key}: refused as corrupt, so no wrong record is returned");
-                Ok(((), vec![told]))
+                let lines = format!("{key}: refused as corrupt, so no wrong record is returned");
+                Ok(((), vec![lines]))
             }
             Err(error) => Err(error),
-            Ok(_) => Err(unlike(&format!("{key} was returned although it is damaged"))),
+            Ok(_) => Err(demo_failure(&format!("{key} was returned although it is damaged"))),
         }
     })?;
     Ok(db.close()?)
@@ -169,21 +176,21 @@ fn tamper(story: &mut Story<'_>, dir: &Path, keys: &BTreeMap<u64, String>) -> Ou
 
 fn import(packages: &Collection) -> Result<((), Vec<String>)> {
     let documents = documents_in(SAMPLE, Path::new("the sample"))?;
-    let sum = documents.len() as u64;
+    let count = documents.len() as u64;
     let result = packages.insert_many_with(documents, InsertMany::default(), &mut |_, _| {})?;
-    expect(result.inserted == sum && packages.count()? == sum, "records are missing")?;
-    let told = format!("{} packages of a Linux distribution, durable on disk", HumanCount(sum));
-    Ok(((), vec![told]))
+    ensure(result.inserted == count && packages.count()? == count, "records are missing")?;
+    let lines = format!("{} packages of a Linux distribution, durable on disk", HumanCount(count));
+    Ok(((), vec![lines]))
 }
 
 fn scan(packages: &Collection) -> Result<((), Vec<String>)> {
-    let found = packages.scan_prefix("lib").limit(5).all()?;
-    let keys: Vec<&str> = found.iter().map(|record| record.key.as_str()).collect();
-    expect(keys.len() == 5 && keys.is_sorted(), "keys are missing or out of order")?;
+    let records = packages.scan_prefix("lib").limit(5).all()?;
+    let keys: Vec<&str> = records.iter().map(|record| record.key.as_str()).collect();
+    ensure(keys.len() == 5 && keys.is_sorted(), "keys are missing or out of order")?;
     Ok(((), vec![format!("the first five in byte order: {}", keys.join(", "))]))
 }
 
-fn model(packages: &Collection) -> Result<((), Vec<String>)> {
+fn enforce_schema(packages: &Collection) -> Result<((), Vec<String>)> {
     let schema = doc! {
         "type": "object",
         "properties": {
@@ -198,14 +205,14 @@ fn model(packages: &Collection) -> Result<((), Vec<String>)> {
     let wrong = doc! { "name": "x", "version": "1", "size": -1 };
     match packages.insert(wrong) {
         Err(error) if error.code() == Code::SchemaViolation => {
-            let mut told =
+            let mut lines =
                 vec!["all stored documents are valid; errors of an invalid one:".to_owned()];
             for each in error.errors() {
-                told.push(format!("{}: {}, found {}", each.path, each.rule, each.found));
+                lines.push(format!("{}: {}, found {}", each.path, each.rule, each.found));
             }
-            Ok(((), told))
+            Ok(((), lines))
         }
-        _ => Err(unlike("an invalid document was not refused")),
+        _ => Err(demo_failure("an invalid document was not refused")),
     }
 }
 
@@ -214,19 +221,19 @@ fn query(packages: &Collection) -> Result<((), Vec<String>)> {
     let find = packages.find(doc! { "section": "games", "tags": "role::program" })?;
     let find = find.sort("-size")?.limit(3);
     let explain = find.explain()?;
-    expect(explain.index.as_deref() == Some("by_section"), "the index is not used")?;
-    let found = find.all()?;
-    expect(found.len() == 3, "games are missing")?;
-    let mut told = Vec::new();
-    for record in &found {
-        told.push(format!("{}: {}", record.key, short(&record.document)?));
+    ensure(explain.index.as_deref() == Some("by_section"), "the index is not used")?;
+    let records = find.all()?;
+    ensure(records.len() == 3, "games are missing")?;
+    let mut lines = Vec::new();
+    for record in &records {
+        lines.push(format!("{}: {}", record.key, package_summary(&record.document)?));
     }
-    told.push(format!(
+    lines.push(format!(
         "the three largest games, found by reading {} of {} records",
         explain.records_read,
         HumanCount(packages.count()?)
     ));
-    Ok(((), told))
+    Ok(((), lines))
 }
 
 fn revise(packages: &Collection, old: &Document) -> Result<((), Vec<String>)> {
@@ -236,31 +243,34 @@ fn revise(packages: &Collection, old: &Document) -> Result<((), Vec<String>)> {
     packages.put(KEY, document, Some(1))?;
     let history = packages.history(KEY)?;
     let revisions: Vec<u64> = history.iter().map(|record| record.revision).collect();
-    expect(revisions == [1, 2] && history[0].document == *old, "the first revision changed")?;
-    let mut told = Vec::new();
+    ensure(revisions == [1, 2] && history[0].document == *old, "the first revision changed")?;
+    let mut lines = Vec::new();
     for record in &history {
-        told.push(format!("revision {}: {}", record.revision, short(&record.document)?));
+        lines.push(format!("revision {}: {}", record.revision, package_summary(&record.document)?));
     }
-    Ok(((), told))
+    Ok(((), lines))
 }
 
 fn prove(packages: &Collection) -> Result<(Vec<u8>, Vec<String>)> {
     let receipt = packages.prove(KEY)?;
     let files = blockdb::unpack(&receipt)?;
     let document = files.iter().find(|(name, _)| *name == "body.bin").map_or(0, |(_, b)| b.len());
-    let told = format!(
+    let lines = format!(
         "{KEY}: a receipt of {} bytes, including {document} bytes of the document",
         HumanCount(receipt.len() as u64)
     );
-    Ok((receipt, vec![told]))
+    Ok((receipt, vec![lines]))
 }
 
 fn check(receipt: &[u8], keys: &VerifierKeys) -> Result<((), Vec<String>)> {
-    let asked = CheckOptions { key: Some(KEY), ..Default::default() };
-    let checked = blockdb::check_with(receipt, keys, asked)?;
-    expect(checked.body_matches && checked.collection == NAME, "the receipt is of something else")?;
+    let options = CheckOptions { key: Some(KEY), ..Default::default() };
+    let checked = blockdb::check_with(receipt, keys, options)?;
+    ensure(
+        checked.body_matches && checked.collection == COLLECTION,
+        "the receipt is of something else",
+    )?;
     let record = &checked.record;
-    let told = vec![
+    let lines = vec![
         format!(
             "in the log: leaf {} of {} signed leaves; the document matches",
             HumanCount(record.seq),
@@ -268,24 +278,24 @@ fn check(receipt: &[u8], keys: &VerifierKeys) -> Result<((), Vec<String>)> {
         ),
         format!("a receipt does not prove that revision {} is the newest", record.revision),
     ];
-    Ok(((), told))
+    Ok(((), lines))
 }
 
-fn refuse(receipt: &[u8], keys: &VerifierKeys) -> Result<((), Vec<String>)> {
+fn check_forged_receipt(receipt: &[u8], keys: &VerifierKeys) -> Result<((), Vec<String>)> {
     let mut forged = receipt.to_vec();
     let middle = forged.len() / 2;
     forged[middle] ^= 1;
     match blockdb::check(&forged, keys) {
         Err(error) if error.code() == Code::IntegrityViolation => {
-            let told = format!("byte {middle} changed: refused; {}", error.detail());
-            Ok(((), vec![told]))
+            let lines = format!("byte {middle} changed: refused; {}", error.detail());
+            Ok(((), vec![lines]))
         }
-        _ => Err(unlike("a forged receipt was not refused")),
+        _ => Err(demo_failure("a forged receipt was not refused")),
     }
 }
 
 /// A summary of a package in one line.
-fn short(document: &Document) -> Result<String> {
+fn package_summary(document: &Document) -> Result<String> {
     let mut words = Vec::new();
     for field in ["version", "priority", "size"] {
         if let Some(value) = document.get(field)? {
@@ -297,55 +307,56 @@ fn short(document: &Document) -> Result<String> {
     Ok(words.join(", "))
 }
 
-fn clean(report: &VerifyReport) -> Vec<String> {
-    let mut told = Vec::new();
-    for each in report.collections.iter().filter(|each| each.name == NAME) {
-        told.push(format!(
+fn clean_report_lines(report: &VerifyReport) -> Vec<String> {
+    let mut lines = Vec::new();
+    for each in report.collections.iter().filter(|each| each.name == COLLECTION) {
+        lines.push(format!(
             "clean: {} leaves in {} blocks, root {}",
             HumanCount(each.leaves),
             each.blocks,
             each.root
         ));
     }
-    told
+    lines
 }
 
 /// The ledger segment of the demonstration's collection, and its length.
 fn ledger_file(dir: &Path) -> Result<(PathBuf, u64)> {
     let db = Options::new().create(false).read_only(true).open(dir)?;
-    let id = db.collection(NAME).describe()?.id;
+    let id = db.collection(COLLECTION).describe()?.id;
     db.close()?;
     let folder = dir.join("collections").join(format!("col_{id}"));
-    files::largest(&folder, "blockchain_")?.ok_or_else(|| unlike("there is no ledger file"))
+    files::largest_file(&folder, "blockchain_")?
+        .ok_or_else(|| demo_failure("there is no ledger file"))
 }
 
 /// The most precise fault reported for `path`.
-fn named<'a>(report: &'a VerifyReport, path: &Path) -> Option<&'a Fault> {
+fn fault_in_file<'a>(report: &'a VerifyReport, path: &Path) -> Option<&'a Fault> {
     let name = path.file_name()?;
-    let here = report.faults.iter().filter(|fault| fault.file.file_name() == Some(name));
-    here.max_by_key(|fault| (fault.seq.is_some(), fault.offset.is_some()))
+    let in_file = report.faults.iter().filter(|fault| fault.file.file_name() == Some(name));
+    in_file.max_by_key(|fault| (fault.seq.is_some(), fault.offset.is_some()))
 }
 
 fn relative(path: &Path, dir: &Path) -> String {
     path.strip_prefix(dir).unwrap_or(path).display().to_string()
 }
 
-fn expect(holds: bool, otherwise: &str) -> Result<()> {
-    if holds { Ok(()) } else { Err(unlike(otherwise)) }
+fn ensure(condition: bool, message: &str) -> Result<()> {
+    if condition { Ok(()) } else { Err(demo_failure(message)) }
 }
 
-fn unlike(what: &str) -> Error {
+fn demo_failure(what: &str) -> Error {
     Error::new(Code::Internal, format!("the demonstration failed: {what}"))
 }
 
 /// Prints numbered steps with their results and durations.
-struct Story<'a> {
+struct StepPrinter<'a> {
     output: &'a mut Output,
     steps: u32,
 }
 
-impl Story<'_> {
-    fn say(&mut self, sentence: &str) -> Outcome {
+impl StepPrinter<'_> {
+    fn print(&mut self, sentence: &str) -> Outcome {
         if !self.output.is_json() {
             self.output.line(sentence)?;
         }
@@ -356,22 +367,23 @@ impl Story<'_> {
     fn step<T>(
         &mut self,
         title: &str,
-        act: impl FnOnce() -> Result<(T, Vec<String>)>,
+        action: impl FnOnce() -> Result<(T, Vec<String>)>,
     ) -> Outcome<T> {
         self.steps += 1;
         let clock = Stopwatch::start();
-        let (done, told) = act()?;
-        let took_ms = clock.elapsed().as_secs_f64() * 1000.0;
+        let (result, lines) = action()?;
+        let elapsed_ms = clock.elapsed().as_secs_f64() * 1000.0;
         if self.output.is_json() {
-            let step = json!({ "step": self.steps, "title": title, "told": told, "ms": took_ms });
+            let step =
+                json!({ "step": self.steps, "title": title, "told": lines, "ms": elapsed_ms });
             self.output.line(&step.to_string())?;
         } else {
-            self.output.line(&format!("{:2}. {title} ({took_ms:.1} ms)", self.steps))?;
-            for line in told {
+            self.output.line(&format!("{:2}. {title} ({elapsed_ms:.1} ms)", self.steps))?;
+            for line in lines {
                 self.output.line(&format!("      {line}"))?;
             }
         }
         self.output.flush()?;
-        Ok(done)
+        Ok(result)
     }
 }

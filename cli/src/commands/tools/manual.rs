@@ -41,19 +41,19 @@ pub struct Man {
 
 impl Man {
     pub fn run(&self, output: &mut Output) -> Outcome {
-        let shown = match &self.command {
+        let command = match &self.command {
             None => help::for_manual(Cli::command()),
             Some(name) => {
-                let mut all = Cli::definition();
-                all.build();
-                let found = all.find_subcommand(name).cloned().ok_or_else(|| {
+                let mut root = Cli::definition();
+                root.build();
+                let subcommand = root.find_subcommand(name).cloned().ok_or_else(|| {
                     Error::invalid(format!("unknown command {name:?}; see blockdb help"))
                 })?;
-                found.display_name(format!("blockdb-{name}"))
+                subcommand.display_name(format!("blockdb-{name}"))
             }
         };
         let mut page = Vec::new();
-        clap_mangen::Man::new(shown).render(&mut page)?;
+        clap_mangen::Man::new(command).render(&mut page)?;
         Ok(output.raw(&page)?)
     }
 }

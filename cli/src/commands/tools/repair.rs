@@ -1,14 +1,14 @@
 //! `repair`: rebuilds everything that is derived from the ledger.
 
-use blockdb::hosting::Lost;
-use blockdb::hosting::guests::Participant;
+use blockdb::hosting::LostLeaves;
+use blockdb::hosting::guests::ProcessKind;
 use blockdb::proof::assessment::counted;
 use blockdb::{Code, Error};
 use clap::Args;
 
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 /// Keys that are listed for each damaged range. JSON output contains more.
 const KEYS_MAX: usize = 20;
@@ -31,26 +31,30 @@ pub struct Repair {
 impl Repair {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         cli.check_user()?;
-        let options = cli.options()?.participant(Participant::Command).wait_ms(cli.wait_ms());
+        let options = cli.options()?.participant(ProcessKind::Command).wait_ms(cli.wait_ms());
         let report = options.repair(cli.folder()?, self.name.as_deref())?;
-        output.list(&report.collections, &["collection", "records", "indexes"], |each| {
-            vec![each.name.clone(), each.records.to_string(), each.indexes.to_string()]
+        output.list(&report.collections, &["collection", "records", "indexes"], |collection| {
+            vec![
+                collection.name.clone(),
+                collection.records.to_string(),
+                collection.indexes.to_string(),
+            ]
         })?;
         let mut count = 0;
-        for each in &report.collections {
-            if each.corrected > 0 {
-                let bytes = counted(each.corrected, "wrong byte");
-                note(
+        for collection in &report.collections {
+            if collection.corrected > 0 {
+                let bytes = counted(collection.corrected, "wrong byte");
+                print_note(
                     output.format(),
                     &format!(
                         "{}: corrected {bytes} in the ledger; check the memory and the disk of this machine",
-                        each.name
+                        collection.name
                     ),
                 );
             }
-            for lost in &each.lost {
+            for lost in &collection.lost {
                 count += lost.leaves;
-                note(output.format(), &describe(&each.name, lost));
+                print_note(output.format(), &describe_loss(&collection.name, lost));
             }
         }
         match count {
@@ -67,8 +71,8 @@ impl Repair {
 }
 
 /// One line for a damaged range of the ledger: its collection, sequence numbers and keys.
-fn describe(collection: &str, lost: &Lost) -> String {
-    let Lost { first_seq, leaves, keys, file, offset, what } = lost;
+fn describe_loss(collection: &str, lost: &LostLeaves) -> String {
+    let LostLeaves { first_seq, leaves, keys, file, offset, what } = lost;
     let seqs = match leaves {
         1 => format!("record {first_seq}"),
         _ => format!("records {first_seq} to {}", first_seq + leaves - 1),
@@ -76,11 +80,11 @@ fn describe(collection: &str, lost: &Lost) -> String {
     let keys = match &keys[..] {
         [] => "key unknown".to_owned(),
         keys => {
-            let named = keys.iter().take(KEYS_MAX).cloned().collect::<Vec<_>>();
+            let listed_keys = keys.iter().take(KEYS_MAX).cloned().collect::<Vec<_>>();
             let rest = if keys.len() > KEYS_MAX { ", …" } else { "" };
-            format!("key {}{rest}", named.join(", "))
+            format!("key {}{rest}", listed_keys.join(", "))
         }
     };
-    let place = offset.map_or(String::new(), |offset| format!(" at byte {offset}"));
-    format!("{collection}: lost {seqs} ({keys}): {what} ({}{place})", file.display())
+    let position = offset.map_or(String::new(), |offset| format!(" at byte {offset}"));
+    format!("{collection}: lost {seqs} ({keys}): {what} ({}{position})", file.display())
 }

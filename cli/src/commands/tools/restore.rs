@@ -16,7 +16,7 @@ use clap::Args;
 
 use crate::args::Cli;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 /// A build without the server has no settings.
 #[cfg(not(feature = "server"))]
@@ -73,7 +73,7 @@ fn parse_block(text: &str) -> Result<(String, u64), &'static str> {
 }
 
 /// Reads `--at`. A time without an offset that has not come yet was probably meant in another time zone.
-fn parse_moment(text: &str) -> Result<Option<Timestamp>> {
+fn parse_restore_time(text: &str) -> Result<Option<Timestamp>> {
     if let Ok(exact) = Timestamp::parse(text) {
         return Ok(Some(exact));
     }
@@ -92,10 +92,10 @@ impl Restore {
         check_output(to)?;
         #[cfg(feature = "server")]
         if let Some(recovery) = &self.recovery {
-            let recovery = RecoveryFolder::at(recovery)?;
+            let recovery = RecoveryFolder::open(recovery)?;
             return match self.replace {
                 true => self.replace(recovery, cli, output),
-                false => self.trial(&recovery, cli, output),
+                false => self.restore_as_trial(&recovery, cli, output),
             };
         }
 
@@ -103,11 +103,11 @@ impl Restore {
         let settings = cli.settings_with_key()?;
         #[cfg(not(feature = "server"))]
         let settings = None;
-        let report = self.restore(&cli.writing()?, settings.as_ref(), to)?;
+        let report = self.restore(&cli.write_options()?, settings.as_ref(), to)?;
         self.print(&report, cli, output)?;
-        if let Some(keys) = cli.own_keys() {
+        if let Some(keys) = cli.internal_keys_dir() {
             let keys = keys.display();
-            note(
+            print_note(
                 cli.output,
                 &format!("nothing is signed until the signing keys are back in {keys}"),
             );
@@ -122,7 +122,7 @@ impl Restore {
         settings: Option<&Config>,
         to: &Path,
     ) -> Result<RestoreReport> {
-        let at = self.at.as_deref().map(parse_moment).transpose()?.flatten();
+        let at = self.at.as_deref().map(parse_restore_time).transpose()?.flatten();
         let read = |file: &PathBuf| crate::input::read_text(file, "file of erasures");
         let erasures = self.erasures.as_ref().map(read).transpose()?;
         let options = options.clone().apply_erasures(erasures.as_deref());
@@ -132,10 +132,12 @@ impl Restore {
 
         #[cfg(feature = "server")]
         {
-            let place =
-                settings.map(|config| config.backup.access_to(&self.dir)).unwrap_or_default();
-            let chosen = blockdb_storage::RestoreOptions { blocks: &blocks, at, place };
-            blockdb_storage::restore(&options, &self.dir, to, &chosen)
+            let store_options = settings
+                .map(|config| config.backup.store_options_for(&self.dir))
+                .unwrap_or_default();
+            let restore_options =
+                blockdb_storage::RestoreOptions { blocks: &blocks, at, place: store_options };
+            blockdb_storage::restore(&options, &self.dir, to, &restore_options)
         }
 
         #[cfg(not(feature = "server"))]
@@ -151,16 +153,16 @@ impl Restore {
 
     fn print(&self, report: &RestoreReport, cli: &Cli, output: &mut Output) -> Outcome {
         let time = &report.time;
-        let place = report.source.as_ref().unwrap_or(&self.dir).display();
-        note(cli.output, &format!("restored the state of {time} from {place}"));
-        report.since.iter().for_each(|sentence| note(cli.output, sentence));
-        if let Some(lacks) = &report.lacks {
-            note(cli.output, &format!("this state is partial: it lacks {lacks}"));
+        let source = report.source.as_ref().unwrap_or(&self.dir).display();
+        print_note(cli.output, &format!("restored the state of {time} from {source}"));
+        report.since.iter().for_each(|sentence| print_note(cli.output, sentence));
+        if let Some(missing) = &report.lacks {
+            print_note(cli.output, &format!("this state is partial: it lacks {missing}"));
         }
         if report.can_have_objects {
             let text = "if the original had an archive, its objects stay there, and erasures here do not reach them. When the original is \
                         given up, give this database the same archive; `blockdb archive --clean` then shows how to delete them";
-            note(cli.output, text);
+            print_note(cli.output, text);
         }
         if let Some(nodes) = self.nodes {
             let text = format!(
@@ -168,11 +170,11 @@ impl Restore {
                  groups are restored when {nodes} nodes run",
                 cli.db.display()
             );
-            note(cli.output, &text);
+            print_note(cli.output, &text);
         }
         if let Some(applied) = &report.erasures {
             let records = applied.records;
-            note(
+            print_note(
                 cli.output,
                 &match self.nodes {
                     None => format!("records that were erased again: {records}"),
@@ -181,19 +183,20 @@ impl Restore {
                     ),
                 },
             );
-            applied.not_applied.iter().for_each(|sentence| note(cli.output, sentence));
+            applied.not_applied.iter().for_each(|sentence| print_note(cli.output, sentence));
         }
         if report.collections.is_empty() && self.nodes.is_none() {
-            note(
+            print_note(
                 cli.output,
                 "the backup has no collections of this time, or they were purged since",
             );
         }
         let headings = ["collection", "records", "blocks", "leaves", "root"];
-        Ok(output.list(&report.collections, &headings, |each| {
-            let counts = [each.records, each.blocks, each.leaves].map(|count| count.to_string());
+        Ok(output.list(&report.collections, &headings, |collection| {
+            let counts = [collection.records, collection.blocks, collection.leaves]
+                .map(|count| count.to_string());
             let [records, blocks, leaves] = counts;
-            vec![each.name.clone(), records, blocks, leaves, each.root.clone()]
+            vec![collection.name.clone(), records, blocks, leaves, collection.root.clone()]
         })?)
     }
 }

@@ -36,21 +36,21 @@ pub struct Top {
 
 /// The statistics at one moment.
 #[derive(Clone, Debug)]
-struct Look {
-    at: Duration,
+struct StatsSample {
+    elapsed: Duration,
     database: DatabaseStats,
     collections: Vec<CollectionStats>,
 }
 
-impl Look {
-    fn take(db: &Db, clock: Stopwatch) -> Result<Look> {
+impl StatsSample {
+    fn take(db: &Db, clock: Stopwatch) -> Result<StatsSample> {
         let mut infos = db.collections("")?;
         infos.sort_by_key(|info| std::cmp::Reverse(info.records));
         infos.truncate(COLLECTIONS_MAX);
         // A collection that was dropped meanwhile has no statistics.
         let stats = infos.iter().filter_map(|info| db.collection(&info.name).stats().ok());
         let collections = stats.collect();
-        Ok(Look { at: clock.elapsed(), database: db.stats()?, collections })
+        Ok(StatsSample { elapsed: clock.elapsed(), database: db.stats()?, collections })
     }
 }
 
@@ -61,61 +61,64 @@ impl Top {
         }
         let mut db = cli.open_files()?;
         let clock = Stopwatch::start();
-        let mut screen = view::Screen::new(cli.db.display().to_string(), Look::take(&db, clock)?);
+        let mut screen =
+            view::Screen::new(cli.db.display().to_string(), StatsSample::take(&db, clock)?);
         let mut terminal = Terminal::enter()?;
-        let ended = loop {
+        let outcome = loop {
             if let Err(error) = terminal.draw(|width, height| screen.lines(width, height)) {
                 break Err(error.into());
             }
             match wait(Duration::from_secs(self.interval.into()), clock) {
-                Ok(Next::End) => break Ok(()),
-                Ok(Next::Draw) => continue,
-                Ok(Next::Look) => {}
+                Ok(NextAction::Quit) => break Ok(()),
+                Ok(NextAction::Redraw) => continue,
+                Ok(NextAction::Sample) => {}
                 Err(error) => break Err(error.into()),
             }
-            let looked = match db.is_beside_writer() {
+            let sample_result = match db.is_beside_writer() {
                 true => cli.open_files().and_then(|fresh| {
                     db = fresh;
-                    Look::take(&db, clock)
+                    StatsSample::take(&db, clock)
                 }),
-                false => Look::take(&db, clock),
+                false => StatsSample::take(&db, clock),
             };
-            match looked {
-                Ok(look) => screen.show(look),
+            match sample_result {
+                Ok(sample) => screen.push_sample(sample),
                 Err(error) => break Err(error.into()),
             }
         };
         terminal.leave()?;
-        ended
+        outcome
     }
 }
 
 /// The action after waiting.
-enum Next {
-    End,
-    Draw,
-    Look,
+enum NextAction {
+    Quit,
+    Redraw,
+    Sample,
 }
 
 /// Waits until the next sample is due, or until a key press or resize needs a reaction.
-fn wait(interval: Duration, clock: Stopwatch) -> std::io::Result<Next> {
-    let until = clock.elapsed() + interval;
-    while let Some(left) = until.checked_sub(clock.elapsed()).filter(|left| !left.is_zero()) {
-        if !event::poll(left)? {
+fn wait(interval: Duration, clock: Stopwatch) -> std::io::Result<NextAction> {
+    let deadline = clock.elapsed() + interval;
+    while let Some(remaining) =
+        deadline.checked_sub(clock.elapsed()).filter(|remaining| !remaining.is_zero())
+    {
+        if !event::poll(remaining)? {
             break;
         }
         match event::read()? {
             Event::Key(key) if key.kind == KeyEventKind::Press => {
-                let interrupts = key.modifiers.contains(KeyModifiers::CONTROL);
+                let has_ctrl = key.modifiers.contains(KeyModifiers::CONTROL);
                 match key.code {
-                    KeyCode::Char('q') | KeyCode::Esc => return Ok(Next::End),
-                    KeyCode::Char('c') if interrupts => return Ok(Next::End),
+                    KeyCode::Char('q') | KeyCode::Esc => return Ok(NextAction::Quit),
+                    KeyCode::Char('c') if has_ctrl => return Ok(NextAction::Quit),
                     _ => {}
                 }
             }
-            Event::Resize(..) => return Ok(Next::Draw),
+            Event::Resize(..) => return Ok(NextAction::Redraw),
             _ => {}
         }
     }
-    Ok(Next::Look)
+    Ok(NextAction::Sample)
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 use blockdb::proof::VerifierKeys;
 use blockdb::{Code, ConnectOptions, Db, Document, Record, TransactionOptions, Value, doc};
 use blockdb_test_support::wait;
@@ -145,7 +145,7 @@ impl Work {
     /// Runs transactions that read two registers and then change both.
     pub fn transact(&self, process: u64) {
         let db = self.connect("");
-        let mut dice = Dice::new(process);
+        let mut dice = SeededRng::new(process);
         while self.goes_on() {
             let first = dice.below(REGISTERS);
             let second = (first + 1 + dice.below(REGISTERS - 1)) % REGISTERS;
@@ -189,7 +189,7 @@ impl Work {
     /// Reads registers with linearizable reads, which any node may answer.
     pub fn read(&self, process: u64) {
         let db = self.connect("linearizable");
-        let mut dice = Dice::new(process);
+        let mut dice = SeededRng::new(process);
         while self.goes_on() {
             let (shelf, key) = register(dice.below(REGISTERS));
             let registers = db.collection(shelf);
@@ -228,7 +228,7 @@ impl Work {
     /// Collects receipts. The client stores the state of the log, and would reject a different history.
     pub fn prove(&self, state: &std::path::Path) {
         let db = self.connect_with(ConnectOptions::new().state(state));
-        let mut dice = Dice::new(99);
+        let mut dice = SeededRng::new(99);
         while self.goes_on() {
             let (shelf, key) = register(dice.below(REGISTERS));
             let registers = db.collection(shelf);
@@ -286,9 +286,10 @@ impl Work {
         let report = history.check();
         assert!(report.is_clean(), "{report}");
         let committed =
-            history.transactions.iter().filter(|one| one.end == super::history::End::Committed);
+            history.transactions.iter().filter(|one| one.end == super::history::TxnEnd::Committed);
         let written = committed.map(|one| {
-            let writes = one.ops.iter().filter(|op| matches!(op, super::history::Op::Write { .. }));
+            let writes =
+                one.ops.iter().filter(|op| matches!(op, super::history::HistoryOp::Write { .. }));
             writes.count() as u64
         });
         (writes + written.sum::<u64>(), receipts.len())

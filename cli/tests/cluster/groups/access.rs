@@ -1,6 +1,6 @@
 //! Tests that tokens and the limits of tenants, which group 0 keeps, hold in all groups and on light nodes.
 
-use blockdb::internals::access::{AccessRequest, Answer, NewToken};
+use blockdb::internals::access::{AccessRequest, AccessResponse, NewToken};
 use blockdb::{Code, ConnectOptions, Db, doc};
 use blockdb_test_support::wait;
 
@@ -20,7 +20,8 @@ fn tokens_and_tenants_hold_in_all_groups_and_on_a_light_node() {
             roles: ["admin", "operator", "auditor", "writer"].map(str::to_owned).to_vec(),
             ..NewToken::default()
         };
-        let Answer::Issued(issued) = db.manage_access(&AccessRequest::CreateToken(new)).unwrap()
+        let AccessResponse::Issued(issued) =
+            db.manage_access(&AccessRequest::CreateToken(new)).unwrap()
         else {
             panic!("no token")
         };

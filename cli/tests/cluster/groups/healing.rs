@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use blockdb::{Db, doc};
-use blockdb_server::node::cluster::{GroupsResponse, Question, ask, full_status};
+use blockdb_server::node::cluster::{
+    GroupsResponse, NodeAdminRequest, full_status, send_node_request,
+};
 use blockdb_test_support::wait;
 
 use super::{Stage, replace_after};
@@ -24,7 +26,7 @@ fn is_healed(status: &GroupsResponse, voters: usize) -> bool {
 
 /// The number that the cluster has given to a running node.
 fn number_of(stage: &Stage, node: u64) -> u64 {
-    ask(&stage.cluster.url(node), Question::Status).unwrap().node
+    send_node_request(&stage.cluster.url(node), NodeAdminRequest::Status).unwrap().node
 }
 
 fn problems(stage: &Stage) -> String {
@@ -108,7 +110,7 @@ fn no_node_is_replaced_during_its_maintenance_or_while_many_are_silent() {
     let refused = stage.shell.run(&format!("blockdb --db {} cluster leave", stage.cluster.url(2)));
     assert!(refused.stderr.contains("add a node first"), "{refused:?}");
     assert!(
-        !ask(&stage.cluster.url(2), Question::Status)
+        !send_node_request(&stage.cluster.url(2), NodeAdminRequest::Status)
             .unwrap()
             .problems
             .join("")

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::{Code, Db, doc};
 use blockdb_server::node::cluster::{
-    GroupsResponse, Question, RecoverGroupRequest, ask, recover_group,
+    GroupsResponse, NodeAdminRequest, RecoverGroupRequest, recover_group, send_node_request,
 };
 use blockdb_test_support::{ports, wait};
 use serde_json::{Value, json};
@@ -253,7 +253,11 @@ fn after_a_recovery_of_the_cluster_each_group_continues_from_the_best_remaining_
     stage.await_groups(|status| status.problems.iter().any(|it| it.contains("waits for its")));
     let said = offline(&stage, 3, "--rejoin");
     assert_eq!(said.status, 0, "{said:?}");
-    let seed = ask(&stage.cluster.url(2), Question::Status).unwrap().nodes.remove(0).peer_address;
+    let seed = send_node_request(&stage.cluster.url(2), NodeAdminRequest::Status)
+        .unwrap()
+        .nodes
+        .remove(0)
+        .peer_address;
     stage
         .cluster
         .start_node_with(3, &["--join", &seed, "--peer-listen", &ports::reserve_address()]);

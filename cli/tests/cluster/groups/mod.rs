@@ -21,7 +21,7 @@ mod watching;
 mod whole;
 
 use blockdb::{CollectionOptions, Db};
-use blockdb_server::node::cluster::{GroupsResponse, Order, order};
+use blockdb_server::node::cluster::{GroupAdminRequest, GroupsResponse, send_group_request};
 use blockdb_test_support::wait;
 
 use crate::shell::cluster::{Cluster, Elections};
@@ -83,7 +83,11 @@ impl Stage {
     #[track_caller]
     fn await_groups(&self, is_wanted: impl Fn(&GroupsResponse) -> bool) -> GroupsResponse {
         wait::until_ok("the groups have the wanted state", || {
-            match order(&self.cluster.urls(), &Order::Show(None), &self.cluster.options) {
+            match send_group_request(
+                &self.cluster.urls(),
+                &GroupAdminRequest::Show(None),
+                &self.cluster.options,
+            ) {
                 Ok(status) if is_wanted(&status) => Ok(status),
                 other => Err(format!("{other:?}")),
             }

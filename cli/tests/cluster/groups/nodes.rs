@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use blockdb::{Code, ConnectOptions, Db, doc};
-use blockdb_server::node::cluster::{GroupsResponse, Question, ask};
+use blockdb_server::node::cluster::{GroupsResponse, NodeAdminRequest, send_node_request};
 use blockdb_test_support::wait;
 
 use super::{Stage, replace_after};
@@ -44,8 +44,9 @@ fn six_nodes_share_the_replicas_and_one_leaves() {
     }
     stage.await_groups(|status| status.regions.len() == 3);
     // A number is skipped if a node has to ask twice.
-    let number_of =
-        |node: u64| (node, ask(&stage.cluster.url(node), Question::Status).unwrap().node);
+    let number_of = |node: u64| {
+        (node, send_node_request(&stage.cluster.url(node), NodeAdminRequest::Status).unwrap().node)
+    };
     let numbers: BTreeMap<u64, u64> = (1..=6).map(number_of).collect();
     assert!(stage.ok("--output table cluster plan").contains("with cluster balance"));
     stage.ok("cluster balance --no-wait");

@@ -2,7 +2,7 @@
 
 use blockdb::doc;
 use blockdb_server::node::cluster::GroupsResponse;
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::wait;
 
 use super::Stage;
@@ -13,7 +13,7 @@ impl Stage {
     /// Starts the witness with the lines in `logs.txt`, and asks it to cosign the log of a collection.
     fn ask_witness(&self, key: &str, name: &str) -> Ran {
         let serve = "witness serve witness --logs logs.txt --listen 127.0.0.1:0";
-        let witness = Server::with_own_log_format(self.shell.blockdb(serve));
+        let witness = ServerProcess::with_own_log_format(self.shell.blockdb(serve));
         self.run(&format!("witness ask {name} --witness '{} {key}'", witness.url))
     }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 use blockdb_test_support::{ports, wait};
 
 use super::NODES;
@@ -49,7 +49,7 @@ impl Links {
     }
 
     /// Returns how much longer the next packet takes.
-    fn latency(&self, from: usize, to: usize, dice: &mut Dice) -> Duration {
+    fn latency(&self, from: usize, to: usize, dice: &mut SeededRng) -> Duration {
         let link = &self.0[from][to];
         let mut delay = Duration::from_millis(link.delay_ms.load(Ordering::Relaxed));
         let lost = link.lost.load(Ordering::Relaxed);
@@ -136,7 +136,7 @@ fn pass(
     });
     std::thread::spawn(move || {
         let seed = from.local_addr().map_or(0, |address| u64::from(address.port()));
-        let mut dice = Dice::new(seed);
+        let mut dice = SeededRng::new(seed);
         let mut buffer = vec![0; 64 << 10];
         let mut due = Instant::now();
         while let Ok(count @ 1..) = from.read(&mut buffer) {

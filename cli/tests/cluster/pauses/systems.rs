@@ -9,12 +9,12 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use blockdb::internals::raft::membership::founding;
-use blockdb::internals::raft::{Member, Membership};
+use blockdb::internals::raft::membership::bootstrap;
+use blockdb::internals::raft::{MemberAddresses, Membership};
 use blockdb::{Db, Options};
-use blockdb_server::node::cluster::{Question, ask};
+use blockdb_server::node::cluster::{NodeAdminRequest, send_node_request};
 use blockdb_test_support::process::{self, Signal};
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{ports, wait};
 use serde_json::{Value, json};
 
@@ -60,7 +60,7 @@ fn reserve_addresses() -> [String; 2 * NODES] {
 }
 
 pub struct BlockDb {
-    nodes: Vec<Server>,
+    nodes: Vec<ServerProcess>,
     addresses: Vec<String>,
     links: Arc<Links>,
 }
@@ -85,16 +85,17 @@ impl BlockDb {
                     true => own,
                     false => own.map(|it| relay::start(links, &Sender::Node(node), other, &it)),
                 };
-                (other as u64 + 1, Member::new(peer, client).unwrap())
+                (other as u64 + 1, MemberAddresses::new(peer, client).unwrap())
             };
             let members: BTreeMap<_, _> = (0..NODES).map(member).collect();
             let voters: BTreeSet<_> = members.keys().copied().collect();
             let members = Membership::new(vec![voters], members).unwrap();
             let data = dir(node).join("data");
             let number = node as u64 + 1;
-            founding::found(&data, &Options::new(), number, [7; 16], &members).unwrap();
+            bootstrap::bootstrap_node(&data, &Options::new(), number, [7; 16], &members).unwrap();
         }
-        let serve = |node: usize| Server::start_with(&dir(node), &["--listen", &ports[node]]);
+        let serve =
+            |node: usize| ServerProcess::start_with(&dir(node), &["--listen", &ports[node]]);
         let nodes = (0..NODES).map(serve).collect();
         BlockDb { nodes, addresses: ports[..NODES].to_vec(), links: links.clone() }
     }
@@ -108,7 +109,7 @@ impl System for BlockDb {
 
     fn leader(&self) -> usize {
         let leader = || {
-            let status = ask(&self.nodes[0].url, Question::Status).ok()?;
+            let status = send_node_request(&self.nodes[0].url, NodeAdminRequest::Status).ok()?;
             (status.leader as usize).checked_sub(1)
         };
         wait::until_some("a node leads", leader)

@@ -1,7 +1,7 @@
 //! Verifiers and monitors of an earlier build accept a log with statements. An engine without maps refuses a folder with runs,
 //! because its erasures would not reach them.
 
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 
 use crate::shell::Shell;
 
@@ -13,7 +13,7 @@ fn verifiers_and_monitors_of_an_earlier_build_accept_a_log_with_statements() {
     let shell = Shell::new();
     let older = format!("'{}'", std::env::var("BLOCKDB_OLDER").unwrap());
     shell.ok(&format!("{older} create payments --revisions && {older} verifier-key > log.key"));
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     let newer = format!("blockdb --db {}", server.url);
     let url = &server.url;
     let monitor = format!("{older} monitor {url} --verifier-key log.key --once --patience 0");

@@ -3,8 +3,8 @@
 
 use std::process::Command;
 
-use blockdb_test_support::postgres::Server as Postgres;
-use blockdb_test_support::server::Server;
+use blockdb_test_support::postgres::PostgresServer as Postgres;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::wait;
 
 use crate::shell::Shell;
@@ -19,14 +19,14 @@ fn followers_of_both_builds_continue_one_history() {
     }
     let postgres = Postgres::start();
     postgres.psql("CREATE TABLE t (id int PRIMARY KEY)");
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     let blockdb = format!("blockdb --db {}", server.url);
     let newer = env!("CARGO_BIN_EXE_blockdb");
     for (id, program) in [&*older, newer, &*older, newer].into_iter().enumerate() {
         postgres.psql(&format!("INSERT INTO t VALUES ({id})"));
         let mut command = Command::new(program);
         command.args(["--db", &server.url, "follow", &postgres.url(), "--tables", "t"]);
-        let follower = Server::spawn(command);
+        let follower = ServerProcess::spawn(command);
         wait::until("the row is stored", || {
             shell.run(&format!("{blockdb} get t {id}")).status == 0
         });

@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::{clusters, ports};
 
 use crate::shell::Shell;
@@ -29,7 +29,7 @@ fn an_earlier_build_leads_verifies_and_restores_a_database_with_required_protect
     let mut first = shell.prepare(Command::new(&older));
     first.args(["--db", "shop/data", "serve", "--certs", "shop/certs", "--auth"]);
     first.env("BLOCKDB_MASTER_KEY", "safe/master.key");
-    let _first = Server::of(first);
+    let _first = ServerProcess::from_command(first);
     let _second = guarded.serve(&format!("two --join shop/127.0.0.1-{port}.invitation"));
     guarded.append("two", &format!("[backup]\nplace = {:?}\n", shell.path("share")));
     guarded.until_ok("blockdb --db shop cluster transfer-leader 2");

@@ -117,7 +117,7 @@ fn a_power_loss_while_earlier_keys_are_dropped_loses_nothing() {
     db.collection("default").checkpoint().unwrap();
     db.database().encryptor().rotate_master_key(second.clone()).unwrap();
     db.collection("default").insert(doc! {}).unwrap();
-    disk.observe(Some(Arc::new(move |disk, op| {
+    disk.set_observer(Some(Arc::new(move |disk, op| {
         if op.index % 3 != 0 {
             return;
         }
@@ -129,7 +129,7 @@ fn a_power_loss_while_earlier_keys_are_dropped_loses_nothing() {
         );
     })));
     assert_eq!(db.database().encryptor().encrypt(&mut |_| {}).unwrap().files_left, 0);
-    disk.observe(None);
+    disk.set_observer(None);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use blockdb::{Code, CollectionOptions, ConnectOptions, Durability, Options, doc};
 use blockdb_test_support::ports;
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 
 use super::{open, owner};
 
@@ -53,8 +53,10 @@ impl Place {
     }
 
     /// Starts a server, and returns it when it is ready.
-    fn serve(&self, options: &str) -> Server {
-        Server::of(self.command(&format!("--wait 60 serve --listen 127.0.0.1:0{options}")))
+    fn serve(&self, options: &str) -> ServerProcess {
+        ServerProcess::from_command(
+            self.command(&format!("--wait 60 serve --listen 127.0.0.1:0{options}")),
+        )
     }
 }
 
@@ -189,7 +191,7 @@ fn a_program_is_refused_if_the_owner_has_another_durability() {
     let place = Place::new();
     let mut serve = place.command("serve --listen 127.0.0.1:0");
     serve.env("BLOCKDB_SERVER_DURABILITY", "none");
-    let _server = Server::of(serve);
+    let _server = ServerProcess::from_command(serve);
     let refused = open_with(&place.folder(), Options::new()).unwrap_err();
     assert_eq!(refused.code(), Code::Locked);
     assert!(refused.detail().contains("with durability none, not sync"), "{refused}");

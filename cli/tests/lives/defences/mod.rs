@@ -12,7 +12,7 @@ mod witness;
 use std::collections::BTreeMap;
 
 use blockdb::Code;
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 
 use crate::life::Life;
 use crate::model::{History, Model};
@@ -77,7 +77,7 @@ impl Shown<'_> {
 }
 
 /// The defences of one life. Witness and monitor take the most time, so fewer lives have them.
-pub fn choose(way: Way, dice: &mut Dice) -> Outcome<Vec<Watch>> {
+pub fn choose(way: Way, dice: &mut SeededRng) -> Outcome<Vec<Watch>> {
     let mut defences: Vec<Box<dyn Defence>> = Vec::new();
     if dice.chance(1, 2) {
         defences.push(Box::new(auditor::Auditor::default()));
@@ -89,7 +89,7 @@ pub fn choose(way: Way, dice: &mut Dice) -> Outcome<Vec<Watch>> {
         defences.push(Box::new(published::Publisher::new()?));
     }
     if dice.chance(1, 4) {
-        defences.push(Box::new(witness::Cosigner::new(dice.bits())?));
+        defences.push(Box::new(witness::Cosigner::new(dice.next_u64())?));
     }
     if way == Way::Server {
         defences.push(Box::new(monitor::Monitor::new(dice.chance(1, 2))?));

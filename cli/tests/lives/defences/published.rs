@@ -1,7 +1,7 @@
 //! Published checkpoints in a real folder, and an auditor who compares the database with them.
 
 use blockdb::proof::VerifierKeys;
-use blockdb_storage::{Place, PlaceOptions, Published, publish};
+use blockdb_storage::{ObjectStorage, PlaceOptions, Published, publish};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 
@@ -32,7 +32,7 @@ impl Defence for Publisher {
         let keys = VerifierKeys::parse(shown.keys)?;
         let address = self.folder.path().join("audit").display().to_string();
         let options = PlaceOptions::default();
-        let place = Place::open(&address, &options)?;
+        let place = ObjectStorage::open(&address, &options)?;
         shown.each(|name| {
             let note = db.collection(name).checkpoint()?;
             // A cheater signs, but does not publish.

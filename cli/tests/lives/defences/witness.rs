@@ -8,20 +8,20 @@ use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::SimClock;
 use blockdb::proof::{CheckOptions, Submission, VerifierKeys};
 use blockdb::{Witness, WitnessReply, check_with};
-use blockdb_audit::witness::{Logs, Store};
+use blockdb_audit::witness::{AcceptedLogs, WitnessStore};
 
 use super::{Defence, Refusals, Shown};
 use crate::model::key_text;
 use crate::outcome::Outcome;
 
 pub struct Cosigner {
-    store: Arc<Store>,
+    store: Arc<WitnessStore>,
 }
 
 impl Cosigner {
     pub fn new(seed: u64) -> Outcome<Self> {
         let host = Host::simulated(Arc::new(SimDisk::new()), SimClock::new(1 << 50), seed);
-        let store = Store::open(&host, Path::new("/witness"), Some("witness.example"))?;
+        let store = WitnessStore::open(&host, Path::new("/witness"), Some("witness.example"))?;
         Ok(Cosigner { store: Arc::new(store) })
     }
 }
@@ -33,7 +33,7 @@ impl Defence for Cosigner {
 
     fn look(&mut self, shown: &Shown<'_>) -> Outcome<Refusals> {
         let store = self.store.clone();
-        let logs = Logs::parse(shown.keys)?;
+        let logs = AcceptedLogs::parse(shown.keys)?;
         let key = store.verifiers()[0].clone();
         let keys = VerifierKeys::parse(&format!("{}\n{key}", shown.keys))?;
         let witnesses = [Witness::new(key, move |body| {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use blockdb::internals::archive::memory::MemoryStores;
-use blockdb::internals::archive::{OWNER_FOLDER, Stores};
+use blockdb::internals::archive::{OWNER_FOLDER, ObjectStoreFactory};
 use blockdb::internals::disk::encryption::{EncryptedVfs, WrappedKey};
 use blockdb::internals::disk::fields::Field;
 use blockdb::internals::disk::simulated::SimDisk;
@@ -69,19 +69,19 @@ impl Bucket {
         Bucket { given_up: self.given_up.clone(), ..Bucket::inherited(self.content()) }
     }
 
-    pub fn stores(&self) -> Arc<dyn Stores> {
+    pub fn stores(&self) -> Arc<dyn ObjectStoreFactory> {
         Arc::new(self.service.clone())
     }
 
     pub fn content(&self) -> Content {
-        let held = self.service.held();
-        Content { objects: held.objects.clone(), remains: held.remains.clone() }
+        let held = self.service.state();
+        Content { objects: held.objects.clone(), remains: held.leftovers.clone() }
     }
 
     pub fn replace(&self, content: Content) {
-        let mut held = self.service.held();
+        let mut held = self.service.state();
         held.objects = content.objects;
-        held.remains = content.remains;
+        held.leftovers = content.remains;
     }
 
     /// The content without markers, and without the folders that were given up.

@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use blockdb::internals::archive::{Archive, NodeReport, Peers};
+use blockdb::internals::archive::{Archive, ArchiveNodeReport, ArchivePeers};
 use blockdb::internals::host::Clock;
-use blockdb::internals::raft::consensus::{self, Node, Start, Timing, Waiting};
-use blockdb::internals::raft::membership::returning::Returning;
-use blockdb::internals::raft::membership::{founding, recovering};
-use blockdb::internals::raft::{Announced, Member, Membership, NodeId};
+use blockdb::internals::raft::consensus::{
+    self, RaftNode, RaftRuntime, RaftStartParams, RaftTiming,
+};
+use blockdb::internals::raft::membership::rejoin::Rejoin;
+use blockdb::internals::raft::membership::{bootstrap, quorum_loss};
+use blockdb::internals::raft::{AnnouncedCommit, MemberAddresses, Membership, NodeId};
 use blockdb::{Code, Db};
-use blockdb_tests::simulation::mixed;
+use blockdb_tests::simulation::mix_seeds;
 
 use super::network::{Network, Types};
 use super::runtime::Runtime;
@@ -39,7 +41,7 @@ pub struct Cluster {
 
 struct Running {
     db: Db,
-    node: Node<Types>,
+    node: RaftNode<Types>,
     /// Whether the node has completed its opening.
     is_ready: bool,
 }
@@ -58,8 +60,8 @@ impl Archives {
 #[derive(Debug)]
 struct Others(Archives, NodeId);
 
-impl Peers for Others {
-    fn reports(&self) -> blockdb::Result<Vec<(u64, Option<NodeReport>)>> {
+impl ArchivePeers for Others {
+    fn reports(&self) -> blockdb::Result<Vec<(u64, Option<ArchiveNodeReport>)>> {
         let others = self.0.lock().clone().into_iter().filter(|(id, _)| *id != self.1);
         others.map(|(id, it)| Ok((id, it.upgrade().map(|it| it.report()).transpose()?))).collect()
     }
@@ -68,22 +70,22 @@ impl Peers for Others {
 impl Cluster {
     pub fn found(first: &Machine) -> Outcome<Cluster> {
         let mut first = first.clone();
-        founding::prepare(FOLDER.as_ref(), &first.options(), [7; 16])?;
+        bootstrap::record_initial_level(FOLDER.as_ref(), &first.options(), [7; 16])?;
         let mut nodes = BTreeMap::new();
         for id in 1..=NODES {
-            nodes.insert(id, Member::new(id.to_string(), "")?);
+            nodes.insert(id, MemberAddresses::new(id.to_string(), "")?);
         }
         let voters = nodes.keys().copied().collect();
         let members = Membership::new(vec![voters], nodes).expect("three voters");
         let mut machines = Vec::new();
         for id in 1..=NODES {
             let mut machine =
-                first.other(&first.disk, first.clock.wall_us(), mixed(first.seed, id));
+                first.other(&first.disk, first.clock.wall_us(), mix_seeds(first.seed, id));
             if id == 1 {
                 // The first node keeps the folder, and with it the ownership of the archive.
                 machine.disk = first.snapshot().disk;
             }
-            founding::found(FOLDER.as_ref(), &machine.options(), id, [7; 16], &members)?;
+            bootstrap::bootstrap_node(FOLDER.as_ref(), &machine.options(), id, [7; 16], &members)?;
             machines.push(machine);
         }
         let cluster = Cluster::run(machines, 1)?;
@@ -100,8 +102,8 @@ impl Cluster {
     }
 
     pub fn recover(mut machine: Machine, erasures: Option<&str>) -> Outcome<Cluster> {
-        let id = recovering::newest(FOLDER.as_ref(), &machine.options())?.node;
-        recovering::continue_alone(FOLDER.as_ref(), &machine.options(), erasures)?;
+        let id = quorum_loss::log_end(FOLDER.as_ref(), &machine.options())?.node;
+        quorum_loss::force_new_cluster(FOLDER.as_ref(), &machine.options(), erasures)?;
         Cluster::run(vec![machine], id)
     }
 
@@ -128,28 +130,28 @@ impl Cluster {
         let archive = &db.database().shard.env.archive;
         self.archives.lock().insert(id, Arc::downgrade(archive));
         archive.set_peers(Arc::new(Others(self.archives.clone(), id)));
-        let log = founding::open_log(db.database())?;
-        let start = Start {
-            number: id,
-            config: consensus::config(&Timing::default())?,
+        let log = bootstrap::open_log(db.database())?;
+        let start = RaftStartParams {
+            node_id: id,
+            config: consensus::config(&RaftTiming::default())?,
             network: self.network.of(id),
-            announced: Announced::default(),
+            announced_commit: AnnouncedCommit::default(),
             leases: None,
             log: log.clone(),
             log_bytes_max: 64 << 20,
-            behind_bytes_max: 64 << 20,
-            waiting: waiting.clone(),
-            patience: Duration::from_secs(10),
+            lag_bytes_max: 64 << 20,
+            runtime: waiting.clone(),
+            proposal_timeout: Duration::from_secs(10),
         };
         let node = waiting.wait(consensus::start::<Types, _, _>(db.database(), start))?;
-        let returning = waiting.wait(Returning::begin(node.clone(), log.clone()))?;
+        let returning = waiting.wait(Rejoin::begin(node.clone(), log.clone()))?;
         let mut weather = self.network.weather();
         weather.nodes.insert(id, node.clone());
-        weather.started.insert(id, (log, returning.probation().clone()));
+        weather.started.insert(id, (log, returning.gate().clone()));
         drop(weather);
         let asking = self.network.clone();
         let reporting = self.network.clone();
-        waiting.run_later(async move {
+        waiting.spawn_task(async move {
             let ask = |other| {
                 let network = asking.clone();
                 async move { network.recall(id, other).await }
@@ -186,12 +188,12 @@ impl Cluster {
             let shards = self.running.values().map(|running| &running.db.database().shard);
             let applied: BTreeSet<u64> = shards.clone().map(|it| it.snapshot().applied).collect();
             let leaders: Vec<usize> =
-                (0..).zip(shards).filter(|(_, it)| it.leads()).map(|(at, _)| at).collect();
+                (0..).zip(shards).filter(|(_, it)| it.is_leader()).map(|(at, _)| at).collect();
             let are_ready = self.running.values().all(|running| running.is_ready);
             if let ([leader], 1, true) = (&leaders[..], applied.len(), are_ready) {
                 self.leading = *leader;
                 self.compare_clocks();
-                self.running.values().for_each(|running| running.db.database().note_current());
+                self.running.values().for_each(|running| running.db.database().mark_up_to_date());
                 return Ok(());
             }
             // Elections take much longer than the delivery of entries.
@@ -205,7 +207,7 @@ impl Cluster {
         for running in self.running.values_mut().filter(|running| !running.is_ready) {
             let database = running.db.database();
             let (_, member) = database.shard.restart_member().expect("it is a node");
-            if database.shard.snapshot().applied >= member.seen {
+            if database.shard.snapshot().applied >= member.min_readable_index {
                 database.finish_opening()?;
                 running.is_ready = true;
                 // A server verifies its first sample at this moment.
@@ -219,7 +221,7 @@ impl Cluster {
     fn compare_clocks(&self) {
         let times: Vec<i64> = self.machines.iter().map(|machine| machine.clock.wall_us()).collect();
         for running in self.running.values() {
-            running.db.database().shard.clock().note_clocks(&times, times.len());
+            running.db.database().shard.clock().record_voter_clocks(&times, times.len());
         }
     }
 }

@@ -17,13 +17,13 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::internals::disk::encryption::EncryptedVfs;
-use blockdb::internals::disk::found::{found, list_found};
+use blockdb::internals::disk::if_exists::{if_exists, list_if_exists};
 use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
-use blockdb::internals::disk::{Access, Vfs};
+use blockdb::internals::disk::{FileAccess, Vfs};
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::{SimClock, SimRandom};
 use blockdb::{ArchiveSettings, Db, MasterKey, Options, Tuning};
-use blockdb_tests::simulation::{mixed, tiny};
+use blockdb_tests::simulation::{mix_seeds, tiny_tuning};
 
 use crate::outcome::Outcome;
 
@@ -128,12 +128,12 @@ pub fn master_key(numbers: &[u8]) -> MasterKey {
 impl Machine {
     /// The options of the next process.
     pub fn options(&mut self) -> Options {
-        self.seed = mixed(self.seed, 1);
+        self.seed = mix_seeds(self.seed, 1);
         let host = Host::simulated(Arc::new(self.disk.clone()), self.clock.clone(), self.seed);
-        let mut options = Options::new().host(host).tuning(tiny());
+        let mut options = Options::new().host(host).tuning(tiny_tuning());
         if let Some(bucket) = &self.bucket {
-            options =
-                options.tuning(Tuning { ledger_segment_bytes: ARCHIVED_SEGMENT_BYTES, ..tiny() });
+            options = options
+                .tuning(Tuning { ledger_segment_bytes: ARCHIVED_SEGMENT_BYTES, ..tiny_tuning() });
             options = options.archive_stores(bucket.stores()).archive(self.archive.clone());
         }
         match self.masters.is_empty() {
@@ -157,11 +157,11 @@ impl Machine {
 
     /// Deletes a folder durably, if it exists.
     pub fn remove_folder(&self, folder: &Path) -> Outcome {
-        for entry in list_found(&self.disk, folder)? {
+        for entry in list_if_exists(&self.disk, folder)? {
             let path = folder.join(&entry.name);
             if entry.is_dir { self.remove_folder(&path)? } else { self.disk.unlink(&path)? }
         }
-        if found(self.disk.remove_dir(folder))?.is_some() {
+        if if_exists(self.disk.remove_dir(folder))?.is_some() {
             self.disk.sync_dir(folder.parent().expect("it is not the root"))?;
         }
         Ok(())
@@ -178,7 +178,7 @@ impl Machine {
         // not synced either: it is empty, and the engine only lists it.
         for path in disk.files() {
             let is_unsynced = path.extension().is_some_and(|it| it == "tmp" || it == "statement");
-            if is_unsynced && vfs.open(&path, Access::Read).is_err() {
+            if is_unsynced && vfs.open(&path, FileAccess::Read).is_err() {
                 disk.unlink(&path)?;
             }
         }

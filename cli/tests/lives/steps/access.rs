@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use blockdb::internals::access::{
-    AccessRequest, Answer, AuditLog, Guard, NewToken, Pattern, Registry,
+    AccessRequest, AccessResponse, AuditLog, AccessGuard, NewToken, Pattern, AccessRegistry,
 };
 use blockdb::{Code, Db, EraseOptions, Value};
 
@@ -28,7 +28,7 @@ fn create(life: &mut Life) -> Outcome {
     let roles = vec![role.to_owned()];
     let on = vec![Pattern::parse(collection)?];
     let new = NewToken { name: name.clone(), roles, on, ..NewToken::default() };
-    let Answer::Issued(issued) =
+    let AccessResponse::Issued(issued) =
         life.site.engine().manage_access(&AccessRequest::CreateToken(new))?
     else {
         return Err(Failure("no token was issued".to_owned()));
@@ -61,14 +61,14 @@ fn check_revoked(life: &Life, token: &Token) -> Outcome {
 
 /// The database with the rights of a token.
 pub fn log_in(engine: &Db, token: &Token) -> blockdb::Result<Db> {
-    let registry = Arc::new(Registry::new(engine.database()));
-    Ok(engine.guarded(&Arc::new(Guard {
+    let registry = Arc::new(AccessRegistry::new(engine.database()));
+    Ok(engine.guarded(&Arc::new(AccessGuard {
         principal: registry.authenticate(&token.secret)?,
         registry,
-        from: None,
+        client_address: None,
         audit: Arc::new(AuditLog::new(engine.database())),
         audited_reads: Arc::default(),
-        is_judged_again: false,
+        is_rechecked_by_leader: false,
     })))
 }
 

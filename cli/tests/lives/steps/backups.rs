@@ -70,7 +70,7 @@ pub fn take_away(life: &Life, refers: bool) -> Outcome<Backup> {
 
 /// Restores a backup on a machine that has nothing else but the keys. The result must have all records of its model.
 pub fn restore_alone(life: &mut Life, backup: &Backup) -> Outcome {
-    let mut machine = life.machine().other(&backup.disk, life.now_us, life.dice.bits());
+    let mut machine = life.machine().other(&backup.disk, life.now_us, life.dice.next_u64());
     machine.bucket = backup.archive.clone().map(Bucket::inherited);
     machine.archive = ArchiveSettings::default();
     let restored = machine.options().restore(BACKUP, FOLDER, &[]);
@@ -103,7 +103,7 @@ fn back_up_and_keep(life: &mut Life) -> Outcome {
 
 /// A new machine with a copy of a backup, a right clock, and all master keys that the operator has ever had.
 pub fn new_machine(life: &mut Life, backup: &Backup) -> Machine {
-    let machine = life.machine().other(&backup.disk, life.now_us, life.dice.bits());
+    let machine = life.machine().other(&backup.disk, life.now_us, life.dice.next_u64());
     Machine { masters: (1..=machine.masters.last().copied().unwrap_or(0)).collect(), ..machine }
 }
 

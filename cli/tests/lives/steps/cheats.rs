@@ -22,7 +22,7 @@ fn is_watched(life: &Life) -> bool {
 fn copy_machine(life: &mut Life) -> Machine {
     let machine = life.machine();
     let bucket = machine.bucket.as_ref().map(Bucket::copied);
-    Machine { bucket, ..machine.other(&machine.disk, life.now_us, life.dice.bits()) }
+    Machine { bucket, ..machine.other(&machine.disk, life.now_us, life.dice.next_u64()) }
 }
 
 /// Writes a record that the cheater wants to get rid of, and lets all defences see it. Returns its collection.

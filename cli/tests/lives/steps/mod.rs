@@ -1,6 +1,6 @@
 //! The steps of a life, by feature. A new feature adds a file with its `STEPS`, and its name to the list below.
 
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 
 use crate::life::Life;
 use crate::outcome::Outcome;
@@ -76,7 +76,7 @@ pub fn all(way: Way) -> impl Iterator<Item = &'static Step> {
 
 /// The steps of one life: those of the first two features, and of about half of the others. With fewer features in a life, each
 /// pair of them meets more often (Groce and others, "Swarm testing", ISSTA 2012).
-pub fn choose(way: Way, features_max: usize, dice: &mut Dice) -> Vec<&'static Step> {
+pub fn choose(way: Way, features_max: usize, dice: &mut SeededRng) -> Vec<&'static Step> {
     let features = FEATURES
         .iter()
         .take(features_max)

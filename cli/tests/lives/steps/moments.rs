@@ -18,7 +18,7 @@ fn restore_to_moment(life: &mut Life) -> Outcome {
     let times: Vec<i64> = entries.map(|entry| entry.dated_us).collect();
     let time_us = life.pick(&times) + life.pick(&[-1, 0, 500_000]);
     life.note(format!("at {time_us}"));
-    let mut machine = life.machine().other(&backup.disk, life.now_us, life.dice.bits());
+    let mut machine = life.machine().other(&backup.disk, life.now_us, life.dice.next_u64());
     machine.bucket = backup.archive.clone().map(Bucket::inherited);
     machine.archive = ArchiveSettings::default();
     let report = machine.options().restore_at(BACKUP, FOLDER, Timestamp::from_micros(time_us))?;

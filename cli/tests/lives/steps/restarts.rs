@@ -25,7 +25,7 @@ const CHANGES_MAX: u64 = 40;
 
 fn restart(life: &mut Life) -> Outcome {
     let at = life.dice.below(life.site.machines().len() as u64) as usize;
-    let power_loss = Ending::PowerLoss(life.pick(&CrashMode::HONEST), life.dice.bits());
+    let power_loss = Ending::PowerLoss(life.pick(&CrashMode::HONEST), life.dice.next_u64());
     let ending = life.pick(&[Ending::Close, Ending::Kill, power_loss]);
     if matches!(ending, Ending::Close) && life.way != Way::Cluster {
         life.model.promise_removal();
@@ -78,7 +78,7 @@ pub fn kill_during<T>(life: &mut Life, act: impl FnOnce(&mut Life) -> T) -> (T, 
     let target = image.clone();
     let left = AtomicU64::new(life.dice.below(CHANGES_MAX));
     let bucket = life.machine().bucket;
-    disk.observe(Some(Arc::new(move |disk: &SimDisk, _: &_| {
+    disk.set_observer(Some(Arc::new(move |disk: &SimDisk, _: &_| {
         if left.fetch_sub(1, Ordering::Relaxed) == 0 {
             target.get_or_init(|| {
                 Ending::KilledAt(disk.process_crash_image(), bucket.as_ref().map(Bucket::content))
@@ -86,6 +86,6 @@ pub fn kill_during<T>(life: &mut Life, act: impl FnOnce(&mut Life) -> T) -> (T, 
         }
     })));
     let result = act(life);
-    disk.observe(None);
+    disk.set_observer(None);
     (result, image.get().cloned().unwrap_or(Ending::Kill))
 }

@@ -25,17 +25,17 @@ fn scrub(life: &mut Life) -> Outcome<VerifiedBackup> {
         return Ok(options.verify_backup(BACKUP)?);
     }
     let scrubber = Scrubber::new(&options, Path::new(BACKUP))?;
-    let mut slice = ScrubSlice { bytes_min: 1, slices_max: u64::MAX, ..ScrubSlice::whole() };
+    let mut slice = ScrubSlice { bytes_min: 1, slices_max: u64::MAX, ..ScrubSlice::full_pass() };
     let mut faults = Vec::new();
     loop {
-        let mut scrubbed = scrubber.folder(Path::new(BACKUP), &slice)?;
+        let mut scrubbed = scrubber.scrub_folder(Path::new(BACKUP), &slice)?;
         faults.append(&mut scrubbed.report.faults);
         let Some(next) = scrubbed.next else {
             scrubbed.report.faults = faults;
             return Ok(scrubbed.report);
         };
-        require!(next != slice.from, "a pass does not advance at {next:?}");
-        slice.from = next;
+        require!(next != slice.start, "a pass does not advance at {next:?}");
+        slice.start = next;
     }
 }
 
@@ -65,7 +65,7 @@ fn damage(life: &mut Life) -> Outcome<bool> {
     life.note(format!("{} is {how} at byte {offset}", path.display()));
     match how {
         "cut" => machine.disk.write_file(&path, &bytes[..offset as usize]),
-        "changed" if !bytes.is_empty() => machine.disk.flip(&path, offset, 0x55),
+        "changed" if !bytes.is_empty() => machine.disk.flip_bits(&path, offset, 0x55),
         _ => machine.disk.unlink(&path)?,
     }
     // An encrypted file has unused bytes, and a checkpoint is optional.

@@ -3,12 +3,12 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 
 use crate::shell::{Ran, Shell};
 
-pub fn serve(shell: &Shell) -> Server {
-    Server::start(&shell.path(""), "127.0.0.1:0")
+pub fn serve(shell: &Shell) -> ServerProcess {
+    ServerProcess::start(&shell.path(""), "127.0.0.1:0")
 }
 
 pub fn monitor(shell: &Shell, url: &str, options: &str) -> Ran {
@@ -86,7 +86,7 @@ fn a_copy_continues_after_a_restore_that_has_lost_only_events_of_the_audit_log()
     shell.write("token", shell.ok("blockdb token create all --role auditor"));
     shell.ok("blockdb auditor init --verifier-key auditor.key");
     let round = |status: i32| {
-        let server = Server::start_with(&shell.path(""), &["--auth"]);
+        let server = ServerProcess::start_with(&shell.path(""), &["--auth"]);
         let remote = format!("blockdb --token-file token --db {}", server.url);
         // The refusal is an event.
         assert_ne!(shell.run(&format!("{remote} create other")).status, 0);

@@ -2,8 +2,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use blockdb::internals::host::simulated::Dice;
-use blockdb_test_support::server::Server;
+use blockdb::internals::host::simulated::SeededRng;
+use blockdb_test_support::server::ServerProcess;
 use serde_json::json;
 
 use super::auditor::{Audit, Auditor};
@@ -17,13 +17,13 @@ const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/vectors/lies.j
 #[test]
 #[ignore = "it replaces a committed file; run it after a change of the lies"]
 fn write_the_files_of_each_lie() {
-    let mut dice = Dice::new(SEED);
+    let mut dice = SeededRng::new(SEED);
     let truth = Truth::new(&mut dice);
     let mut lines = String::new();
     for lie in LIES {
         let shell = Shell::new();
         let manner = lie.prepare(&truth, &shell, &mut dice);
-        let server = Server::start(&shell.path(""), "127.0.0.1:0");
+        let server = ServerProcess::start(&shell.path(""), "127.0.0.1:0");
         let proxy = Proxy::start(&server.url, &truth.server.url, manner.clone());
         let text = |name: &str| std::fs::read_to_string(shell.path(name)).unwrap_or_default();
         for audit in [Audit::Receipt, Audit::Answer, Audit::Evidence] {

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 use blockdb::{Collection, CollectionOptions, Db, doc};
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 
 use super::auditor::{Audit, Auditor};
 use super::proxy::Manner;
@@ -14,7 +14,7 @@ use crate::shell::Shell;
 
 /// The genuine database, earlier copies of its folder, and the files of an auditor who has seen it.
 pub struct Truth {
-    pub server: Server,
+    pub server: ServerProcess,
     shell: Shell,
     /// The key of the awkward payment.
     pub key: String,
@@ -31,7 +31,7 @@ fn create(db: &Db, name: &str) -> Collection {
 }
 
 /// Inserts small payments of two customers. All keys have the same length.
-fn pay(collection: &Collection, numbers: std::ops::Range<u64>, dice: &mut Dice) {
+fn pay(collection: &Collection, numbers: std::ops::Range<u64>, dice: &mut SeededRng) {
     let payment = |number: u64| {
         let customer = if dice.chance(1, 2) { "ada" } else { "bob" };
         (format!("p-{number:03}"), doc! { "customer": customer, "amount": dice.below(100) as i64 })
@@ -51,12 +51,12 @@ pub fn copy(from: &Path, to: &Path) {
 }
 
 impl Truth {
-    pub fn new(dice: &mut Dice) -> Truth {
+    pub fn new(dice: &mut SeededRng) -> Truth {
         let shell = Shell::new();
         let before = 1 + dice.below(40);
         let key = format!("p-{before:03}");
         let data = shell.path("data");
-        let mut step = |kept_as: &str, change: &dyn Fn(&Db, &mut Dice)| {
+        let mut step = |kept_as: &str, change: &dyn Fn(&Db, &mut SeededRng)| {
             let db = Db::open(&data).unwrap();
             change(&db, dice);
             db.close().unwrap();
@@ -78,7 +78,7 @@ impl Truth {
         shell.ok("blockdb insert accounts --key last '{}'");
         shell.ok("blockdb verifier-key --checkpoints > auditor.key");
         copy(&data, &shell.path("genuine"));
-        let server = Server::start(&shell.path(""), "127.0.0.1:0");
+        let server = ServerProcess::start(&shell.path(""), "127.0.0.1:0");
         let auditor = Auditor { shell: &shell, url: &server.url, key: &key, passes_file: true };
         let ran = auditor.run(Audit::Monitor);
         assert_eq!(ran.status, 0, "{ran:?}");
@@ -146,7 +146,7 @@ pub enum Demand {
 
 impl Lie {
     /// Gives `shell` the auditor's files and the operator's folder `data`. Returns what the proxy does.
-    pub fn prepare(self, truth: &Truth, shell: &Shell, dice: &mut Dice) -> Manner {
+    pub fn prepare(self, truth: &Truth, shell: &Shell, dice: &mut SeededRng) -> Manner {
         let folder = match self {
             Lie::RollsBack | Lie::Omits | Lie::Replaces => "before-payment",
             Lie::HidesOther => "before-accounts",

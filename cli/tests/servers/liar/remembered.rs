@@ -1,7 +1,7 @@
 //! One set of scenarios for the commands that use the folder of an auditor. The operator cheats with ordinary commands and copies.
 
 use blockdb::Db;
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 
 use crate::operator::{erase, forget_rules};
 use crate::shell::{Ran, Shell};
@@ -40,7 +40,7 @@ impl Scene {
         if self.way == Way::VerifyFolder {
             return self.shell.run(&format!("blockdb --db data verify {options}"));
         }
-        let server = Server::start(&self.shell.path(""), "127.0.0.1:0");
+        let server = ServerProcess::start(&self.shell.path(""), "127.0.0.1:0");
         let ran = self.shell.run(&match self.way {
             Way::Monitor => format!("blockdb monitor {} --once {options}", server.url),
             _ => format!("blockdb --db {} verify {options}", server.url),

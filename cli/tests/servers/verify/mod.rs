@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use blockdb::proof::{Standing, VerifierKeys};
 use blockdb::{Db, VerifyOptions, doc};
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 
 use self::mock::Mock;
 use crate::operator::{expire_secretly, open_ahead};
@@ -52,7 +52,7 @@ const BROUGHT: [&str; 4] = [
 fn a_server_that_was_rolled_back_and_answers_clean_is_exposed() {
     let shell = audited();
     shell.ok("mv data newer && cp -R older data");
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     let mock = Mock::before(&server.url);
     for arguments in BROUGHT {
         for db in ["older", &mock.url] {
@@ -75,7 +75,7 @@ fn an_honest_server_is_proven_also_after_a_rotation_of_its_key() {
     let shell = audited();
     shell.ok("blockdb key rotate --overlap-days 0 > new.key");
     shell.ok(r#"blockdb put pay p-3 '{"customer":17}' && blockdb put pay p-2 '{"customer":18}'"#);
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     for db in ["data", &server.url] {
         for arguments in BROUGHT {
             let ran = expect(verify(&shell, db, arguments), 0, "clean: 5 records");
@@ -103,7 +103,7 @@ fn a_file_about_one_collection_does_not_hide_the_damage_of_another() {
     let ran =
         expect(verify(&shell, "data", "--against orders.checkpoint"), 3, "collection \"pay\"");
     assert!(ran.stderr.contains("repair"), "{ran:?}");
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     expect(verify(&shell, &server.url, "--against orders.checkpoint"), 3, "collection \"pay\"");
 }
 
@@ -127,7 +127,7 @@ fn a_wrong_byte_gets_the_advice_of_a_repair_which_reports_its_correction() {
 fn the_keys_of_one_log_do_not_make_the_other_logs_corrupt() {
     let shell = audited();
     shell.ok("blockdb verifier-key --collection orders > orders.key");
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     for db in ["data", &server.url] {
         expect(
             verify(&shell, db, "--verifier-key orders.key --against orders.checkpoint"),
@@ -142,7 +142,7 @@ fn a_foreign_key_fails_for_its_reader_alone() {
     let shell = audited();
     shell.ok("blockdb --db other create orders && blockdb --db other verifier-key > other.key");
     shell.ok("blockdb backup backup && blockdb --db unsigned restore backup");
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     for db in ["data", "unsigned", &server.url] {
         let ran = expect(verify(&shell, db, "--verifier-key other.key"), 3, "invalid signature");
         assert!(ran.stderr.contains("first check") && !ran.stderr.contains("repair"), "{ran:?}");
@@ -166,7 +166,7 @@ fn a_foreign_key_fails_for_its_reader_alone() {
 fn erasures_and_purges_are_shown_and_not_counted_as_hashed() {
     let shell = audited();
     shell.ok("blockdb erase pay p-2 --reason cleanup --yes");
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     for db in ["data", &server.url] {
         for arguments in ["", BROUGHT[1], BROUGHT[2]] {
             let ran = expect(verify(&shell, db, arguments), 0, "removed: pay: 1 record erased at ");
@@ -194,7 +194,7 @@ fn a_kept_checkpoint_of_a_missing_collection_is_a_fault() {
     let shell = audited();
     shell.ok("cp -R data newer && blockdb --db newer create later");
     shell.ok("blockdb --db newer checkpoint later >> auditor.key");
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     for db in ["data", &server.url] {
         expect(verify(&shell, db, BROUGHT[1]), 3, "/later\", which is missing");
     }
@@ -208,7 +208,7 @@ fn a_long_log_is_read_in_parts_and_an_interrupted_run_is_not_clean() {
     events.insert_many((0..40_000).map(|n| (format!("e-{n}"), doc! {}))).unwrap();
     folder.close().unwrap();
     shell.ok("blockdb erase events e-7 --reason early --yes");
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     let db = Db::connect(&server.url).unwrap();
     let verifier_keys = Some(VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap());
     let options = VerifyOptions { verifier_keys, threads: 2, ..Default::default() };
@@ -237,7 +237,7 @@ fn a_checkpoint_that_an_accepted_log_has_put_aside_is_not_called_proven() {
     shell.ok("cp -R newer/global_metadata/keys data/global_metadata/ && blockdb put pay p-2 '{}'");
     let note = shell.ok("blockdb checkpoint pay");
     shell.ok(&format!("echo 'accept {}' >> key", note.lines().next().unwrap()));
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     for db in ["data", &server.url] {
         let ran = verify(&shell, db, "pay --verifier-key key --against pay.checkpoint");
         assert!(!expect(ran, 0, "was not compared").stdout.contains("agree"));
@@ -251,7 +251,7 @@ fn only_an_erasure_under_a_setting_of_its_log_counts_as_an_expiry() {
     let db = open_ahead(&shell.path("data"), 10);
     expire_secretly(&db, "pay", 7);
     db.close().unwrap();
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     for db in ["data", &server.url] {
         for words in ["orders: 1 record expired", "pay: 2 records erased", "dated in the future"] {
             expect(verify(&shell, db, "--verifier-key key"), 0, words);
@@ -267,7 +267,7 @@ fn one_file_can_have_the_checkpoints_of_two_databases() {
     shell.ok("blockdb --db other create pay && blockdb --db other create own");
     shell.ok("blockdb --db other verifier-key --checkpoints > other.key");
     shell.ok("cat auditor.key other.key > both.key && cat key other.key > replaced.key");
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     for db in ["data", &server.url] {
         expect(verify(&shell, db, "--verifier-key both.key"), 0, "checkpoints of other databases");
         expect(verify(&shell, db, "--verifier-key replaced.key"), 3, "which is missing");
@@ -285,7 +285,7 @@ fn a_handle_whose_keys_require_a_witness_does_not_take_the_word_of_the_server() 
     let shell = audited();
     shell.ok("blockdb witness serve witness --name w1.example --print-key > witness.keys");
     let keys = shell.ok("blockdb verifier-key --witness-keys witness.keys");
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     let db = blockdb::ConnectOptions::default().verifier_key(&keys).connect(&server.url).unwrap();
     let options = VerifyOptions { collection: Some("orders".to_owned()), ..Default::default() };
     assert_eq!(db.verify(&options, &|_, _| {}).unwrap().assessment.standing(), Standing::Open);
@@ -306,7 +306,7 @@ fn a_handle_verifies_with_its_own_keys_and_without_them_gets_only_a_claim() {
         let db = blockdb::Options::new().verifier_key(key).open(shell.path("data")).unwrap();
         assert_eq!(outcome(db), *expected, "{key}");
     }
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     for (key, expected) in &cases {
         let db = blockdb::ConnectOptions::new().verifier_key(key).connect(&server.url).unwrap();
         assert_eq!(outcome(db), *expected, "{key}");
@@ -318,7 +318,7 @@ fn a_handle_verifies_with_its_own_keys_and_without_them_gets_only_a_claim() {
 fn a_collection_that_has_replaced_a_purged_one_says_so() {
     let shell = audited();
     shell.ok("blockdb drop pay --purge --yes && blockdb create pay");
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     for db in ["data", &server.url] {
         expect(verify(&shell, db, "pay --verifier-key key"), 0, "after a drop or a restore");
     }

@@ -2,7 +2,7 @@
 
 use blockdb::proof::{Checkpoint, KeyKind, Note, SigningKey, VerifiedCheckpoint, VerifierKeys};
 use blockdb::{Code, Db, Options, doc};
-use blockdb_test_support::server::Server;
+use blockdb_test_support::server::ServerProcess;
 use blockdb_test_support::wait;
 
 use super::start;
@@ -11,7 +11,7 @@ use crate::shell::{Ran, Shell};
 /// A database with two records, and all defences against its operator. `old` and `backup` have only the first record.
 struct Watched {
     shell: Shell,
-    witness: Server,
+    witness: ServerProcess,
     ask: String,
     witness_key: String,
 }
@@ -56,7 +56,7 @@ impl Watched {
     }
 
     fn monitor(&self, options: &str) -> Ran {
-        let server = Server::start(&self.shell.path(""), "127.0.0.1:0");
+        let server = ServerProcess::start(&self.shell.path(""), "127.0.0.1:0");
         let url = &server.url;
         let monitor =
             format!("blockdb monitor {url} --verifier-key auditor.key --once --folder seen");
@@ -273,7 +273,7 @@ fn published_checkpoints_cover_the_audit_log_and_raise_no_alarm_after_a_kill() {
     let token = shell.ok("blockdb token create all --role admin --role writer --role auditor");
     shell.write("token", token);
     for copy in ["cp -r data old", "true"] {
-        let server = Server::start_with(&shell.path(""), &["--auth"]);
+        let server = ServerProcess::start_with(&shell.path(""), &["--auth"]);
         let remote = format!("BLOCKDB_TOKEN=token blockdb --db {}", server.url);
         shell.ok(&format!("{remote} insert orders '{{}}' && {remote} create c{}", copy.len()));
         for name in ["orders", "_audit"] {
@@ -380,9 +380,9 @@ fn a_server_whose_witness_has_signed_another_history_raises_a_critical_alert() {
     let witness = watched.ask.split('\'').nth(1).unwrap();
     let config = format!("[health]\ninterval_ms = 1000\n[witness]\nwitnesses = [{witness:?}]\n");
     watched.shell.write("config.toml", config);
-    let server = Server::start_with(&watched.shell.path(""), &["--config", "config.toml"]);
+    let server = ServerProcess::start_with(&watched.shell.path(""), &["--config", "config.toml"]);
     let alert = wait::until_ok("the server logs the alert", || {
-        let log = server.beginning.clone() + &server.log();
+        let log = server.startup_log.clone() + &server.log();
         log.lines().find(|line| line.contains("other_history")).map(str::to_owned).ok_or(log)
     });
     assert!(alert.contains("critical") && alert.contains("serve the newest one"), "{alert}");
@@ -419,7 +419,7 @@ fn another_spelling_of_an_origin_is_not_covered_by_the_key_of_its_database() {
     let lines =
         [database, &format!("{database}/orders")].map(|name| key(name).verifier().to_string());
     let keys = VerifierKeys::parse(&lines.join("\n")).unwrap();
-    let logs = blockdb_audit::witness::Logs::parse(&lines.join("\n")).unwrap();
+    let logs = blockdb_audit::witness::AcceptedLogs::parse(&lines.join("\n")).unwrap();
     let spellings =
         ["eu/orders", "orders/orders", "orders~1", "orders~02", "orders~x", "orders~2~3"];
     for (log, is_covered) in

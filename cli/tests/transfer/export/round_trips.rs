@@ -1,6 +1,6 @@
 //! An export that is imported again changes nothing, and the edits of a table change only their fields.
 
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 use serde_json::{Map, Value, json};
 
 use super::{records, text};
@@ -48,15 +48,15 @@ const TEXTS: [&str; 14] = [
 ];
 const KEYS: u64 = 40;
 
-fn pick<T: Copy>(dice: &mut Dice, items: &[T]) -> T {
+fn pick<T: Copy>(dice: &mut SeededRng, items: &[T]) -> T {
     items[dice.below(items.len() as u64) as usize]
 }
 
-fn value(dice: &mut Dice, depth: u32) -> Value {
+fn value(dice: &mut SeededRng, depth: u32) -> Value {
     match dice.below(if depth < 2 { 11 } else { 8 }) {
         0 => Value::Null,
         1 => json!(dice.chance(1, 2)),
-        2 => json!(dice.bits() as i64 >> dice.below(64)),
+        2 => json!(dice.next_u64() as i64 >> dice.below(64)),
         3 => json!(pick(dice, &[1.0, -0.0, 0.1 + 0.2, 12.5, 1.234, 1e21, 1e-7, f64::MAX])),
         4 => json!(text(dice)),
         5 => json!(pick(dice, &TEXTS)),
@@ -67,14 +67,14 @@ fn value(dice: &mut Dice, depth: u32) -> Value {
     }
 }
 
-fn object(dice: &mut Dice, depth: u32) -> Value {
+fn object(dice: &mut SeededRng, depth: u32) -> Value {
     let fields = (0..dice.below(5)).map(|_| (pick(dice, &NAMES).to_owned(), value(dice, depth)));
     Value::Object(fields.collect::<Map<_, _>>())
 }
 
 /// Fills the collection `a` with generated documents. Keys have several revisions, and some have ended.
 fn generate(shell: &Shell, seed: u64) {
-    let mut dice = Dice::new(seed);
+    let mut dice = SeededRng::new(seed);
     for night in 0..3 {
         let ids = (0..KEYS).filter(|id| night == 0 || (id + night) % 7 != 0);
         let lines = ids.map(|id| {

@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use super::twins::{wait, wait_once};
+use super::twins::{offload, offload_once};
 use super::{Find, FindArgument, Stream, Transaction, Watch};
 use crate::api;
 use crate::api::answers::{FindVerifiedOptions, ProveFindOptions, VerifiedCount};
 use crate::api::calls::blocking;
-use crate::database::model::IndexOptions;
 use crate::database::proofs::ProveOptions;
 use crate::database::proofs::export_tlog::TlogExport;
+use crate::database::schema_and_indexes::IndexOptions;
 use crate::database::stats::CollectionStats;
 use crate::document::{Document, Value};
 use crate::erasure::records::EraseOptions;
@@ -20,7 +20,7 @@ use crate::transaction::TransactionOptions;
 use crate::{
     AgainstReport, Aggregate, BlockInfo, BulkResult, Change, CollectionInfo, DueRecords, Erased,
     ErasureInfo, FindQuery, HoldInfo, IndexInfo, InsertMany, IntoFilter, IntoItem, KeyBounds,
-    Keyed, LogBound, Observed, Record, RequestId, Tally, VerifiedLeaf,
+    Keyed, LogBound, Observed, QueryWarnings, Record, RequestId, VerifiedLeaf,
 };
 
 /// A handle to a collection for async code. It is cheap to clone. [`crate::Collection`] describes the calls in detail, and
@@ -55,17 +55,17 @@ impl Collection {
     /// Inserts a document, a key with a document, or a [`Model`](crate::Model). The key must be new
     /// ([`crate::Collection::insert`]).
     pub async fn insert(&self, item: impl IntoItem) -> Result<Record> {
-        let twin = self.0.clone();
-        let item = Keyed::try_of(item)?;
-        wait(move || twin.insert(item.clone())).await
+        let inner = self.0.clone();
+        let item = Keyed::try_from_item(item)?;
+        offload(move || inner.insert(item.clone())).await
     }
 
     /// Inserts with a request id, so that a repetition has no second effect ([`crate::Collection::insert_once`]).
     pub async fn insert_once(&self, item: impl IntoItem, id: &RequestId) -> Result<Record> {
-        let twin = self.0.clone();
-        let item = Keyed::try_of(item)?;
+        let inner = self.0.clone();
+        let item = Keyed::try_from_item(item)?;
         let id = *id;
-        wait(move || twin.insert_once(item.clone(), &id)).await
+        offload(move || inner.insert_once(item.clone(), &id)).await
     }
 
     /// Inserts many items in batches of 1,000. The first rejected item ends the call ([`crate::Collection::insert_many`]).
@@ -83,8 +83,8 @@ impl Collection {
         I: IntoIterator + Send + 'static,
         I::Item: IntoItem,
     {
-        let twin = self.0.clone();
-        wait_once(move || twin.insert_many_with(items, options, &mut |_, _| {})).await
+        let inner = self.0.clone();
+        offload_once(move || inner.insert_many_with(items, options, &mut |_, _| {})).await
     }
 
     twins! {
@@ -209,7 +209,7 @@ impl Collection {
         let engine = self.0.engine.clone();
         let options = TransactionOptions::default();
         let begin = move || Ok(api::Transaction::of(engine.begin(options)?, options));
-        let mut tx = Transaction::from(wait(begin).await?);
+        let mut tx = Transaction::from(offload(begin).await?);
         loop {
             let attempt = tx.attempt_update(self.name(), key, default.as_ref(), &mut change);
             let error = match attempt.await {
@@ -236,15 +236,15 @@ impl Collection {
     /// Returns any one record that matches `filter` ([`crate::Collection::find_one`]).
     pub async fn find_one(&self, filter: impl IntoFilter) -> Result<Option<Record>> {
         let find = self.0.find(filter)?;
-        wait(move || find.clone().first()).await
+        offload(move || find.clone().first()).await
     }
 
     /// Erases the documents of these keys for ever. All proofs remain valid ([`crate::Collection::erase`]).
     pub async fn erase(&self, keys: &[&str], options: &EraseOptions) -> Result<Erased> {
-        let twin = self.0.clone();
-        let keys = owned(keys);
+        let inner = self.0.clone();
+        let keys = to_owned_strings(keys);
         let options = options.clone();
-        wait(move || twin.erase(&borrowed(&keys), &options)).await
+        offload(move || inner.erase(&as_strs(&keys), &options)).await
     }
 
     /// Returns the erasures after `after` and up to `until` ([`crate::Collection::erasures`]).
@@ -253,33 +253,33 @@ impl Collection {
         after: impl Into<LogBound>,
         until: impl Into<LogBound>,
     ) -> Result<Vec<ErasureInfo>> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let after: LogBound = after.into();
         let until: LogBound = until.into();
-        wait_once(move || twin.erasures(after, until)).await
+        offload_once(move || inner.erasures(after, until)).await
     }
 
     /// Places a legal hold, which protects records from erasure ([`crate::Collection::hold`]).
     pub async fn hold(&self, name: &str, keys: &[&str], filter: Option<&Document>) -> Result<()> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let name = name.to_owned();
-        let keys = owned(keys);
+        let keys = to_owned_strings(keys);
         let filter = filter.cloned();
-        wait(move || twin.hold(&name, &borrowed(&keys), filter.as_ref())).await
+        offload(move || inner.hold(&name, &as_strs(&keys), filter.as_ref())).await
     }
 
     /// Writes the log into the folder `dir`, for third-party tools ([`crate::Collection::export_tlog`]).
     pub async fn export_tlog(&self, dir: impl AsRef<Path>) -> Result<TlogExport> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let dir = dir.as_ref().to_owned();
-        wait(move || twin.export_tlog(&dir, &|_, _| {})).await
+        offload(move || inner.export_tlog(&dir, &|_, _| {})).await
     }
 
     /// Returns the newest revisions of several keys from one snapshot ([`crate::Collection::get_many`]).
     pub async fn get_many(&self, keys: &[&str]) -> Result<Vec<Option<Record>>> {
-        let twin = self.0.clone();
-        let keys = owned(keys);
-        wait(move || twin.get_many(&borrowed(&keys))).await
+        let inner = self.0.clone();
+        let keys = to_owned_strings(keys);
+        offload(move || inner.get_many(&as_strs(&keys))).await
     }
 
     /// Creates an index on `fields`, and waits until it is ready ([`crate::Collection::create_index`]).
@@ -289,10 +289,10 @@ impl Collection {
         fields: &[&str],
         options: IndexOptions,
     ) -> Result<IndexInfo> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let index = index.to_owned();
-        let fields = owned(fields);
-        wait(move || twin.create_index(&index, &borrowed(&fields), options.clone())).await
+        let fields = to_owned_strings(fields);
+        offload(move || inner.create_index(&index, &as_strs(&fields), options.clone())).await
     }
 
     /// Scans a range of keys in key order, and returns at most `limit` records: `scan(.., None)`, `scan("a".."b", Some(20))`.
@@ -313,21 +313,21 @@ impl Collection {
 
     /// Returns a range of the log, and verifies each record ([`crate::Collection::scan_verified`]).
     pub fn scan_verified(&self, after: Option<u64>, until: Option<u64>) -> Stream {
-        let twin = self.0.clone();
-        Stream::of(move || blocking(|| twin.scan_verified(after, until)))
+        let inner = self.0.clone();
+        Stream::lazy(move || blocking(|| inner.scan_verified(after, until)))
     }
 
     /// Returns a range of the leaves of a server's log in batches, and verifies each leaf
     /// ([`crate::Collection::leaves_verified`]).
     pub fn leaves_verified(&self, first_seq: u64, end_seq: u64) -> Stream<Vec<VerifiedLeaf>> {
-        let twin = self.0.clone();
-        Stream::of(move || blocking(|| twin.leaves_verified(first_seq, end_seq)))
+        let inner = self.0.clone();
+        Stream::lazy(move || blocking(|| inner.leaves_verified(first_seq, end_seq)))
     }
 
     /// Returns the records that match, and verifies that none is missing ([`crate::Collection::find_verified`]).
     pub fn find_verified(&self, filter: Document, options: FindVerifiedOptions) -> Stream {
-        let twin = self.0.clone();
-        Stream::of(move || blocking(|| twin.find_verified(filter.clone(), options)))
+        let inner = self.0.clone();
+        Stream::lazy(move || blocking(|| inner.find_verified(filter.clone(), options)))
     }
 
     /// Returns what the verified reads have not proven. Each warning is returned once
@@ -343,17 +343,17 @@ impl Collection {
         filter: Document,
         sum: Option<&str>,
     ) -> Result<VerifiedCount> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let sum = sum.map(str::to_owned);
-        wait(move || twin.count_verified(filter.clone(), sum.as_deref())).await
+        offload(move || inner.count_verified(filter.clone(), sum.as_deref())).await
     }
 
     /// Lets an index prove the completeness of its results ([`crate::Collection::make_provable`]).
     pub async fn make_provable(&self, index: &str, sum: Option<&str>) -> Result<IndexInfo> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let index = index.to_owned();
         let sum = sum.map(str::to_owned);
-        wait(move || twin.make_provable(&index, sum.as_deref())).await
+        offload(move || inner.make_provable(&index, sum.as_deref())).await
     }
 
     /// Creates a query for the records that match a filter: `find(doc! {…})?.sort("-at")?.limit(20).all().await`. The result
@@ -374,20 +374,20 @@ impl Collection {
     pub async fn aggregate_tallying(
         &self,
         query: &Aggregate,
-        tally: &Tally,
+        tally: &QueryWarnings,
     ) -> Result<Vec<Document>> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let query = query.clone();
         let tally = tally.clone();
-        wait(move || twin.aggregate_tallying(&query, &tally)).await
+        offload(move || inner.aggregate_tallying(&query, &tally)).await
     }
 
     /// Returns the keys that differ between the moments `after` and `until` ([`crate::Collection::diff`]).
     pub fn diff(&self, after: impl Into<LogBound>, until: impl Into<LogBound>) -> Stream<Change> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let after: LogBound = after.into();
         let until: LogBound = until.into();
-        Stream::of(move || blocking(|| twin.diff(after, until)))
+        Stream::lazy(move || blocking(|| inner.diff(after, until)))
     }
 
     /// Returns how one key differs between two moments ([`crate::Collection::diff_key`]).
@@ -397,11 +397,11 @@ impl Collection {
         after: impl Into<LogBound>,
         until: impl Into<LogBound>,
     ) -> Stream<Change> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let key = key.to_owned();
         let after: LogBound = after.into();
         let until: LogBound = until.into();
-        Stream::of(move || blocking(|| twin.diff_key(&key, after, until)))
+        Stream::lazy(move || blocking(|| inner.diff_key(&key, after, until)))
     }
 
     /// Compares two revisions of a key; by default the newest one with the one before it
@@ -412,25 +412,25 @@ impl Collection {
         from: Option<u64>,
         to: Option<u64>,
     ) -> Result<Change> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let key = key.to_owned();
-        wait_once(move || twin.diff_revisions(&key, from, to)).await
+        offload_once(move || inner.diff_revisions(&key, from, to)).await
     }
 
     /// Returns all revisions in the order of the log, after `after` and up to `until` ([`crate::Collection::changes`]).
     pub fn changes(&self, after: impl Into<LogBound>, until: impl Into<LogBound>) -> Stream {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let after = after.into();
         let until = until.into();
-        Stream::of(move || twin.changes(after, until))
+        Stream::lazy(move || inner.changes(after, until))
     }
 
     /// Returns records as they are committed, after `after`. With `None`, it starts with the next commit
     /// ([`crate::Collection::watch`]).
     pub async fn watch(&self, after: impl Into<LogBound>) -> Result<Watch> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let after = after.into();
-        wait(move || twin.watch(after)).await.map(Watch::from)
+        offload(move || inner.watch(after)).await.map(Watch::from)
     }
 
     /// Returns the records that match `filter` as they are committed ([`crate::Collection::watch_matching`]).
@@ -439,17 +439,17 @@ impl Collection {
         after: impl Into<LogBound>,
         filter: impl IntoFilter,
     ) -> Result<Watch> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let after = after.into();
         let filter = filter.into_filter()?;
-        wait(move || twin.watch_matching(after, filter.clone())).await.map(Watch::from)
+        offload(move || inner.watch_matching(after, filter.clone())).await.map(Watch::from)
     }
 }
 
-fn owned(texts: &[&str]) -> Vec<String> {
+fn to_owned_strings(texts: &[&str]) -> Vec<String> {
     texts.iter().map(|text| (*text).to_owned()).collect()
 }
 
-fn borrowed(texts: &[String]) -> Vec<&str> {
+fn as_strs(texts: &[String]) -> Vec<&str> {
     texts.iter().map(String::as_str).collect()
 }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::twins::wait;
+use super::twins::offload;
 use super::{Collection, Stream};
 use crate::api;
 use crate::error::Result;
-use crate::{Explain, FindQuery, IntoFilter, LogBound, Page, Record, Tally};
+use crate::{Explain, FindQuery, IntoFilter, LogBound, Page, QueryWarnings, Record};
 
 /// The argument of [`Collection::find`]: a filter, which gives a [`Find`], or a [`FindQuery`], which gives a [`Stream`].
 #[diagnostic::on_unimplemented(
@@ -97,7 +97,7 @@ impl Find {
         Find { collection, query }
     }
 
-    fn twin(&self) -> api::Find {
+    fn to_blocking(&self) -> api::Find {
         self.collection.find_as(self.query.clone())
     }
 
@@ -116,34 +116,34 @@ impl Find {
     }
 
     /// Counts in `tally` the records whose values the query could not compare or sort ([`crate::Find::tallying`]).
-    pub fn tallying(mut self, tally: &Tally) -> Self {
+    pub fn tallying(mut self, tally: &QueryWarnings) -> Self {
         self.query = self.query.tallying(tally);
         self
     }
 
     /// Returns a stream that reads the records on demand.
     pub fn stream(&self) -> Stream {
-        let twin = self.twin();
-        Stream::of(move || twin.iter())
+        let inner = self.to_blocking();
+        Stream::lazy(move || inner.iter())
     }
 
     /// Counts the records that match. `skip` and `limit` are ignored.
     pub async fn count(&self) -> Result<u64> {
-        let twin = self.twin();
-        wait(move || twin.count()).await
+        let inner = self.to_blocking();
+        offload(move || inner.count()).await
     }
 
     /// Returns a page of up to `limit` records. Without `cursor` it is the first page ([`crate::Find::page`]).
     pub async fn page(&self, limit: u64, cursor: Option<&str>) -> Result<Page> {
-        let twin = self.twin();
+        let inner = self.to_blocking();
         let cursor = cursor.map(str::to_owned);
-        wait(move || twin.page(limit, cursor.as_deref())).await
+        offload(move || inner.page(limit, cursor.as_deref())).await
     }
 
     /// Executes the query, and returns its plan and how much it read.
     pub async fn explain(&self) -> Result<Explain> {
-        let twin = self.twin();
-        wait(move || twin.explain()).await
+        let inner = self.to_blocking();
+        offload(move || inner.explain()).await
     }
 }
 
@@ -161,12 +161,12 @@ impl TransactionFind {
     /// Returns a stream that reads the records on demand. Read it before the transaction ends.
     pub fn stream(&self) -> Stream {
         let TransactionFind { transaction, name, query } = self.clone();
-        Stream::of(move || transaction.collection(&name).find_as(query.clone()).iter())
+        Stream::lazy(move || transaction.collection(&name).find_as(query.clone()).iter())
     }
 
     /// Counts the records that match. `skip` and `limit` are ignored.
     pub async fn count(&self) -> Result<u64> {
         let TransactionFind { transaction, name, query } = self.clone();
-        wait(move || transaction.collection(&name).find_as(query.clone()).count()).await
+        offload(move || transaction.collection(&name).find_as(query.clone()).count()).await
     }
 }

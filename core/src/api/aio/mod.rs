@@ -45,14 +45,14 @@ mod transaction;
 use std::path::Path;
 use std::time::Duration;
 
-use self::twins::wait;
-use crate::access::{AccessRequest, Answer};
+use self::twins::offload;
+use crate::access::{AccessRequest, AccessResponse};
 use crate::api;
 use crate::api::calls::{blocking, stop_flag};
 use crate::backup::BackupReport;
 use crate::collection::CollectionOptions;
 use crate::collection::descriptor::Tombstone;
-use crate::database::archive::unused::{ArchiveOptions, ArchiveReport};
+use crate::database::archive::garbage_collection::{ArchiveOptions, ArchiveReport};
 use crate::database::encrypt::EncryptionStatus;
 use crate::database::proofs::keyring::{KeyPair, KeySource};
 use crate::database::stats::DatabaseStats;
@@ -97,7 +97,7 @@ impl Db {
     /// Opens the database in the folder `path` with these options ([`crate::Options::open`]).
     pub async fn open_with(options: Options, path: impl AsRef<Path>) -> Result<Db> {
         let path = path.as_ref().to_owned();
-        wait(move || options.open(&path)).await.map(Db)
+        offload(move || options.open(&path)).await.map(Db)
     }
 
     /// Connects to a server. It needs the feature `client` ([`crate::Db::connect`]).
@@ -110,7 +110,7 @@ impl Db {
     #[cfg(feature = "client")]
     pub async fn connect_with(options: crate::ConnectOptions, urls: &str) -> Result<Db> {
         let urls = urls.to_owned();
-        wait(move || options.connect(&urls)).await.map(Db)
+        offload(move || options.connect(&urls)).await.map(Db)
     }
 
     /// Creates a collection with its settings, schema and indexes. With `if_not_exists`, call it at each start
@@ -120,9 +120,9 @@ impl Db {
         name: &str,
         options: CollectionOptions,
     ) -> Result<Collection> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let name = name.to_owned();
-        wait(move || twin.create_collection(&name, options.clone())).await.map(Collection::from)
+        offload(move || inner.create_collection(&name, options.clone())).await.map(Collection::from)
     }
 
     /// Returns a handle to a collection, without I/O ([`crate::Db::collection`]).
@@ -138,8 +138,8 @@ impl Db {
 
     /// Returns a handle with the current state, for a database that was opened read-only ([`crate::Db::refreshed`]).
     pub async fn refreshed(&self) -> Result<Db> {
-        let twin = self.0.clone();
-        wait(move || twin.refreshed()).await.map(Db)
+        let inner = self.0.clone();
+        offload(move || inner.refreshed()).await.map(Db)
     }
 
     twins! {
@@ -186,7 +186,7 @@ impl Db {
         /// Revokes a signing key ([`crate::Db::revoke_key`]).
         revoke_key(id: by_ref str) -> ();
         /// Creates, lists and revokes tokens, roles and tenants ([`crate::Db::manage_access`]).
-        manage_access(act: by_ref AccessRequest) -> Answer;
+        manage_access(act: by_ref AccessRequest) -> AccessResponse;
         /// Waits until all writes are sealed and no background work is left ([`crate::Db::settle`]).
         settle() -> ();
         /// Makes all writes durable, and closes the database or the connection for all handles ([`crate::Db::close`]).
@@ -211,26 +211,26 @@ impl Db {
     /// Checks all stored data against its hashes and signatures ([`crate::Db::verify`]). If the future is dropped, the
     /// verification ends at the next block.
     pub async fn verify(&self, options: &VerifyOptions) -> Result<VerifyReport> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let options = options.clone();
-        wait(move || {
+        offload(move || {
             let stop = options.stop.clone().or_else(|| Some(stop_flag()));
-            twin.verify(&VerifyOptions { stop, ..options.clone() }, &|_, _| {})
+            inner.verify(&VerifyOptions { stop, ..options.clone() }, &|_, _| {})
         })
         .await
     }
 
     /// Writes a backup into the folder `dir` while the database is in use ([`crate::Db::backup`]).
     pub async fn backup(&self, dir: impl AsRef<Path>) -> Result<BackupReport> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let dir = dir.as_ref().to_owned();
-        wait(move || twin.backup(&dir)).await
+        offload(move || inner.backup(&dir)).await
     }
 
     /// Begins a transaction, which the caller commits or rolls back ([`crate::Db::begin`]).
     pub async fn begin(&self, options: TransactionOptions) -> Result<Transaction> {
-        let twin = self.0.clone();
-        wait(move || twin.begin(options)).await.map(Transaction::from)
+        let inner = self.0.clone();
+        offload(move || inner.begin(options)).await.map(Transaction::from)
     }
 
     /// Runs `body` in a transaction and commits it. `body` must make all calls through `tx`, and must have no other effects,
@@ -269,7 +269,7 @@ impl Db {
     where
         F: Future<Output = Result<T>>,
     {
-        self.run_function(options, body, |error: &Error| Some(error.code())).await
+        self.run_with_retries(options, body, |error: &Error| Some(error.code())).await
     }
 
     /// Like [`Db::transaction`], for a function that returns the program's own type of error. The function runs again only
@@ -314,12 +314,12 @@ impl Db {
         E: From<Error>,
         F: Future<Output = Result<T, E>>,
     {
-        self.run_function(options, body, |_| None).await
+        self.run_with_retries(options, body, |_| None).await
     }
 
     /// Runs `body` in transactions until one commits or its error is final. `code_of` returns the code of an error of
     /// BlockDB.
-    async fn run_function<T, E, F>(
+    async fn run_with_retries<T, E, F>(
         &self,
         options: TransactionOptions,
         mut body: impl FnMut(Transaction) -> F,
@@ -344,18 +344,18 @@ impl Db {
     /// Returns the changes up to the present of the collections whose names begin with `prefix`, after the cursor `after`
     /// ([`crate::Db::changes`]).
     pub fn changes(&self, prefix: &str, after: Option<&str>) -> Stream<Event> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let prefix = prefix.to_owned();
         let after = after.map(str::to_owned);
-        Stream::of(move || blocking(|| twin.changes(&prefix, after.as_deref())))
+        Stream::lazy(move || blocking(|| inner.changes(&prefix, after.as_deref())))
     }
 
     /// Returns the changes of these collections as they are committed. Without `after`, it starts with the next commit
     /// ([`crate::Db::watch`]).
     pub async fn watch(&self, prefix: &str, after: Option<&str>) -> Result<Watch> {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let prefix = prefix.to_owned();
         let after = after.map(str::to_owned);
-        wait(move || twin.watch(&prefix, after.as_deref())).await.map(Watch::from)
+        offload(move || inner.watch(&prefix, after.as_deref())).await.map(Watch::from)
     }
 }

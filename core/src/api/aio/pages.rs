@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use parking_lot::Mutex;
 
-use super::twins::wait;
+use super::twins::offload;
 use crate::api::calls::{Pending, blocking, stop_flag};
 use crate::error::Result;
 use crate::{Change, Event, Record, VerifiedLeaf};
@@ -19,34 +19,34 @@ const PAGE_ITEMS_MAX: usize = 256;
 /// Size of the documents at which a page ends, in bytes.
 const PAGE_BYTES: usize = 1 << 20;
 /// The first page has one item, so that a slow search returns it early. Each further page is larger by this factor.
-const GROWTH: usize = 4;
+const PAGE_GROWTH_FACTOR: usize = 4;
 
 /// An item of a stream.
-pub(super) trait Item: Send + 'static {
+pub(super) trait StreamItem: Send + 'static {
     /// The size that counts against the limit of a page.
     fn bytes(&self) -> usize;
 }
 
-impl Item for Record {
+impl StreamItem for Record {
     fn bytes(&self) -> usize {
         self.document.len_bytes()
     }
 }
 
-impl Item for Event {
+impl StreamItem for Event {
     fn bytes(&self) -> usize {
         self.record.document.len_bytes()
     }
 }
 
-impl Item for Change {
+impl StreamItem for Change {
     /// A change has only the fields that differ, so the number of items limits its page.
     fn bytes(&self) -> usize {
         0
     }
 }
 
-impl Item for Vec<VerifiedLeaf> {
+impl StreamItem for Vec<VerifiedLeaf> {
     /// A batch of leaves fills a page.
     fn bytes(&self) -> usize {
         PAGE_BYTES
@@ -54,12 +54,12 @@ impl Item for Vec<VerifiedLeaf> {
 }
 
 /// The result of one read.
-pub(super) struct Page<T> {
+pub(super) struct StreamPage<T> {
     pub items: VecDeque<Result<T>>,
     pub is_last: bool,
 }
 
-impl<T: Item> Page<T> {
+impl<T: StreamItem> StreamPage<T> {
     /// Takes up to `items_max` items from `source`. An error is the last item of all.
     pub fn read(source: &mut dyn Iterator<Item = Result<T>>, items_max: usize) -> Self {
         let is_dropped = stop_flag();
@@ -84,19 +84,19 @@ impl<T: Item> Page<T> {
             }
             false
         });
-        Page { items, is_last }
+        StreamPage { items, is_last }
     }
 }
 
 /// Reads the next page, with at most this number of items.
-type Read<T> = Box<dyn FnMut(usize) -> Result<Page<T>> + Send>;
+type ReadPageFn<T> = Box<dyn FnMut(usize) -> Result<StreamPage<T>> + Send>;
 
 /// The state of a stream. The running call is a part of it, so a dropped `next()` future loses no item.
 pub(super) struct Pages<T> {
     /// `None` after the last page, so that the snapshot is released.
-    read: Option<Arc<Mutex<Read<T>>>>,
+    read_page: Option<Arc<Mutex<ReadPageFn<T>>>>,
     /// The call that reads the next page. Dropping it cancels the call.
-    pending: Option<Pending<Page<T>>>,
+    pending: Option<Pending<StreamPage<T>>>,
     /// The items of the last page that the consumer has not taken yet.
     ready: VecDeque<Result<T>>,
     /// The limit of the next page.
@@ -105,10 +105,10 @@ pub(super) struct Pages<T> {
 
 impl<T: Send + 'static> Pages<T> {
     /// Reads nothing until the first poll. `read` runs again from its beginning after a wait without a thread.
-    pub fn new(read: impl FnMut(usize) -> Result<Page<T>> + Send + 'static) -> Self {
-        let read: Read<T> = Box::new(read);
-        let read = Some(Arc::new(Mutex::new(read)));
-        Pages { read, pending: None, ready: VecDeque::new(), items_max: 1 }
+    pub fn new(read_page: impl FnMut(usize) -> Result<StreamPage<T>> + Send + 'static) -> Self {
+        let read_page: ReadPageFn<T> = Box::new(read_page);
+        let read_page = Some(Arc::new(Mutex::new(read_page)));
+        Pages { read_page, pending: None, ready: VecDeque::new(), items_max: 1 }
     }
 
     /// Reads full pages from now on, for a consumer that wants all items.
@@ -119,26 +119,26 @@ impl<T: Send + 'static> Pages<T> {
     /// Returns the next item, or begins to read the page that has it.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<T>>> {
         while self.ready.is_empty() {
-            let Some(read) = &self.read else { break };
+            let Some(read) = &self.read_page else { break };
             let items_max = self.items_max;
             let pending = self.pending.get_or_insert_with(|| {
                 let read = read.clone();
-                wait(move || {
+                offload(move || {
                     let mut read = read.lock();
                     (*read)(items_max)
                 })
             });
             let page = ready!(Pin::new(pending).poll(context));
-            let page = page.unwrap_or_else(|error| Page {
+            let page = page.unwrap_or_else(|error| StreamPage {
                 items: VecDeque::from([Err(error)]),
                 is_last: true,
             });
 
             self.pending = None;
             self.ready = page.items;
-            self.items_max = PAGE_ITEMS_MAX.min(items_max * GROWTH);
+            self.items_max = PAGE_ITEMS_MAX.min(items_max * PAGE_GROWTH_FACTOR);
             if page.is_last {
-                self.read = None;
+                self.read_page = None;
             }
         }
         Poll::Ready(self.ready.pop_front())

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use super::pages::{Item, Page, Pages};
+use super::pages::{Pages, StreamItem, StreamPage};
 use crate::api;
 use crate::error::{Error, Result};
 use crate::{Event, LogBound, Record, Stopper};
@@ -25,18 +25,18 @@ pub struct Stream<T = Record> {
 impl<T: Send + 'static> Stream<T> {
     /// The items of the iterator that `begin` returns. `begin` runs again after a wait without a thread. If it makes
     /// several requests, it must make them within `blocking`.
-    pub(super) fn of<I>(mut begin: impl FnMut() -> Result<I> + Send + 'static) -> Stream<T>
+    pub(super) fn lazy<I>(mut begin: impl FnMut() -> Result<I> + Send + 'static) -> Stream<T>
     where
-        T: Item,
+        T: StreamItem,
         I: Iterator<Item = Result<T>> + Send + 'static,
     {
-        let mut begun: Option<I> = None;
+        let mut iterator: Option<I> = None;
         let pages = Pages::new(move |items_max| {
-            let source = match begun.take() {
+            let source = match iterator.take() {
                 Some(source) => source,
                 None => begin()?,
             };
-            Ok(Page::read(begun.insert(source), items_max))
+            Ok(StreamPage::read(iterator.insert(source), items_max))
         });
         Stream { pages, scan: None }
     }
@@ -95,7 +95,7 @@ impl Stream {
 
 impl From<api::Scan> for Stream {
     fn from(scan: api::Scan) -> Self {
-        Stream { scan: Some(scan.clone()), ..Stream::of(move || scan.iter()) }
+        Stream { scan: Some(scan.clone()), ..Stream::lazy(move || scan.iter()) }
     }
 }
 
@@ -135,7 +135,7 @@ impl From<api::Watch> for Watch {
         let pages = Pages::new(move |_| {
             let events = watch.page(Duration::MAX)?;
             let is_last = events.is_empty();
-            Ok(Page { items: events.into_iter().map(Ok).collect(), is_last })
+            Ok(StreamPage { items: events.into_iter().map(Ok).collect(), is_last })
         });
         Watch { pages, stopper }
     }

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 
-use super::twins::wait;
+use super::twins::offload;
 use super::{Stream, TransactionFind};
 use crate::api;
 use crate::api::collection::update;
@@ -71,13 +71,13 @@ impl Transaction {
 
     /// Rolls the transaction back. A second call does nothing.
     pub async fn rollback(&self) {
-        let twin = self.0.clone();
+        let inner = self.0.clone();
         let rollback = move || {
-            twin.rollback();
+            inner.rollback();
             Ok(())
         };
         // This only fails if no thread can be started. Dropping the transaction rolls it back then.
-        let _ = wait(rollback).await;
+        let _ = offload(rollback).await;
     }
 
     /// Runs a function of the transaction. The engine refuses calls of the function that would wait for the
@@ -87,9 +87,9 @@ impl Transaction {
     where
         F: Future<Output = T>,
     {
-        let inside = self.0.inside();
-        let mut function = pin!(inside.clone().within(function));
-        poll_fn(|context| inside.clone().within(|| function.as_mut().poll(context))).await
+        let scope = self.0.inside();
+        let mut function = pin!(scope.clone().within(function));
+        poll_fn(|context| scope.clone().within(|| function.as_mut().poll(context))).await
     }
 
     /// Runs `body` and commits the transaction.
@@ -117,19 +117,19 @@ impl Transaction {
     where
         F: Future<Output = Result<Document>>,
     {
-        let own = self.collection(collection);
-        let found = own.get_for_update(key).await?.map(|record| record.document);
-        let document = found.or_else(|| default.cloned());
-        let document = document.ok_or_else(|| update::no_key(collection, key))?;
+        let handle = self.collection(collection);
+        let current = handle.get_for_update(key).await?.map(|record| record.document);
+        let document = current.or_else(|| default.cloned());
+        let document = document.ok_or_else(|| update::key_not_found(collection, key))?;
         let changed = self.run(|| change(document)).await?;
-        own.put(key, changed, None).await?;
+        handle.put(key, changed, None).await?;
         self.commit_record(collection, key).await
     }
 
     /// Rolls back after an error with this `code`. Returns the transaction for the next attempt, unless the error is final.
     pub(super) async fn next_attempt(&self, code: Option<Code>) -> Result<Option<Transaction>> {
-        let twin = self.0.clone();
-        let next = wait(move || twin.next_attempt(code)).await?;
+        let inner = self.0.clone();
+        let next = offload(move || inner.next_attempt(code)).await?;
         Ok(next.map(Transaction::from))
     }
 }
@@ -146,22 +146,22 @@ impl TransactionCollection {
     /// Inserts a document, a key with a document, or a [`Model`](crate::Model). Returns the key, which must be new.
     pub async fn insert(&self, item: impl IntoItem) -> Result<String> {
         let TransactionCollection { transaction, name } = self.clone();
-        let item = Keyed::try_of(item)?;
-        wait(move || transaction.collection(&name).insert(item.clone())).await
+        let item = Keyed::try_from_item(item)?;
+        offload(move || transaction.collection(&name).insert(item.clone())).await
     }
 
     /// Appends the next revision of `key`, and returns the key. If `expect` is given, it must be the newest revision.
     pub async fn put(&self, key: &str, document: Document, expect: Option<u64>) -> Result<String> {
         let TransactionCollection { transaction, name } = self.clone();
         let key = key.to_owned();
-        wait(move || transaction.collection(&name).put(&key, document.clone(), expect)).await
+        offload(move || transaction.collection(&name).put(&key, document.clone(), expect)).await
     }
 
     /// Returns the newest revision of `key`; `None` if the key does not exist.
     pub async fn get(&self, key: &str) -> Result<Option<Record>> {
         let TransactionCollection { transaction, name } = self.clone();
         let key = key.to_owned();
-        wait(move || transaction.collection(&name).get(&key)).await
+        offload(move || transaction.collection(&name).get(&key)).await
     }
 
     /// Like [`TransactionCollection::get`], for a record that the transaction will change. It locks the key for writing, so
@@ -169,7 +169,7 @@ impl TransactionCollection {
     pub async fn get_for_update(&self, key: &str) -> Result<Option<Record>> {
         let TransactionCollection { transaction, name } = self.clone();
         let key = key.to_owned();
-        wait(move || transaction.collection(&name).get_for_update(&key)).await
+        offload(move || transaction.collection(&name).get_for_update(&key)).await
     }
 
     /// Scans a range of keys in key order. The stream includes the writes that the transaction has made before its first poll.
@@ -185,7 +185,7 @@ impl TransactionCollection {
     /// Scans a range of keys with explicit bounds, and returns at most `limit` records.
     pub fn scan_range(&self, range: KeyRange, limit: Option<u64>) -> Stream {
         let TransactionCollection { transaction, name } = self.clone();
-        Stream::of(move || transaction.collection(&name).scan_range(range.clone(), limit))
+        Stream::lazy(move || transaction.collection(&name).scan_range(range.clone(), limit))
     }
 
     /// Creates a query for the records that match `filter`.
@@ -202,13 +202,13 @@ impl TransactionCollection {
     /// Counts the keys.
     pub async fn count(&self) -> Result<u64> {
         let TransactionCollection { transaction, name } = self.clone();
-        wait(move || transaction.collection(&name).count()).await
+        offload(move || transaction.collection(&name).count()).await
     }
 
     /// Groups the records that match a filter, and returns one document per group.
     pub async fn aggregate(&self, query: &Aggregate) -> Result<Vec<Document>> {
         let TransactionCollection { transaction, name } = self.clone();
         let query = query.clone();
-        wait(move || transaction.collection(&name).aggregate(&query)).await
+        offload(move || transaction.collection(&name).aggregate(&query)).await
     }
 }

@@ -7,21 +7,21 @@ use crate::api::calls::{Calls, Pending, blocking};
 use crate::error::Result;
 
 /// Runs a call of the blocking API on the thread pool. `call` runs again from its beginning after a wait.
-pub fn wait<T: Send + 'static>(act: impl FnMut() -> Result<T> + Send + 'static) -> Pending<T> {
-    Calls::shared().run(act)
+pub fn offload<T: Send + 'static>(call: impl FnMut() -> Result<T> + Send + 'static) -> Pending<T> {
+    Calls::shared().run(call)
 }
 
 /// Makes a call that cannot run again, because it consists of several requests or consumes its input. It keeps its thread
 /// while it waits. A panic, such as one of the caller's iterator, continues in the caller.
-pub async fn wait_once<T: Send + 'static>(
-    act: impl FnOnce() -> Result<T> + Send + 'static,
+pub async fn offload_once<T: Send + 'static>(
+    call: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let mut act = Some(act);
-    let ended = wait(move || {
-        let act = act.take().expect("a call that keeps its thread runs once");
-        Ok(blocking(|| catch_unwind(AssertUnwindSafe(act))))
+    let mut call = Some(call);
+    let outcome = offload(move || {
+        let call = call.take().expect("a call that keeps its thread runs once");
+        Ok(blocking(|| catch_unwind(AssertUnwindSafe(call))))
     });
-    ended.await?.unwrap_or_else(|panic| resume_unwind(panic))
+    outcome.await?.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
 /// `twins!` defines async methods. Each calls the blocking method of the same name with owned arguments.
@@ -31,7 +31,7 @@ macro_rules! twins {
         pub async fn $name(&self, $($arg: twins!(@type $kind $ty)),*) -> $crate::error::Result<$out> {
             let twin = self.0.clone();
             $(let $arg = $arg.to_owned();)*
-            $crate::api::aio::twins::wait(move || twin.$name($(twins!(@pass $kind $arg)),*)).await
+            $crate::api::aio::twins::offload(move || twin.$name($(twins!(@pass $kind $arg)),*)).await
         }
     )*};
     (@type by_ref $ty:ty) => { &$ty };

@@ -7,23 +7,23 @@
 
 use std::sync::Arc;
 
-use super::{Call, Step, step_of};
+use super::{Call, CallStep, make_step};
 use crate::error::Result;
-use crate::host::suspension::{Patience, Resumable};
+use crate::host::suspension::{BlockingLimit, ResumableCall};
 use crate::host::sync::Mutex;
 
 #[derive(Default)]
 struct InlineState {
     /// `None` during a run, and after the end.
-    suspended: Option<Suspended>,
+    suspended: Option<SuspendedCall>,
     /// Whether the call has to run again when the current run has ended.
     is_woken: bool,
 }
 
 /// A call between two runs. It owns itself through the function that wakes it, so it continues without its [`Call`].
-struct Suspended {
-    call: Arc<Resumable>,
-    step: Step,
+struct SuspendedCall {
+    call: Arc<ResumableCall>,
+    step: CallStep,
 }
 
 /// Like [`Calls::start`](super::Calls::start), but `body` runs on this thread, and again on the thread that wakes or
@@ -32,13 +32,13 @@ struct Suspended {
 /// Neither function may block or work for long. So `body` must be one `get`, `insert` or `put` of a client, outside of
 /// transactions. An embedded database does not qualify, because it wakes calls while it holds its mutexes.
 pub fn start_inline<T: 'static>(
-    act: impl FnMut() -> Result<T> + Send + 'static,
-    done: impl FnOnce(Result<T>) + Send + 'static,
+    body: impl FnMut() -> Result<T> + Send + 'static,
+    on_done: impl FnOnce(Result<T>) + Send + 'static,
 ) -> Call {
     let state = Arc::<Mutex<InlineState>>::default();
-    let woken = state.clone();
-    let call = Resumable::with_patience(Patience::None, move || wake(&woken));
-    run(&state, Suspended { call: call.clone(), step: step_of(act, done) });
+    let waker_state = state.clone();
+    let call = ResumableCall::with_blocking_limit(BlockingLimit::None, move || wake(&waker_state));
+    run(&state, SuspendedCall { call: call.clone(), step: make_step(body, on_done) });
     Call(call)
 }
 
@@ -53,7 +53,7 @@ fn wake(state: &Mutex<InlineState>) {
 }
 
 /// Runs the call up to its end or its next wait.
-fn run(state: &Mutex<InlineState>, mut suspended: Suspended) {
+fn run(state: &Mutex<InlineState>, mut suspended: SuspendedCall) {
     while !(suspended.step)(Ok(&suspended.call)) {
         let mut locked = state.lock();
         if !std::mem::take(&mut locked.is_woken) {
@@ -73,23 +73,23 @@ mod tests {
     use crate::host::suspension;
 
     /// Starts a call whose first run does `first` and waits. Its result is the thread of its second run.
-    fn start(first: fn(&Resumable)) -> (Call, Receiver<ThreadId>) {
-        let (give, take) = channel();
-        let act = move || {
-            let call = suspension::repeatable(suspension::here).unwrap();
+    fn start(first: fn(&ResumableCall)) -> (Call, Receiver<ThreadId>) {
+        let (sender, receiver) = channel();
+        let body = move || {
+            let call = suspension::repeatable(suspension::current_call).unwrap();
             if call.is_resumed() {
                 return Ok(current().id());
             }
             first(&call);
             Err(call.suspend(None))
         };
-        (start_inline(act, move |thread| give.send(thread.unwrap()).unwrap()), take)
+        (start_inline(body, move |thread| sender.send(thread.unwrap()).unwrap()), receiver)
     }
 
     #[test]
     fn a_call_ends_on_the_thread_that_wakes_it_also_without_its_handle() {
-        let (call, ended) = start(|_| {});
-        assert_eq!(ended.try_recv(), Err(TryRecvError::Empty));
+        let (call, result) = start(|_| {});
+        assert_eq!(result.try_recv(), Err(TryRecvError::Empty));
         let weak = Arc::downgrade(&call.0);
         drop(call);
         let wake = || {
@@ -97,15 +97,15 @@ mod tests {
             current().id()
         };
         let waker = scope(|scope| scope.spawn(wake).join().unwrap());
-        assert_eq!(ended.try_recv(), Ok(waker));
+        assert_eq!(result.try_recv(), Ok(waker));
         assert!(weak.upgrade().is_none(), "a call that has ended is freed");
     }
 
     #[test]
     fn a_wake_during_a_run_is_not_lost_and_one_after_the_end_has_no_effect() {
-        let (call, ended) = start(Resumable::wake);
-        assert_eq!(ended.try_recv(), Ok(current().id()));
+        let (call, result) = start(ResumableCall::wake);
+        assert_eq!(result.try_recv(), Ok(current().id()));
         call.cancel();
-        assert_eq!(ended.try_recv(), Err(TryRecvError::Disconnected));
+        assert_eq!(result.try_recv(), Err(TryRecvError::Disconnected));
     }
 }

@@ -11,8 +11,8 @@
 //! While calls are suspended, one thread is idle. It takes the next call that is ready, and ends waits that last too
 //! long.
 
+mod caller_driven;
 mod inline;
-mod turn;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,35 +23,35 @@ use std::time::Duration;
 
 use crate::error::{Code, Error, Result};
 use crate::host::real::RealClock;
-use crate::host::suspension::{self, Patience, Resumable};
+use crate::host::suspension::{self, BlockingLimit, ResumableCall};
 pub use crate::host::suspension::{blocking, stop_flag};
 use crate::host::sync::{Condvar, Mutex, MutexGuard};
-use crate::host::threads::{RealThreads, not_started};
-use crate::host::{Clock, Threads};
-use crate::transaction::locks::Running;
+use crate::host::threads::{RealThreads, spawn_error};
+use crate::host::{Clock, ThreadSpawner};
+use crate::transaction::locks::EnclosingTransactions;
 
+pub use caller_driven::CallerDrivenCall;
 pub use inline::start_inline;
-pub use turn::Turn;
 
 /// Number of threads that take the next call immediately. Further threads take one only if these are stuck, because calls
 /// usually end or wait before a thread has started.
-const THREADS: usize = 64;
+const CORE_THREADS: usize = 64;
 /// Maximum number of threads. Only calls that block on something other than locks and new records need so many.
 const THREADS_MAX: usize = 1024;
 /// The threads are stuck if none has taken a call for this time, in microseconds.
-const STUCK_US: u64 = 1_000;
+const STALL_THRESHOLD_US: u64 = 1_000;
 /// Time after which an idle thread ends, in microseconds.
-const IDLE_US: u64 = 10_000_000;
+const IDLE_TIMEOUT_US: u64 = 10_000_000;
 /// The name of the threads.
-const NAME: &str = "blockdb-call";
+const THREAD_NAME: &str = "blockdb-call";
 
 /// Threads for calls. They are started when needed. The process can end while they work.
 #[derive(Clone, Debug, Default)]
-pub struct Calls(Arc<Pool>);
+pub struct Calls(Arc<ThreadPool>);
 
 /// A call that was started. It continues if this handle is dropped.
 #[derive(Clone, Debug)]
-pub struct Call(Arc<Resumable>);
+pub struct Call(Arc<ResumableCall>);
 
 /// The result of a call, for async code. If it is dropped early, the call is cancelled.
 #[derive(Debug)]
@@ -59,12 +59,12 @@ pub struct Pending<T> {
     /// The handle with which `drop` cancels the call.
     call: Call,
     /// Shared between the future and the thread that completes the call.
-    outcome: Arc<Mutex<Outcome<T>>>,
+    outcome: Arc<Mutex<ResultSlot<T>>>,
 }
 
 /// The handover of a result to its future, guarded by `Pending::outcome`.
 #[derive(Debug)]
-struct Outcome<T> {
+struct ResultSlot<T> {
     /// Set when the call ends, and taken by the next poll.
     result: Option<Result<T>>,
     /// The waker of the last poll. It is called after the lock is released.
@@ -83,10 +83,10 @@ impl Calls {
     /// transaction. If no thread can be started, `on_done` gets the error on this thread.
     pub fn start<T: 'static>(
         &self,
-        act: impl FnMut() -> Result<T> + Send + 'static,
-        done: impl FnOnce(Result<T>) + Send + 'static,
+        body: impl FnMut() -> Result<T> + Send + 'static,
+        on_done: impl FnOnce(Result<T>) + Send + 'static,
     ) -> Call {
-        let task = Task::new(&self.0, step_of(act, done));
+        let task = Task::new(&self.0, make_step(body, on_done));
         if let Err(error) = self.0.enqueue(&task) {
             task.step(Err(error));
         }
@@ -105,13 +105,13 @@ impl Calls {
     /// [`Calls::start`] for async code.
     pub fn run<T: Send + 'static>(
         &self,
-        act: impl FnMut() -> Result<T> + Send + 'static,
+        body: impl FnMut() -> Result<T> + Send + 'static,
     ) -> Pending<T> {
-        let outcome = Arc::new(Mutex::new(Outcome { result: None, waker: None }));
-        let given = outcome.clone();
-        let call = self.start(act, move |result| {
+        let outcome = Arc::new(Mutex::new(ResultSlot { result: None, waker: None }));
+        let slot = outcome.clone();
+        let call = self.start(body, move |result| {
             let waker = {
-                let mut outcome = given.lock();
+                let mut outcome = slot.lock();
                 outcome.result = Some(result);
                 outcome.waker.take()
             };
@@ -153,31 +153,31 @@ impl<T> Drop for Pending<T> {
 }
 
 /// Runs a call up to its end or its next wait, or ends it with an error. Returns whether it has ended.
-type Step = Box<dyn FnMut(Result<&Arc<Resumable>>) -> bool + Send>;
+type CallStep = Box<dyn FnMut(Result<&Arc<ResumableCall>>) -> bool + Send>;
 
 /// Returns the step that runs `body` on behalf of the current thread, and passes its result to `on_done`.
-fn step_of<T: 'static>(
-    act: impl FnMut() -> Result<T> + Send + 'static,
-    done: impl FnOnce(Result<T>) + Send + 'static,
-) -> Step {
-    let running = Running::here();
-    let mut ends = Some((act, done));
-    let step = move |turn: Result<&Arc<Resumable>>| {
-        let Some((act, _)) = &mut ends else { return true };
-        let run = |call: &Arc<Resumable>| {
-            let run = || call.run(|| running.clone().within(act));
+fn make_step<T: 'static>(
+    body: impl FnMut() -> Result<T> + Send + 'static,
+    on_done: impl FnOnce(Result<T>) + Send + 'static,
+) -> CallStep {
+    let running = EnclosingTransactions::here();
+    let mut callbacks = Some((body, on_done));
+    let step = move |resumable: Result<&Arc<ResumableCall>>| {
+        let Some((body, _)) = &mut callbacks else { return true };
+        let run = |call: &Arc<ResumableCall>| {
+            let run = || call.run(|| running.clone().within(body));
             catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
                 let detail = "a bug in BlockDB ended the call; see the panic message on stderr";
                 Some(Err(Error::new(Code::Internal, detail)))
             })
         };
-        let Some(result) = turn.map_or_else(|error| Some(Err(error)), run) else {
+        let Some(result) = resumable.map_or_else(|error| Some(Err(error)), run) else {
             return false;
         };
-        if let Some((act, done)) = ends.take() {
+        if let Some((body, on_done)) = callbacks.take() {
             // A caller that closes or drops a database after the call must have the last reference to it.
-            drop(act);
-            done(result);
+            drop(body);
+            on_done(result);
         }
         true
     };
@@ -186,15 +186,15 @@ fn step_of<T: 'static>(
 
 struct Task {
     /// The state that the call keeps between its runs.
-    call: Arc<Resumable>,
+    call: Arc<ResumableCall>,
     /// `None` after the end.
-    step: Mutex<Option<Step>>,
+    step: Mutex<Option<CallStep>>,
     /// Only used while the pool is locked.
-    phase: Mutex<Phase>,
+    phase: Mutex<TaskPhase>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum TaskPhase {
     New,
     Ready,
     Running,
@@ -212,7 +212,7 @@ impl std::fmt::Debug for Task {
 }
 
 impl Task {
-    fn new(pool: &Arc<Pool>, step: Step) -> Arc<Task> {
+    fn new(pool: &Arc<ThreadPool>, step: CallStep) -> Arc<Task> {
         let pool = Arc::downgrade(pool);
         Arc::new_cyclic(|task: &Weak<Task>| {
             let task = task.clone();
@@ -222,36 +222,40 @@ impl Task {
                 }
             };
             let step = Mutex::new(Some(step));
-            let phase = Mutex::new(Phase::New);
-            Task { call: Resumable::with_patience(Patience::Long, wake), step, phase }
+            let phase = Mutex::new(TaskPhase::New);
+            Task {
+                call: ResumableCall::with_blocking_limit(BlockingLimit::Long, wake),
+                step,
+                phase,
+            }
         })
     }
 
     /// Runs the call up to its end or its next wait. Returns whether it has ended.
     fn run(&self) -> bool {
-        let is_unused = self.call.is_cancelled() && !self.call.is_resumed();
-        self.step(match is_unused {
+        let is_cancelled_early = self.call.is_cancelled() && !self.call.is_resumed();
+        self.step(match is_cancelled_early {
             true => Err(Error::new(Code::Timeout, "the call was cancelled before it began")),
             false => Ok(&self.call),
         })
     }
 
-    fn step(&self, turn: Result<&Arc<Resumable>>) -> bool {
+    fn step(&self, resumable: Result<&Arc<ResumableCall>>) -> bool {
         let mut step = self.step.lock();
-        let has_ended = step.as_mut().is_none_or(|step| step(turn));
-        let ended = step.take_if(|_| has_ended);
+        let has_ended = step.as_mut().is_none_or(|step| step(resumable));
+        let finished_step = step.take_if(|_| has_ended);
         drop(step);
         // This may close a database, which takes time.
-        drop(ended);
+        drop(finished_step);
         has_ended
     }
 }
 
 #[derive(Debug, Default)]
-struct Pool {
+struct ThreadPool {
     /// Guards the queues and the thread counts. Lock order: this mutex, then the `phase` of a task.
     /// No call runs under it.
-    state: Mutex<State>,
+    state: Mutex<PoolState>,
     /// Wakes an idle thread when a call is ready, or when a new wait has the earliest deadline.
     changed: Condvar,
     /// Measures the timeouts of suspended calls and idle threads.
@@ -260,33 +264,33 @@ struct Pool {
 
 /// The calls and the threads of a pool, guarded by `ThreadPool::state`.
 #[derive(Debug, Default)]
-struct State {
+struct PoolState {
     /// The calls that wait for a thread, oldest first.
     ready: VecDeque<Arc<Task>>,
     /// Suspended calls by the end of their wait, in monotonic microseconds, and a number that makes the key unique.
     suspended: BTreeMap<(u64, u64), Arc<Task>>,
     /// Number of calls that were suspended so far.
-    last: u64,
+    suspension_count: u64,
     /// When a thread last took a call, in monotonic microseconds.
-    taken_us: u64,
+    last_dequeue_us: u64,
     /// The number of threads, both busy and idle.
     threads: usize,
     /// Number of threads without a call, including those that are starting.
-    idle: usize,
+    idle_threads: usize,
 }
 
-impl Pool {
+impl ThreadPool {
     /// Adds a new call. Fails if there is no thread for it.
     fn enqueue(self: &Arc<Self>, task: &Arc<Task>) -> Result<()> {
         let mut state = self.state.lock();
-        *task.phase.lock() = Phase::Ready;
+        *task.phase.lock() = TaskPhase::Ready;
         state.ready.push_back(task.clone());
-        let has_enough = state.threads > THREADS && state.idle > 0;
-        if state.ready.len() <= state.idle || has_enough {
+        let has_enough = state.threads > CORE_THREADS && state.idle_threads > 0;
+        if state.ready.len() <= state.idle_threads || has_enough {
             self.changed.notify_one();
             return Ok(());
         }
-        match self.grow(&mut state) {
+        match self.spawn_worker(&mut state) {
             Err(error) if state.threads == 0 => {
                 state.ready.pop_back();
                 Err(error)
@@ -297,15 +301,15 @@ impl Pool {
     }
 
     /// Starts another thread, unless there are enough.
-    fn grow(self: &Arc<Self>, state: &mut State) -> Result<()> {
+    fn spawn_worker(self: &Arc<Self>, state: &mut PoolState) -> Result<()> {
         if state.threads >= THREADS_MAX {
             return Ok(());
         }
         let pool = self.clone();
-        let started = RealThreads.start(NAME, Box::new(move || pool.work()));
-        started.map_err(|cause| not_started(NAME, &cause))?;
+        let started = RealThreads.start(THREAD_NAME, Box::new(move || pool.run_worker()));
+        started.map_err(|cause| spawn_error(THREAD_NAME, &cause))?;
         state.threads += 1;
-        state.idle += 1;
+        state.idle_threads += 1;
         Ok(())
     }
 
@@ -314,100 +318,101 @@ impl Pool {
         let mut state = self.state.lock();
         let mut phase = task.phase.lock();
         match *phase {
-            Phase::Suspended(key) => {
+            TaskPhase::Suspended(key) => {
                 state.suspended.remove(&key);
                 state.ready.push_back(task.clone());
-                *phase = Phase::Ready;
+                *phase = TaskPhase::Ready;
                 self.changed.notify_one();
             }
-            Phase::Running => *phase = Phase::Woken,
-            Phase::New | Phase::Ready | Phase::Woken | Phase::Ended => {}
+            TaskPhase::Running => *phase = TaskPhase::Woken,
+            TaskPhase::New | TaskPhase::Ready | TaskPhase::Woken | TaskPhase::Ended => {}
         }
     }
 
     /// The main loop of a thread.
-    fn work(self: Arc<Self>) {
-        self.state.lock().idle -= 1;
-        while let Some(task) = self.next() {
+    fn run_worker(self: Arc<Self>) {
+        self.state.lock().idle_threads -= 1;
+        while let Some(task) = self.next_task() {
             let has_ended = task.run();
-            self.settle(&task, has_ended);
+            self.reschedule(&task, has_ended);
         }
     }
 
     /// Returns the next call. Returns `None` if the thread has to end, because there was none for some time.
-    fn next(self: &Arc<Self>) -> Option<Arc<Task>> {
+    fn next_task(self: &Arc<Self>) -> Option<Arc<Task>> {
         let mut state = self.state.lock();
-        let idle_until_us = self.clock.monotonic_us() + IDLE_US;
+        let idle_until_us = self.clock.monotonic_us() + IDLE_TIMEOUT_US;
         loop {
             let now_us = self.clock.monotonic_us();
-            self.end_waits(&mut state, now_us);
+            self.wake_expired(&mut state, now_us);
             // Take a ready call. A thread beyond the core threads does so only if the queue has stalled.
-            let is_first = state.threads - state.idle <= THREADS;
-            let stuck_us = state.taken_us + STUCK_US;
-            let is_taken = is_first || now_us >= stuck_us;
-            if let Some(task) = state.ready.pop_front_if(|_| is_taken) {
-                *task.phase.lock() = Phase::Running;
-                state.taken_us = now_us;
+            let is_core_thread = state.threads - state.idle_threads <= CORE_THREADS;
+            let stalled_at_us = state.last_dequeue_us + STALL_THRESHOLD_US;
+            let may_dequeue = is_core_thread || now_us >= stalled_at_us;
+            if let Some(task) = state.ready.pop_front_if(|_| may_dequeue) {
+                *task.phase.lock() = TaskPhase::Running;
+                state.last_dequeue_us = now_us;
                 let has_more = !state.ready.is_empty() || !state.suspended.is_empty();
-                if has_more && state.idle == 0 {
+                if has_more && state.idle_threads == 0 {
                     // If this fails, the call is run when another thread is free.
-                    let _ = self.grow(&mut state);
+                    let _ = self.spawn_worker(&mut state);
                 }
                 return Some(task);
             }
             // End an idle thread, unless no other one is left to watch the waiting calls.
             let has_calls = !state.suspended.is_empty() || !state.ready.is_empty();
-            let is_needed = state.idle == 0 && has_calls;
+            let is_needed = state.idle_threads == 0 && has_calls;
             if now_us >= idle_until_us && !is_needed {
                 state.threads -= 1;
                 return None;
             }
             // Sleep until the next deadline or notification.
-            let first_us = match state.ready.is_empty() {
+            let next_deadline_us = match state.ready.is_empty() {
                 true => state.suspended.first_key_value().map_or(u64::MAX, |(key, _)| key.0),
-                false => stuck_us,
+                false => stalled_at_us,
             };
-            let until_us = if is_needed { first_us } else { first_us.min(idle_until_us) };
-            state.idle += 1;
+            let until_us =
+                if is_needed { next_deadline_us } else { next_deadline_us.min(idle_until_us) };
+            state.idle_threads += 1;
             self.sleep(&mut state, until_us.saturating_sub(now_us));
-            state.idle -= 1;
+            state.idle_threads -= 1;
         }
     }
 
-    fn sleep(&self, state: &mut MutexGuard<'_, State>, us: u64) {
+    fn sleep(&self, state: &mut MutexGuard<'_, PoolState>, duration_us: u64) {
         // Condition variables do not accept the longest durations.
         const LONGEST_US: u64 = 3_600_000_000;
-        self.changed.wait_for(state, Duration::from_micros(us.min(LONGEST_US)));
+        self.changed.wait_for(state, Duration::from_micros(duration_us.min(LONGEST_US)));
     }
 
     /// Moves the suspended calls whose deadline has passed to the ready queue.
-    fn end_waits(&self, state: &mut State, now_us: u64) {
+    fn wake_expired(&self, state: &mut PoolState, now_us: u64) {
         while let Some(first) =
             state.suspended.first_entry().filter(|first| first.key().0 <= now_us)
         {
             let task = first.remove();
-            *task.phase.lock() = Phase::Ready;
+            *task.phase.lock() = TaskPhase::Ready;
             state.ready.push_back(task);
         }
     }
 
     /// Decides what happens with a call after a run.
-    fn settle(&self, task: &Arc<Task>, has_ended: bool) {
-        let limit = task.call.limit();
+    fn reschedule(&self, task: &Arc<Task>, has_ended: bool) {
+        let timeout = task.call.wait_timeout();
         let mut state = self.state.lock();
         let mut phase = task.phase.lock();
         if has_ended {
-            *phase = Phase::Ended;
-        } else if *phase == Phase::Woken {
-            *phase = Phase::Ready;
+            *phase = TaskPhase::Ended;
+        } else if *phase == TaskPhase::Woken {
+            *phase = TaskPhase::Ready;
             state.ready.push_back(task.clone());
         } else {
-            let limit_us = limit.map_or(u64::MAX, |limit| limit.as_micros() as u64);
-            let until_us = self.clock.monotonic_us().saturating_add(limit_us);
-            state.last += 1;
-            let key = (until_us, state.last);
+            let timeout_us = timeout.map_or(u64::MAX, |timeout| timeout.as_micros() as u64);
+            let until_us = self.clock.monotonic_us().saturating_add(timeout_us);
+            state.suspension_count += 1;
+            let key = (until_us, state.suspension_count);
             state.suspended.insert(key, task.clone());
-            *phase = Phase::Suspended(key);
+            *phase = TaskPhase::Suspended(key);
             if state.suspended.first_key_value().is_some_and(|(first, _)| *first == key) {
                 // The idle thread waits for the end of another wait.
                 self.changed.notify_one();
@@ -419,3 +424,7 @@ impl Pool {
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
+
+// Programs for version 0.1 use this name.
+#[doc(hidden)]
+pub use self::CallerDrivenCall as Turn;

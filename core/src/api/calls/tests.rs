@@ -24,29 +24,29 @@ fn block_on(future: impl Future) {
     }
 }
 
-struct Place {
+struct Fixture {
     _dir: tempfile::TempDir,
     db: Db,
     notes: Collection,
     calls: Calls,
 }
 
-impl Place {
+impl Fixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let db = Db::open(dir.path().join("data")).unwrap();
         let notes =
             db.create_collection("notes", CollectionOptions::new().revisions(true)).unwrap();
-        Place { _dir: dir, db, notes, calls: Calls::default() }
+        Fixture { _dir: dir, db, notes, calls: Calls::default() }
     }
 
     /// Starts a call, and returns it with the receiver of its result.
     fn start<T: Send + 'static>(
         &self,
-        act: impl FnMut() -> Result<T> + Send + 'static,
+        body: impl FnMut() -> Result<T> + Send + 'static,
     ) -> (Call, Receiver<Result<T>>) {
-        let (give, take) = channel();
-        (self.calls.start(act, move |result| give.send(result).unwrap()), take)
+        let (sender, receiver) = channel();
+        (self.calls.start(body, move |result| sender.send(result).unwrap()), receiver)
     }
 
     fn put(&self, key: &str, n: i64) -> (Call, Receiver<Result<Record>>) {
@@ -57,8 +57,8 @@ impl Place {
 
     fn until_waiting(&self, count: usize) {
         wait::until_ok(&format!("{count} calls wait"), || {
-            let figures = self.db.database().locks.figures();
-            if figures.waiting == count { Ok(()) } else { Err(figures) }
+            let stats = self.db.database().locks.stats();
+            if stats.waiting == count { Ok(()) } else { Err(stats) }
         });
     }
 
@@ -69,14 +69,14 @@ impl Place {
 
 #[test]
 fn any_number_of_calls_wait_for_a_lock_while_others_run() {
-    let place = Place::new();
-    let holder = place.db.begin(TransactionOptions::default()).unwrap();
+    let fixture = Fixture::new();
+    let holder = fixture.db.begin(TransactionOptions::default()).unwrap();
     holder.collection("notes").put("hot", doc! { "n": -1 }, None).unwrap();
-    let waiting: Vec<_> = (0..2000).map(|n| place.put("hot", n).1).collect();
-    place.until_waiting(waiting.len());
-    assert!(place.threads() < 2 * THREADS, "{}", place.threads());
+    let waiting: Vec<_> = (0..2000).map(|n| fixture.put("hot", n).1).collect();
+    fixture.until_waiting(waiting.len());
+    assert!(fixture.threads() < 2 * CORE_THREADS, "{}", fixture.threads());
     // The transaction's own calls and those of others go on.
-    assert_eq!(place.put("cold", 0).1.recv_timeout(wait::TIMEOUT).unwrap().unwrap().revision, 1);
+    assert_eq!(fixture.put("cold", 0).1.recv_timeout(wait::TIMEOUT).unwrap().unwrap().revision, 1);
     holder.commit().unwrap();
     let mut revisions: Vec<u64> = waiting
         .iter()
@@ -84,49 +84,50 @@ fn any_number_of_calls_wait_for_a_lock_while_others_run() {
         .collect();
     revisions.sort_unstable();
     assert_eq!(revisions, (2..=2001).collect::<Vec<u64>>());
-    assert_eq!(place.notes.stats().unwrap().operations["put"].count, 2002);
+    assert_eq!(fixture.notes.stats().unwrap().operations["put"].count, 2002);
 }
 
 #[test]
 fn a_cancelled_call_leaves_its_queue_and_has_no_effect() {
-    let place = Place::new();
-    let holder = place.db.begin(TransactionOptions::default()).unwrap();
+    let fixture = Fixture::new();
+    let holder = fixture.db.begin(TransactionOptions::default()).unwrap();
     holder.collection("notes").put("a", doc! {}, None).unwrap();
-    let (call, result) = place.put("a", 1);
-    place.until_waiting(1);
+    let (call, result) = fixture.put("a", 1);
+    fixture.until_waiting(1);
     call.cancel();
     assert!(result.recv_timeout(wait::TIMEOUT).unwrap().is_err());
-    place.until_waiting(0);
+    fixture.until_waiting(0);
     holder.commit().unwrap();
-    assert_eq!(place.notes.history("a").unwrap().len(), 1);
+    assert_eq!(fixture.notes.history("a").unwrap().len(), 1);
 }
 
 #[test]
 fn a_wait_ends_at_the_time_limit_of_the_transaction() {
-    let place = Place::new();
-    let holder = place.db.begin(TransactionOptions::default()).unwrap();
+    let fixture = Fixture::new();
+    let holder = fixture.db.begin(TransactionOptions::default()).unwrap();
     holder.collection("notes").put("a", doc! {}, None).unwrap();
     let options = TransactionOptions::default().lock_timeout_ms(50);
-    let tx = Arc::new(place.db.begin(options).unwrap());
-    let late = place.start(move || tx.collection("notes").put("a", doc! {}, None)).1;
+    let tx = Arc::new(fixture.db.begin(options).unwrap());
+    let late = fixture.start(move || tx.collection("notes").put("a", doc! {}, None)).1;
     let error = late.recv_timeout(wait::TIMEOUT).unwrap().unwrap_err();
     assert_eq!(error.code(), Code::LockTimeout);
-    let told = "while locking key \"a\" of collection \"notes\"; the transaction was rolled back";
-    assert!(error.detail().ends_with(told), "{error}");
+    let expected =
+        "while locking key \"a\" of collection \"notes\"; the transaction was rolled back";
+    assert!(error.detail().ends_with(expected), "{error}");
 }
 
 #[test]
 fn a_transaction_outlives_a_cancelled_wait_and_takes_its_calls_in_turn() {
-    let place = Place::new();
-    let holder = place.db.begin(TransactionOptions::default()).unwrap();
+    let fixture = Fixture::new();
+    let holder = fixture.db.begin(TransactionOptions::default()).unwrap();
     holder.collection("notes").put("a", doc! {}, None).unwrap();
-    let tx = Arc::new(place.db.begin(TransactionOptions::default()).unwrap());
+    let tx = Arc::new(fixture.db.begin(TransactionOptions::default()).unwrap());
     let put = |key: &'static str| {
         let tx = tx.clone();
-        place.start(move || tx.collection("notes").put(key, doc! {}, None))
+        fixture.start(move || tx.collection("notes").put(key, doc! {}, None))
     };
     let (first, cancelled) = put("a");
-    place.until_waiting(1);
+    fixture.until_waiting(1);
     let (_, second) = put("b");
     assert!(second.recv_timeout(Duration::from_millis(50)).is_err(), "one call at a time");
     first.cancel();
@@ -134,48 +135,48 @@ fn a_transaction_outlives_a_cancelled_wait_and_takes_its_calls_in_turn() {
     assert_eq!(second.recv_timeout(wait::TIMEOUT).unwrap().unwrap(), "b");
     // A rollback ends a wait immediately.
     let (_, ended) = put("a");
-    place.until_waiting(1);
+    fixture.until_waiting(1);
     tx.rollback();
     assert_eq!(
         ended.recv_timeout(wait::TIMEOUT).unwrap().unwrap_err().code(),
         Code::InvalidArgument
     );
     drop(holder);
-    assert_eq!(place.notes.count().unwrap(), 0);
+    assert_eq!(fixture.notes.count().unwrap(), 0);
 }
 
 #[test]
 fn a_list_of_operations_continues_where_it_had_to_wait() {
-    let place = Place::new();
-    let holder = place.db.begin(TransactionOptions::default()).unwrap();
+    let fixture = Fixture::new();
+    let holder = fixture.db.begin(TransactionOptions::default()).unwrap();
     holder.collection("notes").put("b", doc! {}, None).unwrap();
     let mut list = OperationList::default();
     ["a", "b", "c"].iter().for_each(|key| list.put("notes", key, doc! { "n": 1 }, None));
-    let db = place.db.clone();
-    let done = place.start(move || db.run(&list, TransactionOptions::default())).1;
-    place.until_waiting(1);
+    let db = fixture.db.clone();
+    let done = fixture.start(move || db.run(&list, TransactionOptions::default())).1;
+    fixture.until_waiting(1);
     holder.commit().unwrap();
     assert_eq!(done.recv_timeout(wait::TIMEOUT).unwrap().unwrap().results.len(), 3);
-    let revisions = |key: &str| place.notes.history(key).unwrap().len();
+    let revisions = |key: &str| fixture.notes.history(key).unwrap().len();
     assert_eq!(["a", "b", "c"].map(revisions), [1, 2, 1]);
 }
 
 #[test]
 fn feeds_wait_without_threads() {
-    let place = Place::new();
+    let fixture = Fixture::new();
     let feeds: Vec<_> = (0..300)
         .map(|_| {
-            let mut watch = place.notes.watch(None).unwrap();
-            place.start(move || watch.page(Duration::MAX))
+            let mut watch = fixture.notes.watch(None).unwrap();
+            fixture.start(move || watch.page(Duration::MAX))
         })
         .collect();
     let (_, timed) = {
-        let mut watch = place.notes.watch(None).unwrap();
-        place.start(move || watch.page(Duration::from_millis(20)))
+        let mut watch = fixture.notes.watch(None).unwrap();
+        fixture.start(move || watch.page(Duration::from_millis(20)))
     };
     assert!(timed.recv_timeout(wait::TIMEOUT).unwrap().unwrap().is_empty());
-    assert!(place.threads() < 2 * THREADS, "{}", place.threads());
-    place.notes.put("a", doc! {}, None).unwrap();
+    assert!(fixture.threads() < 2 * CORE_THREADS, "{}", fixture.threads());
+    fixture.notes.put("a", doc! {}, None).unwrap();
     for (_, feed) in &feeds {
         assert_eq!(feed.recv_timeout(wait::TIMEOUT).unwrap().unwrap()[0].record.key, "a");
     }
@@ -183,34 +184,34 @@ fn feeds_wait_without_threads() {
 
 #[test]
 fn a_panic_is_an_error_of_its_call() {
-    let place = Place::new();
-    let failed = place.start(|| -> Result<()> { panic!("expected by a test") }).1;
+    let fixture = Fixture::new();
+    let failed = fixture.start(|| -> Result<()> { panic!("expected by a test") }).1;
     assert_eq!(failed.recv_timeout(wait::TIMEOUT).unwrap().unwrap_err().code(), Code::Internal);
 }
 
 #[test]
-fn a_turn_waits_on_the_threads_of_its_caller() {
-    let place = Place::new();
-    let holder = place.db.begin(TransactionOptions::default()).unwrap();
+fn a_caller_driven_call_waits_on_the_threads_of_its_caller() {
+    let fixture = Fixture::new();
+    let holder = fixture.db.begin(TransactionOptions::default()).unwrap();
     holder.collection("notes").put("a", doc! {}, None).unwrap();
-    let turn = Turn::default();
+    let call = CallerDrivenCall::default();
     let run = || {
-        turn.enter();
-        let put = place.notes.put("a", doc! {}, None);
-        Turn::leave().then_some(put)
+        call.enter();
+        let put = fixture.notes.put("a", doc! {}, None);
+        CallerDrivenCall::leave().then_some(put)
     };
     assert!(run().is_none());
-    assert_eq!(place.db.database().locks.figures().waiting, 1);
+    assert_eq!(fixture.db.database().locks.stats().waiting, 1);
     holder.commit().unwrap();
-    block_on(turn.ready());
+    block_on(call.ready());
     assert_eq!(run().unwrap().unwrap().revision, 2);
     // A call that is dropped leaves the queue.
-    let holder = place.db.begin(TransactionOptions::default()).unwrap();
+    let holder = fixture.db.begin(TransactionOptions::default()).unwrap();
     holder.collection("notes").put("a", doc! {}, None).unwrap();
-    let dropped = Turn::default();
+    let dropped = CallerDrivenCall::default();
     dropped.enter();
-    assert!(place.notes.put("a", doc! {}, None).is_err());
-    assert!(!Turn::leave());
+    assert!(fixture.notes.put("a", doc! {}, None).is_err());
+    assert!(!CallerDrivenCall::leave());
     drop(dropped);
-    assert_eq!(place.db.database().locks.figures().waiting, 0);
+    assert_eq!(fixture.db.database().locks.stats().waiting, 0);
 }

@@ -4,7 +4,7 @@ use super::Collection;
 use crate::api::info::{CollectionInfo, IndexInfo};
 use crate::api::operation::collections::{Configure, Describe, StatsOfCollection};
 use crate::api::operation::schemas::{CreateIndex, DropIndex, Indexes, SetSchema};
-use crate::database::model::IndexOptions;
+use crate::database::schema_and_indexes::IndexOptions;
 use crate::database::stats::CollectionStats;
 use crate::document::{Document, Value};
 use crate::error::Result;

@@ -3,7 +3,7 @@
 use super::Collection;
 use crate::api::operation::erased::ListErased;
 use crate::api::operation::imports::{GetImportProfile, SwapImportProfile};
-use crate::api::place::LogBound;
+use crate::api::position::LogBound;
 use crate::collection::descriptor::ImportProfile;
 use crate::error::Result;
 
@@ -25,8 +25,8 @@ impl Collection {
 
     /// The keys of the records that were erased after a position in the log, unless they are personal.
     pub fn erased_keys(&self, after: LogBound) -> impl Iterator<Item = Result<String>> + use<> {
-        let asked = ListErased { by_key: true, ..ListErased::default() };
-        let erasures = self.list_erased(after, LogBound::Open, asked);
+        let request = ListErased { by_key: true, ..ListErased::default() };
+        let erasures = self.list_erased(after, LogBound::Open, request);
         erasures.filter_map(|erasure| erasure.map(|it| it.key).transpose())
     }
 }

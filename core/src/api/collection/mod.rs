@@ -2,9 +2,9 @@
 //! and read records, and the other files of this folder add further calls.
 
 mod admin;
-mod answers;
-mod followed;
-mod growth;
+mod await_leaves;
+mod completeness;
+mod followed_tables;
 mod imports;
 mod proofs;
 pub(super) mod update;
@@ -12,13 +12,13 @@ mod verified;
 
 use std::sync::Arc;
 
+use crate::api::bulk_input::{BulkInput, BulkRules};
 use crate::api::engine::{Engine, Records};
 use crate::api::find::{Find, FindQuery, IntoFilter};
-use crate::api::incoming::{BulkRules, Incoming};
 use crate::api::operation::aggregation::AggregateRecords;
 use crate::api::operation::{self, Control, Operation};
-use crate::api::place::{LogBound, Span};
-use crate::api::range::{Converted, IntoItem, KeyBounds, Keyed};
+use crate::api::position::{LogBound, Span};
+use crate::api::range::{IntoItem, ItemConverter, KeyBounds, Keyed};
 use crate::api::record::Record;
 use crate::api::request::RequestId;
 use crate::api::results::{BulkResult, InsertMany, Scan};
@@ -85,13 +85,13 @@ impl Collection {
     /// for a [`Model`](crate::Model). If no key is given, it is read from the collection's `key_field`, or a new UUIDv7 is
     /// generated. Errors: `duplicate_key`, `collection_not_found`, `invalid_argument`, `too_large`.
     pub fn insert(&self, item: impl IntoItem) -> Result<Record> {
-        self.engine.insert(&self.name, Keyed::try_of(item)?, None)
+        self.engine.insert(&self.name, Keyed::try_from_item(item)?, None)
     }
 
     /// [`Collection::insert`] with the request id `id`. If the request is repeated, it has no second effect
     /// and returns the first result. Errors: `invalid_argument` if the id was used for a different request.
     pub fn insert_once(&self, item: impl IntoItem, id: &RequestId) -> Result<Record> {
-        self.engine.insert(&self.name, Keyed::try_of(item)?, Some(id))
+        self.engine.insert(&self.name, Keyed::try_from_item(item)?, Some(id))
     }
 
     /// Appends the next revision of `key`, or revision 1 of a new key. The collection needs the setting
@@ -138,7 +138,7 @@ impl Collection {
         I: IntoIterator,
         I::Item: IntoItem,
     {
-        let mut items = Converted::new(items.into_iter());
+        let mut items = ItemConverter::new(items.into_iter());
         let result = self.insert_incoming(&mut items, options, committed)?;
         items.finish(result)
     }
@@ -148,7 +148,7 @@ impl Collection {
     #[doc(hidden)]
     pub fn insert_incoming(
         &self,
-        mut items: impl Iterator<Item = Incoming>,
+        mut items: impl Iterator<Item = BulkInput>,
         options: InsertMany,
         committed: &mut dyn FnMut(u64, &BulkResult),
     ) -> Result<BulkResult> {
@@ -159,7 +159,7 @@ impl Collection {
     #[doc(hidden)]
     pub fn insert_by_rules(
         &self,
-        mut items: impl Iterator<Item = Incoming>,
+        mut items: impl Iterator<Item = BulkInput>,
         rules: BulkRules,
         committed: &mut dyn FnMut(u64, &BulkResult),
     ) -> Result<BulkResult> {
@@ -172,7 +172,7 @@ impl Collection {
         let state = self.engine.embedded().map(|database| database.shard.snapshot());
         // A server makes columns when queries need them. The import itself reports a missing collection.
         if let Some(Ok(view)) = state.as_ref().map(|state| state.by_name(&self.name)) {
-            view.collection.note_import();
+            view.collection.on_import();
         }
     }
 
@@ -261,14 +261,14 @@ impl Collection {
     /// values. All records are read in one snapshot. Errors: `invalid_argument` if a sum does not fit into 64 bits or has a
     /// value that is not a number; `too_large` if there are too many groups. [`Aggregate`] has an example.
     pub fn aggregate(&self, query: &Aggregate) -> Result<Vec<Document>> {
-        self.aggregate_tallying(query, &crate::Tally::default())
+        self.aggregate_tallying(query, &crate::QueryWarnings::default())
     }
 
     /// Like [`Collection::aggregate`]. `tally` receives the number of records whose values could not be compared or added.
     pub fn aggregate_tallying(
         &self,
         query: &Aggregate,
-        tally: &crate::Tally,
+        tally: &crate::QueryWarnings,
     ) -> Result<Vec<Document>> {
         let collection = self.name.clone();
         let query = query.clone();
@@ -279,7 +279,7 @@ impl Collection {
 
     /// Returns all revisions of all records in sequence order, after `after` (exclusive) and up to `until`
     /// (inclusive). The result ends at the present. Each bound is a [`LogBound`], a
-    /// [`LogPosition`](crate::LogPosition) or `None`.
+    /// [`RaftPosition`](crate::RaftPosition) or `None`.
     ///
     /// Errors: `precondition_failed` if `after` belongs to another log or is beyond the end of this one. Then
     /// the database was restored from a backup, or the collection was dropped and created again.

@@ -123,10 +123,10 @@ fn export_tlog(
     dir: &Path,
     progress: Progress<'_>,
 ) -> Result<TlogExport> {
-    database.backups().check_outside(dir)?;
+    database.backups().check_destination(dir)?;
     let note = database.prover().checkpoint(name)?;
     let shard = &database.shard;
-    let signed = &note.signed;
+    let signed = &note.tree_head;
     let view = shard.snapshot().by_name(name)?.clone();
     let ledger = &view.collection.ledger;
     let vfs = &*shard.env.host.vfs;

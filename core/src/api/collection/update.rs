@@ -57,17 +57,18 @@ impl Collection {
         let name = self.name();
         let options = TransactionOptions::default();
         let attempt = |tx: &Transaction| {
-            let own = tx.collection(name);
-            let found = own.get_for_update(key)?.map(|record| record.document);
-            let document = found.or_else(|| default.clone()).ok_or_else(|| no_key(name, key))?;
+            let handle = tx.collection(name);
+            let existing = handle.get_for_update(key)?.map(|record| record.document);
+            let document =
+                existing.or_else(|| default.clone()).ok_or_else(|| key_not_found(name, key))?;
             let changed = tx.run(|| change(document))?;
-            own.put(key, changed, None)?;
+            handle.put(key, changed, None)?;
             tx.commit_record(name, key)
         };
         // The function must not run again because of a wait, so it blocks the thread.
         suspension::blocking(|| {
             Transaction::of(self.engine.begin(options)?, options)
-                .retried(attempt, |error| Some(error.code()))
+                .retry_loop(attempt, |error| Some(error.code()))
         })
     }
 
@@ -76,8 +77,8 @@ impl Collection {
     pub fn get_or_insert(&self, key: &str, document: Document) -> Result<Record> {
         // These calls must not run again because of a wait, so they block the thread.
         suspension::blocking(|| {
-            if let Some(found) = self.get(key)? {
-                return Ok(found);
+            if let Some(existing) = self.get(key)? {
+                return Ok(existing);
             }
             match self.insert((key, document)) {
                 // Another caller was faster. If the key does not exist, the error is about a unique index.
@@ -94,29 +95,30 @@ impl Collection {
 }
 
 /// The error of an update without a default.
-pub(in crate::api) fn no_key(collection: &str, key: &str) -> Error {
+pub(in crate::api) fn key_not_found(collection: &str, key: &str) -> Error {
     Error::new(Code::NotFound, format!("there is no key {key:?} in {collection:?}"))
 }
 
 /// The last record of a transaction, read before its commit. A commit that has to wait runs again, and the transaction may
 /// have ended by then.
-struct Staged(Record);
+struct StagedRecord(Record);
 
 impl Transaction {
     /// [`Transaction::commit_now`]. Returns the newest record that the transaction has written under `key`.
     #[cfg_attr(doc, doc(hidden))]
     pub fn commit_record(&self, collection: &str, key: &str) -> Result<Record> {
-        let staged = match suspension::repeatable(suspension::take) {
-            Some(Staged(record)) => record,
+        let staged = match suspension::repeatable(suspension::take_stashed) {
+            Some(StagedRecord(record)) => record,
             None => {
-                let own = suspension::blocking(|| self.collection(collection).get(key))?;
-                own.ok_or_else(|| Error::new(Code::NotFound, format!("there is no key {key:?}")))?
+                let uncommitted = suspension::blocking(|| self.collection(collection).get(key))?;
+                uncommitted
+                    .ok_or_else(|| Error::new(Code::NotFound, format!("there is no key {key:?}")))?
             }
         };
         let committed = self.commit_now().inspect_err(|_| {
             suspension::repeatable(|| {
                 if suspension::is_suspended() {
-                    suspension::keep(Staged(staged.clone()));
+                    suspension::stash(StagedRecord(staged.clone()));
                 }
             });
         })?;

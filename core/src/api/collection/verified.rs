@@ -5,7 +5,7 @@ use crate::api::engine::Records;
 use crate::api::leaves::VerifiedLeaves;
 use crate::api::record::Record;
 use crate::api::trust::Observed;
-use crate::api::trust::against::AgainstReport;
+use crate::api::trust::external_checkpoint::AgainstReport;
 use crate::api::witnessed;
 use crate::error::Result;
 use crate::host::suspension;
@@ -56,21 +56,21 @@ impl Collection {
         self.trust.require_key()?;
         let note = self.checkpoint()?;
         // Only the first request of a call can wait without a thread.
-        suspension::blocking(|| self.observe(&note))
+        suspension::blocking(|| self.verify_checkpoint(&note))
     }
 
     /// Verifies a checkpoint of this collection's log, and compares it with the remembered one.
-    pub(crate) fn observe(&self, note: &str) -> Result<Observed> {
+    pub(crate) fn verify_checkpoint(&self, note: &str) -> Result<Observed> {
         let origin = proof::Checkpoint::parse_text(Note::parse(note)?.text())?.origin;
         self.trust.require_log(&origin, &self.name)?;
-        self.compare(&origin, note)
+        self.check_consistency(&origin, note)
     }
 
     /// Like [`Collection::verify_checkpoint`], also for a checkpoint of an earlier log of this collection.
-    fn compare(&self, origin: &str, note: &str) -> Result<Observed> {
-        self.trust.observe(origin, note, |held_size, shown_size| {
-            let from_size = held_size.min(shown_size);
-            let to_size = held_size.max(shown_size);
+    fn check_consistency(&self, origin: &str, note: &str) -> Result<Observed> {
+        self.trust.observe(origin, note, |trusted_size, received_size| {
+            let from_size = trusted_size.min(received_size);
+            let to_size = trusted_size.max(received_size);
             self.consistency(from_size, to_size).map(|proof| proof.path)
         })
     }
@@ -95,10 +95,11 @@ impl Collection {
     /// ```
     pub fn verify_against(&self, note: &str) -> Result<AgainstReport> {
         self.trust.require_key()?;
-        let given = VerifiedCheckpoint::verify(note, self.trust.keys())?;
-        let own = self.checkpoint_verified()?.checkpoint;
-        let report = AgainstReport::new(given.checkpoint(), own.checkpoint(), self.trust.keys())?;
-        suspension::blocking(|| self.compare(&given.checkpoint().origin, note))?;
+        let external = VerifiedCheckpoint::verify(note, self.trust.keys())?;
+        let current = self.checkpoint_verified()?.checkpoint;
+        let report =
+            AgainstReport::new(external.checkpoint(), current.checkpoint(), self.trust.keys())?;
+        suspension::blocking(|| self.check_consistency(&external.checkpoint().origin, note))?;
         Ok(report)
     }
 
@@ -117,8 +118,9 @@ impl Collection {
         }
         suspension::blocking(|| {
             let newest = self.checkpoint_verified()?.checkpoint;
-            let last = witnessed::last_of_scan(self, keys, newest.checkpoint(), until)?;
-            let records = self.engine.scan_verified(&self.name, after, Some(last), &self.trust)?;
+            let last_seq = witnessed::last_witnessed_seq(self, keys, newest.checkpoint(), until)?;
+            let records =
+                self.engine.scan_verified(&self.name, after, Some(last_seq), &self.trust)?;
             // The scan could have read a later log than the one that the witnesses have signed.
             self.trust.require_log(&newest.checkpoint().origin, &self.name).map(|()| records)
         })

@@ -6,7 +6,7 @@ use crate::api::db::Db;
 use crate::api::info::{CollectionInfo, IndexInfo};
 use crate::api::operation::collections::{CreateCollection, IndexDeclaration};
 use crate::collection::CollectionOptions;
-use crate::database::model::failed_build;
+use crate::database::schema_and_indexes::failed_build_error;
 use crate::error::{Code, Reason, Result};
 use crate::host::suspension;
 use crate::schema::Schema;
@@ -38,7 +38,7 @@ impl Db {
     /// `invalid_argument` if model, schema and indexes do not agree on a name; `permission_denied` if something would change
     /// and the caller lacks `configure`; those of `set_schema` and [`Collection::create_index`].
     pub fn create_collection(&self, name: &str, options: CollectionOptions) -> Result<Collection> {
-        self.declare(CreateCollection::of(name, options))?;
+        self.declare(CreateCollection::from_options(name, options))?;
         Ok(self.collection(name))
     }
 
@@ -59,12 +59,12 @@ impl Db {
             let mut info = self.create_or_update(&declaration)?;
             let collection = self.collection(&declaration.name);
             for index in &mut info.indexes {
-                let is_it = |declared: &&IndexDeclaration| {
+                let is_same_index = |declared: &&IndexDeclaration| {
                     declared.name == index.name
                         && declared.fields == index.fields
                         && (declared.unique, declared.sparse) == (index.unique, index.sparse)
                 };
-                let declared = declaration.indexes.iter().find(is_it);
+                let declared = declaration.indexes.iter().find(is_same_index);
                 if let Some(declared) = declared.filter(|_| index.state != "ready") {
                     *index = await_index(&collection, declared)?;
                 }
@@ -74,13 +74,13 @@ impl Db {
     }
 
     fn create_or_update(&self, declaration: &CreateCollection) -> Result<CollectionInfo> {
-        let differs = match self.perform(declaration) {
+        let mismatch = match self.perform(declaration) {
             Err(error) if error.reason() == Some(Reason::DeclarationDiffers) => error,
             declared => return declared,
         };
         let update = CreateCollection { update: true, ..declaration.clone() };
         self.perform(&update).map_err(|error| match error.code() {
-            Code::PermissionDenied => error.within(differs.detail()).note("nothing was changed"),
+            Code::PermissionDenied => error.within(mismatch.detail()).note("nothing was changed"),
             _ => error,
         })
     }
@@ -96,7 +96,7 @@ fn await_index(collection: &Collection, declared: &IndexDeclaration) -> Result<I
     // The build may have failed before this call, or at an earlier start.
     let is_failed = |index: &IndexInfo| index.name == declared.name && index.state == "failed";
     Err(match collection.indexes()?.into_iter().find(is_failed) {
-        Some(index) => failed_build(&index.name, &index.errors)
+        Some(index) => failed_build_error(&index.name, &index.errors)
             .note("correct the records, drop the index with drop_index, and start again"),
         None => error,
     })

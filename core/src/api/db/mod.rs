@@ -8,7 +8,7 @@ pub(super) mod verify;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::access::{AccessRequest, Answer};
+use crate::access::{AccessRequest, AccessResponse};
 use crate::api::collection::Collection;
 use crate::api::engine::{CollectionInfos, Engine, Events};
 use crate::api::info::CollectionInfo;
@@ -48,11 +48,11 @@ pub struct Db {
 impl Options {
     /// Reads the trusted keys and the state file from these options. `BLOCKDB_VERIFIER_KEY` and
     /// `BLOCKDB_STATE` replace a missing option.
-    pub(crate) fn trust(&self) -> Result<Arc<Trust>> {
-        let of_environment = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
-        let key = self.verifier_key.clone().or_else(|| of_environment("BLOCKDB_VERIFIER_KEY"));
+    pub(crate) fn load_trust(&self) -> Result<Arc<Trust>> {
+        let env_var = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
+        let key = self.verifier_key.clone().or_else(|| env_var("BLOCKDB_VERIFIER_KEY"));
         let state = self.state.clone();
-        let state = state.or_else(|| of_environment("BLOCKDB_STATE").map(PathBuf::from));
+        let state = state.or_else(|| env_var("BLOCKDB_STATE").map(PathBuf::from));
         Trust::from_config(&self.host.vfs, key.as_deref(), state.as_deref()).map(Arc::new)
     }
 }
@@ -179,8 +179,8 @@ impl Db {
     }
 
     /// Creates, lists and revokes tokens, roles and tenants of a server with authentication.
-    pub fn manage_access(&self, act: &AccessRequest) -> Result<Answer> {
-        self.perform(&ManageAccess { act: act.clone() })
+    pub fn manage_access(&self, request: &AccessRequest) -> Result<AccessResponse> {
+        self.perform(&ManageAccess { act: request.clone() })
     }
 
     /// Seals pending records, makes all writes durable and releases the lock. Afterwards all handles of this
@@ -197,7 +197,7 @@ impl Db {
     /// True if this database was opened read-only while another process was writing to it. Only sealed
     /// records are visible then.
     pub fn is_beside_writer(&self) -> bool {
-        self.engine.embedded().is_some_and(|database| database.is_beside_writer())
+        self.engine.embedded().is_some_and(|database| database.has_concurrent_writer())
     }
 
     /// Returns the embedded engine, for operations that need the database's files. Returns `unsupported` for
@@ -216,7 +216,7 @@ impl Db {
     pub fn settle(&self) -> Result<()> {
         let database = self.embedded()?;
         database.check_writable()?;
-        database.shard.settle()
+        database.shard.quiesce()
     }
 
     /// Runs all due background work on this thread, for hosts without background threads.
@@ -236,7 +236,7 @@ impl Db {
     pub fn rotate(&self, name: &str) -> Result<()> {
         let shard = &self.embedded()?.shard;
         let view = shard.snapshot().by_name(name)?.clone();
-        shard.rotate(view.collection.id)
+        shard.rotate_memtable(view.collection.id)
     }
 
     /// Returns a handle whose verified calls use `trust`, for tests whose client has a disk of its own.
@@ -259,10 +259,11 @@ impl Db {
         let ids = self.engine.database_id().zip(other.engine.database_id());
         let folder = |db: &Db| {
             let env = &db.engine.embedded()?.shard.env;
-            env.host.vfs.identity(&env.dir)
+            env.host.vfs.canonical_path(&env.dir)
         };
         let folders = folder(self).zip(folder(other));
-        ids.is_none_or(|(own, its)| own == its) && folders.is_none_or(|(own, its)| own == its)
+        ids.is_none_or(|(ours, theirs)| ours == theirs)
+            && folders.is_none_or(|(ours, theirs)| ours == theirs)
     }
 
     /// The embedded engine, for tests that inspect leaves and files, and for the server. Panics if the

@@ -24,12 +24,14 @@ impl Db {
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<VerifyReport> {
         let mut options = options.clone();
-        let own = self.trust.keys();
-        let has_demands = !own.checkpoints().is_empty() || own.witnesses_min() > 0;
+        let handle_keys = self.trust.keys();
+        let has_requirements =
+            !handle_keys.checkpoints().is_empty() || handle_keys.witnesses_min() > 0;
         // A database in memory trusts its own key, which the caller has not asked for.
         let is_in_memory = self.engine.embedded().is_some_and(|it| it.shard.env.is_in_memory);
-        if !own.is_empty() && (options.has_evidence() || has_demands || !is_in_memory) {
-            options.verifier_keys.get_or_insert_with(|| own.clone());
+        if !handle_keys.is_empty() && (options.has_evidence() || has_requirements || !is_in_memory)
+        {
+            options.verifier_keys.get_or_insert_with(|| handle_keys.clone());
         }
         self.verify_as_given(&options, progress)
     }
@@ -48,8 +50,8 @@ impl Db {
         if let Some(keys) = &options.verifier_keys {
             let live = report.collections.iter().filter(|it| it.status == "live");
             let logs: Vec<_> = live.map(|it| (it.name.clone(), it.leaves)).collect();
-            let signed = |name: &str, leaves: u64| {
-                let note = self.collection(name).last_checkpoint().map_err(of_other_group)?;
+            let checkpoints = |name: &str, leaves: u64| {
+                let note = self.collection(name).last_checkpoint().map_err(explain_other_group)?;
                 let note = note.ok_or_else(|| {
                     let detail =
                         format!("{name:?} has no signed checkpoint, so no witness has seen it");
@@ -65,13 +67,14 @@ impl Db {
                 Ok(checkpoint)
             };
             suspension::blocking(|| {
-                let signed = logs.iter().map(|(name, leaves)| (&**name, signed(name, *leaves)));
-                self.assess_witnesses(keys, signed, ReportSource::Folder, &mut report)?;
+                let checkpoints =
+                    logs.iter().map(|(name, leaves)| (&**name, checkpoints(name, *leaves)));
+                self.assess_witnesses(keys, checkpoints, ReportSource::Folder, &mut report)?;
                 let is_clean = report.is_clean();
                 for (name, _) in logs.iter().filter(|_| is_clean) {
                     // A collection can have been dropped meanwhile, or be in another group of this node.
                     match self.collection(name).last_checkpoint() {
-                        Ok(Some(note)) => report.assess_note(options, &note),
+                        Ok(Some(note)) => report.assess_checkpoint(options, &note),
                         Err(error)
                             if !matches!(
                                 error.code(),
@@ -99,7 +102,7 @@ impl Db {
         let threads = options.threads;
         operation::perform(
             &*self.engine,
-            &Verify::of(options),
+            &Verify::from_options(options),
             &Control { progress, stop, threads },
         )
     }
@@ -124,21 +127,23 @@ impl Db {
             return Ok(());
         }
         // Check the cosignatures of each log.
-        let is_named = report.collections.iter().all(|it| it.name == report.collections[0].name);
+        let is_single_collection =
+            report.collections.iter().all(|it| it.name == report.collections[0].name);
         let wait = WitnessWait::begin(source == ReportSource::Logs);
-        let mut signed = 0;
+        let mut cosigned_count = 0;
         let mut is_complete = true;
         for (name, checkpoint) in logs {
             let error =
                 match checkpoint.and_then(|it| wait.require(&self.collection(name), keys, &it)) {
                     Ok(()) => {
-                        signed += 1;
+                        cosigned_count += 1;
                         continue;
                     }
                     Err(error) => error,
                 };
             // A server sends all logs to its witnesses. Without one, they get only the collections that the operator names.
-            let is_optional = name.starts_with('_') && source == ReportSource::Folder && !is_named;
+            let is_optional =
+                name.starts_with('_') && source == ReportSource::Folder && !is_single_collection;
             match error.code() {
                 Code::Unverified if is_optional => {
                     let text = format!(
@@ -168,11 +173,13 @@ impl Db {
                 Standing::Open,
                 "witnesses cannot have seen records that are not signed",
             );
-        } else if is_complete && signed > 0 {
+        } else if is_complete && cosigned_count > 0 {
             verdict.require(
                 "witnesses",
                 Standing::Proven,
-                format!("the required witnesses ({required}) have signed {signed} of the logs"),
+                format!(
+                    "the required witnesses ({required}) have signed {cosigned_count} of the logs"
+                ),
             );
         } else if is_complete {
             verdict.require(
@@ -186,7 +193,7 @@ impl Db {
 }
 
 /// The folder of a node gives only the checkpoints of group 0.
-fn of_other_group(error: Error) -> Error {
+fn explain_other_group(error: Error) -> Error {
     match error.code() {
         Code::NotLeader => {
             let detail = format!(

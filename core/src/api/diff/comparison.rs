@@ -7,11 +7,11 @@ use crate::api::record::Record;
 use crate::document::{Object, Timestamp, Value};
 use crate::error::Result;
 use crate::proof::answer::followed::is_migrated;
-use crate::query::{FieldPath, Reached};
+use crate::query::{FieldPath, PathValues};
 
 /// The revision that has changed a field.
 #[derive(Clone)]
-struct Author {
+struct FieldAuthor {
     revision: u64,
     timestamp: Timestamp,
     actor: Option<String>,
@@ -27,35 +27,36 @@ struct Difference<'a> {
 }
 
 /// The comparison of the revisions of one key, which are added oldest first.
-pub(super) struct Comparison {
+pub(super) struct RevisionComparison {
     /// The number of the first revision; 0 if the key did not exist.
-    from: u64,
+    from_revision: u64,
     /// Its document; empty if there is none.
-    first: Object,
+    first_document: Object,
     /// The number of the revision that was added last.
     previous_revision: u64,
     /// The document of that revision.
     previous_document: Object,
     /// The last change of each field.
-    authors: BTreeMap<Vec<String>, Author>,
-    erased: Vec<u64>,
+    authors: BTreeMap<Vec<String>, FieldAuthor>,
+    erased_revisions: Vec<u64>,
     /// Whether the collection follows a table of PostgreSQL.
     is_followed: bool,
 }
 
-impl Comparison {
-    /// Begins with revision `from`. Without its `record`, this revision is erased, or 0.
-    pub fn new(from: u64, record: Option<Record>, is_followed: bool) -> Result<Self> {
-        let erased = Vec::from_iter((from > 0 && record.is_none()).then_some(from));
-        let first = record.map(|record| record.document.try_to_object()).transpose()?;
-        let first = first.unwrap_or_default();
-        Ok(Comparison {
-            from,
-            previous_revision: from,
-            previous_document: first.clone(),
-            first,
+impl RevisionComparison {
+    /// Begins with revision `from_revision`. Without its `record`, this revision is erased, or 0.
+    pub fn new(from_revision: u64, record: Option<Record>, is_followed: bool) -> Result<Self> {
+        let erased_revisions =
+            Vec::from_iter((from_revision > 0 && record.is_none()).then_some(from_revision));
+        let first_document = record.map(|record| record.document.try_to_object()).transpose()?;
+        let first_document = first_document.unwrap_or_default();
+        Ok(RevisionComparison {
+            from_revision,
+            previous_revision: from_revision,
+            previous_document: first_document.clone(),
+            first_document,
             authors: BTreeMap::new(),
-            erased,
+            erased_revisions,
             is_followed,
         })
     }
@@ -64,12 +65,12 @@ impl Comparison {
     pub fn add(&mut self, record: Record) -> Result<()> {
         let document = record.document.try_to_object()?;
         let Record { revision, timestamp, actor, .. } = record;
-        self.erased.extend(self.previous_revision + 1..revision);
+        self.erased_revisions.extend(self.previous_revision + 1..revision);
         for Difference { names, .. } in differences(&self.previous_document, &document) {
             let migrated =
                 self.is_followed && is_migrated(&self.previous_document, &document, &names[0]);
             let actor = actor.clone().filter(|_| !migrated);
-            self.authors.insert(names, Author { revision, timestamp, actor, migrated });
+            self.authors.insert(names, FieldAuthor { revision, timestamp, actor, migrated });
         }
         self.previous_revision = revision;
         self.previous_document = document;
@@ -77,20 +78,24 @@ impl Comparison {
     }
 
     /// Adds the last revision, and returns the difference. `soft_delete_field` marks soft-deleted records.
-    pub fn finish(mut self, last: Record, ended: Option<&FieldPath>) -> Result<Change> {
+    pub fn finish(mut self, last: Record, soft_delete_field: Option<&FieldPath>) -> Result<Change> {
         self.add(last.clone())?;
         let document = &self.previous_document;
-        let is_ended = |document: &Object| {
-            ended.is_some_and(|field| !Reached::in_object(document, field).is_missing())
+        let is_soft_deleted = |document: &Object| {
+            soft_delete_field
+                .is_some_and(|field| !PathValues::in_object(document, field).is_missing())
         };
-        let kind = match self.from {
-            _ if is_ended(document) && !is_ended(&self.first) => ChangeKind::Ended,
+        let kind = match self.from_revision {
+            _ if is_soft_deleted(document) && !is_soft_deleted(&self.first_document) => {
+                ChangeKind::Ended
+            }
             0 => ChangeKind::Added,
             _ => ChangeKind::Changed,
         };
         let mut fields = Vec::new();
-        for Difference { names, before, after } in differences(&self.first, document) {
-            let Author { revision, timestamp, actor, migrated } = self.author_of(&names).clone();
+        for Difference { names, before, after } in differences(&self.first_document, document) {
+            let FieldAuthor { revision, timestamp, actor, migrated } =
+                self.author_of(&names).clone();
             let field = FieldPath::from_names(&names).to_string();
             let (before, after) = (before.cloned(), after.cloned());
             fields.push(FieldChange { field, before, after, revision, timestamp, actor, migrated });
@@ -99,46 +104,46 @@ impl Comparison {
             collection: last.collection,
             key: Some(last.key),
             kind,
-            from_revision: (self.from > 0).then_some(self.from),
+            from_revision: (self.from_revision > 0).then_some(self.from_revision),
             revision: Some(last.revision),
             seq: last.seq,
             timestamp: last.timestamp,
             actor: last.actor,
             transaction: last.transaction,
             fields,
-            erased_revisions: self.erased,
+            erased_revisions: self.erased_revisions,
         })
     }
 
     /// The last revision that has changed this field, an object around it, or a field inside it.
-    fn author_of(&self, names: &[String]) -> &Author {
-        let around = (1..names.len()).filter_map(|length| self.authors.get(&names[..length]));
-        let inside = self.authors.range(names.to_vec()..);
-        let inside = inside.take_while(|(other, _)| other.starts_with(names));
-        let authors = around.chain(inside.map(|(_, author)| author));
+    fn author_of(&self, names: &[String]) -> &FieldAuthor {
+        let ancestors = (1..names.len()).filter_map(|length| self.authors.get(&names[..length]));
+        let descendants = self.authors.range(names.to_vec()..);
+        let descendants = descendants.take_while(|(other, _)| other.starts_with(names));
+        let authors = ancestors.chain(descendants.map(|(_, author)| author));
         authors.max_by_key(|author| author.revision).expect("a revision has changed the value")
     }
 }
 
 /// The fields in which two documents differ, sorted by name.
 fn differences<'a>(before: &'a Object, after: &'a Object) -> Vec<Difference<'a>> {
-    let mut found = Vec::new();
-    compare(&mut Vec::new(), [Some(before), Some(after)], &mut found);
-    found
+    let mut changed_fields = Vec::new();
+    compare(&mut Vec::new(), [Some(before), Some(after)], &mut changed_fields);
+    changed_fields
 }
 
 /// Adds the differences of two objects at the path `names`. The depth of documents limits the recursion.
 fn compare<'a>(
     names: &mut Vec<String>,
     objects: [Option<&'a Object>; 2],
-    found: &mut Vec<Difference<'a>>,
+    changed_fields: &mut Vec<Difference<'a>>,
 ) {
-    let all: BTreeSet<&str> = objects
+    let field_names: BTreeSet<&str> = objects
         .into_iter()
         .flatten()
         .flat_map(|object| object.iter().map(|(name, _)| name))
         .collect();
-    for name in all {
+    for name in field_names {
         let [before, after] = objects.map(|object| object?.get(name));
         if before == after {
             continue;
@@ -146,15 +151,15 @@ fn compare<'a>(
         names.push(name.to_owned());
         match (before, after) {
             (Some(Value::Object(before)), Some(Value::Object(after))) => {
-                compare(names, [Some(before), Some(after)], found);
+                compare(names, [Some(before), Some(after)], changed_fields);
             }
             (Some(Value::Object(before)), None) if !before.is_empty() => {
-                compare(names, [Some(before), None], found);
+                compare(names, [Some(before), None], changed_fields);
             }
             (None, Some(Value::Object(after))) if !after.is_empty() => {
-                compare(names, [None, Some(after)], found);
+                compare(names, [None, Some(after)], changed_fields);
             }
-            _ => found.push(Difference { names: names.clone(), before, after }),
+            _ => changed_fields.push(Difference { names: names.clone(), before, after }),
         }
         names.pop();
     }

@@ -13,12 +13,12 @@ mod revisions;
 
 use serde::{Serialize, Serializer};
 
-use self::comparison::Comparison;
-use self::revisions::Revisions;
+use self::comparison::RevisionComparison;
+use self::revisions::SortedRevisions;
 use crate::api::collection::Collection;
 use crate::api::info::SettingsInfo;
 use crate::api::operation::erased::{ErasureInfo, ListErased};
-use crate::api::place::{LogBound, Place};
+use crate::api::position::{LogBound, LogPosition};
 use crate::api::record::Record;
 use crate::document::{Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
@@ -134,7 +134,7 @@ impl Collection {
     /// # Ok::<(), blockdb::Error>(())
     /// ```
     pub fn diff(&self, after: impl Into<LogBound>, until: impl Into<LogBound>) -> Result<Diff> {
-        self.diff_of(None, after.into(), until.into())
+        self.diff_range(None, after.into(), until.into())
     }
 
     /// [`Collection::diff`] for one key.
@@ -144,7 +144,7 @@ impl Collection {
         after: impl Into<LogBound>,
         until: impl Into<LogBound>,
     ) -> Result<Diff> {
-        self.diff_of(Some(key), after.into(), until.into())
+        self.diff_range(Some(key), after.into(), until.into())
     }
 
     /// Compares two revisions of a key. By default `to` is the newest revision, and `from` the one before `to`. Revision 0
@@ -164,65 +164,74 @@ impl Collection {
             )));
         }
         let settings = self.describe()?.settings;
-        let ended = ended_field(&settings)?;
+        let soft_delete_field = soft_delete_path(&settings)?;
         let is_followed = settings.is_followed();
-        let mut comparison = Comparison::new(from, self.readable(key, from)?, is_followed)?;
-        let mut between = of_key(Some(key));
+        let mut comparison =
+            RevisionComparison::new(from, self.get_unless_erased(key, from)?, is_followed)?;
+        let mut between = key_filter(Some(key));
         between.insert(
             "$revision",
             Object::from_iter([("$gt", from as i64), ("$lt", last.revision as i64)]),
         );
-        for record in Revisions::new(self, between, LogBound::Open) {
-            comparison.add(attribute(record?, is_followed)?)?;
+        for record in SortedRevisions::new(self, between, LogBound::Open) {
+            comparison.add(with_source_commit(record?, is_followed)?)?;
         }
-        Ok(tidy(comparison.finish(attribute(last, is_followed)?, ended.as_ref())?, is_followed))
+        Ok(strip_change_metadata(
+            comparison
+                .finish(with_source_commit(last, is_followed)?, soft_delete_field.as_ref())?,
+            is_followed,
+        ))
     }
 
-    fn diff_of(&self, key: Option<&str>, after: LogBound, until: LogBound) -> Result<Diff> {
+    fn diff_range(&self, key: Option<&str>, after: LogBound, until: LogBound) -> Result<Diff> {
         let settings = self.describe()?.settings;
-        let ended = ended_field(&settings)?;
+        let soft_delete_field = soft_delete_path(&settings)?;
         let is_followed = settings.is_followed();
-        let asked =
+        let request =
             ListErased { by_key: true, key: key.map(str::to_owned), ..ListErased::default() };
         // The first page is read now, because this call refuses positions of another log.
-        let mut erased = self.list_erased(after, until, asked);
+        let mut erased = self.list_erased(after, until, request);
         let first_erased = erased.next().transpose()?;
         let erased = first_erased.map(Ok).into_iter().chain(erased);
 
-        let mut filter = of_key(key);
+        let mut filter = key_filter(key);
         filter.extend(condition_after(if is_followed { self.position_at(after)? } else { after }));
-        let is_gaps = move |it: &Record| is_followed && it.key == followed::GAPS_KEY;
-        let revisions =
-            Revisions::new(self, filter, until).filter(move |it| !it.as_ref().is_ok_and(is_gaps));
-        let mut revisions = revisions.map(move |record| attribute(record?, is_followed)).peekable();
+        let is_gap_list = move |it: &Record| is_followed && it.key == followed::GAPS_KEY;
+        let revisions = SortedRevisions::new(self, filter, until)
+            .filter(move |it| !it.as_ref().is_ok_and(is_gap_list));
+        let mut revisions =
+            revisions.map(move |record| with_source_commit(record?, is_followed)).peekable();
         let collection = self.clone();
         let mut next_key = move || -> Result<Option<Change>> {
             let Some(mut last) = revisions.next().transpose()? else { return Ok(None) };
-            let (from, earlier) = collection.before(&last, after, settings.personal_keys)?;
-            let mut comparison = Comparison::new(from, earlier, is_followed)?;
+            let (from, earlier) = collection.base_revision(&last, after, settings.personal_keys)?;
+            let mut comparison = RevisionComparison::new(from, earlier, is_followed)?;
             // An error is taken too, so that no key is compared incompletely.
             while let Some(next) =
                 revisions.next_if(|next| next.as_ref().map_or(true, |next| next.key == last.key))
             {
                 comparison.add(std::mem::replace(&mut last, next?))?;
             }
-            Ok(Some(tidy(comparison.finish(last, ended.as_ref())?, is_followed)))
+            Ok(Some(strip_change_metadata(
+                comparison.finish(last, soft_delete_field.as_ref())?,
+                is_followed,
+            )))
         };
         let changes = std::iter::from_fn(move || next_key().transpose())
-            .filter(|change| !change.as_ref().is_ok_and(Change::is_nothing));
-        Ok(Box::new(changes.chain(erased.map(|erasure| Change::of_erasure(erasure?)))))
+            .filter(|change| !change.as_ref().is_ok_and(Change::is_unchanged));
+        Ok(Box::new(changes.chain(erased.map(|erasure| Change::from_erasure(erasure?)))))
     }
 
     /// The state of a key at the moment `after`, given its `first` readable revision after it: the number of the revision
     /// (0 for none), and the record unless it is erased.
-    fn before(
+    fn base_revision(
         &self,
         first: &Record,
         after: LogBound,
         has_personal_keys: bool,
     ) -> Result<(u64, Option<Record>)> {
         let previous = first.revision - 1;
-        if let Some(record) = self.readable(&first.key, previous)? {
+        if let Some(record) = self.get_unless_erased(&first.key, previous)? {
             return Ok((previous, Some(record)));
         }
         if previous == 0 || after == LogBound::Open {
@@ -239,7 +248,7 @@ impl Collection {
     }
 
     /// A revision of a key, unless it is erased or 0.
-    fn readable(&self, key: &str, revision: u64) -> Result<Option<Record>> {
+    fn get_unless_erased(&self, key: &str, revision: u64) -> Result<Option<Record>> {
         if revision == 0 {
             return Ok(None);
         }
@@ -251,7 +260,7 @@ impl Collection {
 }
 
 /// Gives a revision of a follower the time of PostgreSQL's commit, and the application's user.
-fn attribute(mut record: Record, is_followed: bool) -> Result<Record> {
+fn with_source_commit(mut record: Record, is_followed: bool) -> Result<Record> {
     if is_followed && let Some(time) = followed::committed(&record.document)? {
         record.timestamp = time;
         record.actor = followed::author(&record.document.try_to_object()?);
@@ -260,19 +269,19 @@ fn attribute(mut record: Record, is_followed: bool) -> Result<Record> {
 }
 
 /// Removes the fields that describe a follower's change. Its list of gaps stays.
-fn tidy(mut change: Change, is_followed: bool) -> Change {
+fn strip_change_metadata(mut change: Change, is_followed: bool) -> Change {
     if is_followed && change.key.as_deref() != Some(followed::GAPS_KEY) {
         change.fields.retain(|it| it.field.split('.').next() != Some("_change"));
     }
     change
 }
 
-fn ended_field(settings: &SettingsInfo) -> Result<Option<FieldPath>> {
+fn soft_delete_path(settings: &SettingsInfo) -> Result<Option<FieldPath>> {
     settings.ended_field.as_deref().map(FieldPath::parse).transpose()
 }
 
 /// The filter for one key, or for all.
-fn of_key(key: Option<&str>) -> Object {
+fn key_filter(key: Option<&str>) -> Object {
     key.map(|key| ("$key", key)).into_iter().collect()
 }
 
@@ -281,22 +290,24 @@ fn condition_after(after: LogBound) -> Option<(&'static str, Object)> {
     let seq = |seq: u64| ("$seq", Value::Int(i64::try_from(seq).unwrap_or(i64::MAX)));
     let (name, value) = match after {
         LogBound::Open => return None,
-        LogBound::Place(Place::Time(time)) => ("$time", Value::Timestamp(time)),
-        LogBound::Place(Place::Seq(number)) | LogBound::Record { seq: number, .. } => seq(number),
-        LogBound::Event(mark) => seq(mark.seq),
+        LogBound::Place(LogPosition::Time(time)) => ("$time", Value::Timestamp(time)),
+        LogBound::Place(LogPosition::Seq(number)) | LogBound::Record { seq: number, .. } => {
+            seq(number)
+        }
+        LogBound::Event(position) => seq(position.seq),
     };
     Some((name, Object::from_iter([("$gt", value)])))
 }
 
 impl Change {
     /// Whether the key is known to have the same document as before.
-    fn is_nothing(&self) -> bool {
+    fn is_unchanged(&self) -> bool {
         self.kind == ChangeKind::Changed
             && self.fields.is_empty()
             && self.erased_revisions.is_empty()
     }
 
-    fn of_erasure(erasure: ErasureInfo) -> Result<Change> {
+    fn from_erasure(erasure: ErasureInfo) -> Result<Change> {
         Ok(Change {
             collection: erasure.collection,
             key: erasure.key,

@@ -4,9 +4,9 @@ use crate::api::engine::Records;
 use crate::document::Document;
 use crate::error::Result;
 use crate::host::parallel::Workers;
-use crate::host::supervision::LargeMemory;
+use crate::host::supervision::MemoryReservation;
 use crate::limits::AGGREGATE_BYTES_MIN;
-use crate::query::{Aggregation, Groups};
+use crate::query::{Aggregation, Aggregator};
 
 /// Returns the groups of the records that match the filter of `aggregation`. `read` returns the same records for each pass.
 pub fn group(
@@ -14,10 +14,10 @@ pub fn group(
     read: impl Fn() -> Result<Records>,
 ) -> Result<Vec<Document>> {
     // The records can come from a server, so there may be no memory budget.
-    let mut groups = Groups::new(aggregation, Workers::one(), AGGREGATE_BYTES_MIN);
-    let mut memory = LargeMemory::default();
+    let mut groups = Aggregator::new(aggregation, Workers::single(), AGGREGATE_BYTES_MIN);
+    let mut memory = MemoryReservation::default();
     loop {
-        let mut adder = groups.adder();
+        let mut adder = groups.writer();
         for record in read()? {
             adder.add(&record?.encoded(), 1)?;
             memory.grow_to(adder.groups_bytes())?;
@@ -92,13 +92,13 @@ mod tests {
         let db = Db::open(":memory:")?;
         let parts = collection(&db, true)?;
         db.transaction(|tx| {
-            let own = tx.collection("parts");
-            own.put("1", doc! { "kind": "nut", "size": 8 }, None)?;
-            own.insert(doc! { "kind": "washer", "size": 1 })?;
+            let in_tx = tx.collection("parts");
+            in_tx.put("1", doc! { "kind": "nut", "size": 8 }, None)?;
+            in_tx.insert(doc! { "kind": "washer", "size": 1 })?;
             let expected = [group("bolt", 1, 6), group("nut", 2, 8), group("washer", 1, 1)];
-            assert_eq!(own.aggregate(&per_kind())?, expected);
+            assert_eq!(in_tx.aggregate(&per_kind())?, expected);
             // Sequence numbers and commit times are not known yet.
-            let per_year = own.aggregate(&Aggregate::new().per(Period::Year).max("$seq"))?;
+            let per_year = in_tx.aggregate(&Aggregate::new().per(Period::Year).max("$seq"))?;
             assert_eq!(per_year[0], doc! { "time": null, "count": 2, "max": { "$seq": null } });
             assert!(per_year[1].get("time")?.is_some_and(|time| !time.is_null()));
             Ok(())
@@ -115,14 +115,14 @@ mod tests {
         let documents = (0..3000).map(|n: u32| doc! { "kind": kinds[n as usize % 2], "size": n });
         parts.insert_many(documents)?;
         parts.seal()?;
-        let wanted = [
+        let queries = [
             Aggregate::new().by("kind"),
             Aggregate::new().min("size").max("size"),
             per_kind().filter(doc! { "size": { "$lt": 2000 } }.to_object()),
         ];
         let results = |expected: Option<&[Vec<Document>]>| -> Result<Vec<Vec<Document>>> {
             let found: Vec<_> =
-                wanted.iter().map(|one| parts.aggregate(one)).collect::<Result<_>>()?;
+                queries.iter().map(|one| parts.aggregate(one)).collect::<Result<_>>()?;
             assert!(expected.is_none_or(|expected| found == expected));
             Ok(found)
         };

@@ -2,8 +2,8 @@
 //! explain it.
 
 pub(super) mod aggregate;
-pub(super) mod notes;
 mod query;
+pub(super) mod warnings;
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use crate::api::engine::{Engine, Records};
-use crate::api::place::LogBound;
+use crate::api::position::LogBound;
 use crate::api::record::Record;
 use crate::document::{Document, Object};
 use crate::error::{Error, Result, check_limit};

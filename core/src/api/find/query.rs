@@ -1,11 +1,11 @@
 //! A query without its collection. It is stored once, as the caller wrote it. The engine that executes it parses it.
 
 use crate::api::find::IntoFilter;
-use crate::api::place::LogBound;
+use crate::api::position::LogBound;
 use crate::document::Object;
 use crate::error::Result;
-use crate::query::{FieldPath, Filter, Projection, Sort, Tally};
-use crate::shard::read::find::Query;
+use crate::query::{FieldPath, Filter, Projection, QueryWarnings, Sort};
+use crate::shard::read::find::ShardQuery;
 
 /// A query that can be kept, changed, and run with [`Collection::find_as`](crate::Collection::find_as). The default finds all
 /// records.
@@ -43,13 +43,13 @@ pub struct FindQuery {
     /// Maximum size of the documents of a page, unless it has a single one.
     pub(crate) page_bytes_max: Option<usize>,
     /// Receives warnings about the values that the query skips.
-    pub(crate) tally: Option<Tally>,
+    pub(crate) warnings: Option<QueryWarnings>,
 }
 
 /// A [`FindQuery`] for one execution.
 pub(crate) struct ParsedQuery {
     /// The search. Its limit includes the records that are skipped.
-    pub search: Query,
+    pub search: ShardQuery,
     /// The number of results of the search that the caller does not get.
     pub skip: u64,
     pub projection: Projection,
@@ -123,7 +123,7 @@ impl FindQuery {
 
     /// Parses the filter, the sort and the fields.
     pub(crate) fn parse(&self) -> Result<ParsedQuery> {
-        let search = Query {
+        let search = ShardQuery {
             filter: Filter::parse(&self.filter)?,
             sort: Sort::parse(&self.sort)?,
             limit: self.search_limit(),

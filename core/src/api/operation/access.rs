@@ -5,12 +5,14 @@ use std::borrow::Cow;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Context, Facts, Offer, Operation, Scope, on_database};
-use crate::access::{self, AccessRequest, AuditLog, Event, Outcome, Permission};
+use super::{
+    Context, Operation, OperationResponse, OperationScope, OperationSpec, Registration, on_database,
+};
+use crate::access::{self, AccessRequest, AuditEvent, AuditLog, AuditOutcome, Permission};
 use crate::error::Result;
 
 /// The operations of this file.
-pub const OPERATIONS: &[Offer] = &[Offer::generic::<ManageAccess>()];
+pub const OPERATIONS: &[Registration] = &[Registration::generic::<ManageAccess>()];
 
 /// Manages tokens, roles and tenants.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -35,7 +37,7 @@ impl JsonSchema for AccessRequest {
     }
 }
 
-impl JsonSchema for access::Answer {
+impl JsonSchema for access::AccessResponse {
     fn schema_name() -> Cow<'static, str> {
         "ManagedAccess".into()
     }
@@ -49,23 +51,23 @@ impl JsonSchema for access::Answer {
     }
 }
 
-impl Answer for access::Answer {}
+impl OperationResponse for access::AccessResponse {}
 
 impl Operation for ManageAccess {
-    type Answer = access::Answer;
+    type Answer = access::AccessResponse;
 
-    const FACTS: Facts = on_database("manage_access", "Manages tokens, roles and tenants.")
+    const FACTS: OperationSpec = on_database("manage_access", "Manages tokens, roles and tenants.")
         .needs(Permission::Grant)
         .writes()
         .urgent()
         .unlisted()
-        .scope(Scope::Directory)
+        .scope(OperationScope::Directory)
         .grpc("ManageAccess");
 
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> OperationSpec {
         let name = self.act.words().0;
         let writes = self.act.is_change();
-        Facts { name, writes, can_repeat: !writes, ..Self::FACTS }
+        OperationSpec { name, writes, can_repeat: !writes, ..Self::FACTS }
     }
 
     fn collection(&self) -> Option<&str> {
@@ -76,14 +78,15 @@ impl Operation for ManageAccess {
         self.act.words().1
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<access::Answer> {
+    fn run(&self, context: &Context<'_>) -> Result<access::AccessResponse> {
         let (operation, object) = self.act.words();
-        let act = || access::carry_out(on.database, &self.act, on.actor);
-        if on.guard.is_none() && on.actor.is_none() && self.act.is_change() {
+        let execute = || access::execute_request(context.database, &self.act, context.actor);
+        if context.guard.is_none() && context.actor.is_none() && self.act.is_change() {
             // The caller has the files of the database, so no user was checked, and nothing has been recorded yet.
-            let event = Event { object, ..Event::new(None, operation, Outcome::Begun) };
-            return AuditLog::new(on.database).recorded(&event, act);
+            let event =
+                AuditEvent { object, ..AuditEvent::new(None, operation, AuditOutcome::Begun) };
+            return AuditLog::new(context.database).run_audited(&event, execute);
         }
-        act()
+        execute()
     }
 }

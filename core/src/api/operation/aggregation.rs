@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Context, Facts, Offer, Operation, on_collection};
+use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_collection};
 use crate::access::Permission;
 use crate::document::Document;
 use crate::embedded::aggregate;
@@ -11,7 +11,7 @@ use crate::error::{Code, Result};
 use crate::query::{Aggregate, Warning};
 
 /// The operations of this file.
-pub const OPERATIONS: &[Offer] = &[Offer::generic::<AggregateRecords>()];
+pub const OPERATIONS: &[Registration] = &[Registration::generic::<AggregateRecords>()];
 
 /// Groups records, and computes values of each group.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -36,12 +36,12 @@ pub struct GroupList {
     pub left_out: Vec<Warning>,
 }
 
-impl Answer for GroupList {}
+impl OperationResponse for GroupList {}
 
 impl Operation for AggregateRecords {
     type Answer = GroupList;
 
-    const FACTS: Facts =
+    const FACTS: OperationSpec =
         on_collection("aggregate", "Groups records, and returns counts, sums and other values.")
             .needs(Permission::Read)
             .http("POST /collections/{collection}/aggregate")
@@ -54,8 +54,8 @@ impl Operation for AggregateRecords {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<GroupList> {
-        let (groups, left_out) = aggregate(on.on(&self.collection), &self.query)?;
-        Ok(GroupList { groups, left_out })
+    fn run(&self, context: &Context<'_>) -> Result<GroupList> {
+        let (groups, skipped) = aggregate(context.collection(&self.collection), &self.query)?;
+        Ok(GroupList { groups, left_out: skipped })
     }
 }

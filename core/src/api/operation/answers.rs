@@ -3,27 +3,27 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::collections::also_needs;
-use super::offer::PERFORM;
+use super::collections::require_extra_permission;
+use super::registry::PERFORM;
 use super::text::Base64;
-use super::{Answer, Context, Facts, Offer, Operation, on_collection};
-use crate::access::{Guard, Permission};
+use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_collection};
+use crate::access::{AccessGuard, Permission};
 use crate::api::info::IndexInfo;
 use crate::database::Database;
-use crate::database::proofs::answers::AnswerRequest;
+use crate::database::proofs::completeness::AnswerRequest;
 pub use crate::database::proofs::period_file::PeriodCursor;
 use crate::document::Document;
 use crate::error::{Code, Result};
-use crate::proof::answer::{Form, Question};
+use crate::proof::answer::{Form, ProvenQuery};
 use crate::proof::period;
 
 /// The operations of this file.
-pub const OPERATIONS: &[Offer] = &[
-    Offer::generic::<ProveFind>(),
-    Offer::generic::<MakeProvable>(),
-    Offer::generic::<ProvePeriod>(),
+pub const OPERATIONS: &[Registration] = &[
+    Registration::generic::<ProveFind>(),
+    Registration::generic::<MakeProvable>(),
+    Registration::generic::<ProvePeriod>(),
     // Over HTTP, a client gets the answer instead, and checks it itself.
-    Offer::typed(
+    Registration::typed(
         on_collection(
             "find_verified",
             "Returns all records of a filter, after verifying that none is left out.",
@@ -32,7 +32,7 @@ pub const OPERATIONS: &[Offer] = &[
         .writes_once()
         .grpc(PERFORM),
     ),
-    Offer::typed(
+    Registration::typed(
         on_collection(
             "count_verified",
             "Returns the count and the sum of the records of a filter, verified.",
@@ -88,20 +88,20 @@ pub struct AnswerPiece {
     pub next_cursor: Option<String>,
 }
 
-impl Answer for AnswerPiece {}
+impl OperationResponse for AnswerPiece {}
 
 impl ProveFind {
     /// Returns the query to prove. A sum implies totals.
-    pub fn question(&self) -> Result<Question> {
+    pub fn question(&self) -> Result<ProvenQuery> {
         let form = Form::of(self.history, self.totals || self.sum.is_some())?;
-        Ok(Question { filter: self.filter.clone(), form, as_of_seq: self.as_of_seq })
+        Ok(ProvenQuery { filter: self.filter.clone(), form, as_of_seq: self.as_of_seq })
     }
 }
 
 impl Operation for ProveFind {
     type Answer = AnswerPiece;
 
-    const FACTS: Facts = on_collection(
+    const FACTS: OperationSpec = on_collection(
         "prove_find",
         "Returns a completeness proof, which shows offline that nothing was left out.",
     )
@@ -115,10 +115,10 @@ impl Operation for ProveFind {
         Some(&self.collection)
     }
 
-    fn check_limits(&self, _: &Database, guard: &Guard) -> Result<()> {
+    fn check_limits(&self, _: &Database, guard: &AccessGuard) -> Result<()> {
         match self.question()?.key() {
             Some(_) => Ok(()),
-            None => also_needs(
+            None => require_extra_permission(
                 guard,
                 Self::FACTS.name,
                 Permission::Read,
@@ -128,17 +128,17 @@ impl Operation for ProveFind {
         }
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<AnswerPiece> {
+    fn run(&self, context: &Context<'_>) -> Result<AnswerPiece> {
         let request = AnswerRequest {
-            question: self.question()?,
-            sum: self.sum.as_deref(),
+            query: self.question()?,
+            sum_field: self.sum.as_deref(),
             since: self.since.as_deref(),
-            last: self.last,
+            uses_last_commitment: self.last,
             cursor: self.cursor.as_deref(),
         };
         let (bytes, next_cursor) = match self.period {
-            true => (on.database.prover().prove_period(&self.collection, &request)?, None),
-            false => on.database.prover().prove_find(&self.collection, &request)?,
+            true => (context.database.prover().prove_period(&self.collection, &request)?, None),
+            false => context.database.prover().prove_find(&self.collection, &request)?,
         };
         Ok(AnswerPiece { answer: Base64(bytes), next_cursor })
     }
@@ -173,7 +173,7 @@ pub struct PeriodPiece {
     pub cursor: PeriodCursor,
 }
 
-impl Answer for PeriodPiece {}
+impl OperationResponse for PeriodPiece {}
 
 impl ProvePeriod {
     /// Requests the piece from the database of `collection`.
@@ -185,21 +185,22 @@ impl ProvePeriod {
 impl Operation for ProvePeriod {
     type Answer = PeriodPiece;
 
-    const FACTS: Facts = on_collection("prove_period", "Returns a piece of the proof of a period.")
-        .needs(Permission::Prove)
-        .writes_once()
-        .unlisted();
+    const FACTS: OperationSpec =
+        on_collection("prove_period", "Returns a piece of the proof of a period.")
+            .needs(Permission::Prove)
+            .writes_once()
+            .unlisted();
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn check_limits(&self, _: &Database, guard: &Guard) -> Result<()> {
+    fn check_limits(&self, _: &Database, guard: &AccessGuard) -> Result<()> {
         guard.check_listing(Self::FACTS.name, &self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<PeriodPiece> {
-        let prover = on.database.prover();
+    fn run(&self, context: &Context<'_>) -> Result<PeriodPiece> {
+        let prover = context.database.prover();
         let Some(mut cursor) = self.cursor.clone() else {
             let (head, cursor) = prover.begin_period(&self.collection, &self.filter, self.last)?;
             return Ok(PeriodPiece { bytes: Base64(period::encode(&head)), cursor });
@@ -226,7 +227,7 @@ pub struct MakeProvable {
 impl Operation for MakeProvable {
     type Answer = IndexInfo;
 
-    const FACTS: Facts =
+    const FACTS: OperationSpec =
         on_collection("make_provable", "Gives an index a map, so that its results can be proven.")
             .needs_either(Permission::Create, Permission::Configure)
             .writes_once()
@@ -242,12 +243,13 @@ impl Operation for MakeProvable {
         Some(&self.index)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<IndexInfo> {
+    fn run(&self, context: &Context<'_>) -> Result<IndexInfo> {
         let MakeProvable { collection, index, sum } = self;
-        let made = on.database.make_provable(collection, index, sum.as_deref(), on.actor);
-        made.map(IndexInfo::of).map_err(|error| match error.errors() {
+        let result =
+            context.database.make_provable(collection, index, sum.as_deref(), context.actor);
+        result.map(IndexInfo::from_progress).map_err(|error| match error.errors() {
             // The list of errors names an existing record.
-            [_, ..] if !on.may_see_documents(collection) => error.reduced_to(&format!(
+            [_, ..] if !context.may_see_documents(collection) => error.reduced_to(&format!(
                 "a record of {collection:?} does not fit into the map of index {index:?}; the permission `read` is needed to see it"
             )),
             _ => error,

@@ -5,13 +5,13 @@ use std::borrow::Cow;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Context, Facts, Offer, Operation, on_database};
+use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_database};
 use crate::access::Permission;
-use crate::database::archive::unused::{ArchiveOptions, ArchiveReport};
+use crate::database::archive::garbage_collection::{ArchiveOptions, ArchiveReport};
 use crate::error::{Code, Result};
 
 /// The operations of this file.
-pub const OPERATIONS: &[Offer] = &[Offer::generic::<Archive>()];
+pub const OPERATIONS: &[Registration] = &[Registration::generic::<Archive>()];
 
 /// Takes the ownership of the archive, or finds and deletes its unused objects.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -29,12 +29,12 @@ impl JsonSchema for Archive {
     }
 }
 
-impl Answer for ArchiveReport {}
+impl OperationResponse for ArchiveReport {}
 
 impl Operation for Archive {
     type Answer = ArchiveReport;
 
-    const FACTS: Facts = on_database(
+    const FACTS: OperationSpec = on_database(
         "archive",
         "Takes the ownership of the archive, or finds the objects that nothing uses. With `confirm`, deletes these.",
     )
@@ -49,7 +49,7 @@ impl Operation for Archive {
         None
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<ArchiveReport> {
-        on.database.archive().tend(&self.0)
+    fn run(&self, context: &Context<'_>) -> Result<ArchiveReport> {
+        context.database.archive().maintain(&self.0)
     }
 }

@@ -4,39 +4,42 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::text::{Hexadecimal, Time};
-use super::{Answer, Context, Facts, Offer, Operation, Scope, on_collection, on_database};
-use crate::access::{Guard, Needs, Permission};
+use super::{
+    Context, Operation, OperationResponse, OperationScope, OperationSpec, Registration,
+    on_collection, on_database,
+};
+use crate::access::{AccessGuard, Needs, Permission};
 use crate::api::info::CollectionInfo;
 pub use crate::collection::declaration::IndexDeclaration;
 use crate::collection::descriptor::Tombstone;
 use crate::collection::name::validate_name;
-use crate::collection::{CollectionOptions, Settings};
+use crate::collection::{CollectionOptions, CollectionSettings};
 use crate::database::Database;
 use crate::database::stats::{CollectionStats, collection_stats};
 use crate::document::{Object, Value};
 use crate::error::{Code, Result};
 
 /// The operations of this file.
-pub const OPERATIONS: &[Offer] = &[
-    Offer::generic::<CreateCollection>(),
+pub const OPERATIONS: &[Registration] = &[
+    Registration::generic::<CreateCollection>(),
     // Its response is a stream, because a database can have many collections.
-    Offer::typed(
+    Registration::typed(
         on_database("collections", "Lists collections.")
             .http("GET /collections")
             .grpc("ListCollections")
             .command("collections"),
     ),
-    Offer::generic::<DropCollection>(),
-    Offer::generic::<Describe>(),
-    Offer::generic::<StatsOfCollection>(),
-    Offer::generic::<Configure>(),
+    Registration::generic::<DropCollection>(),
+    Registration::generic::<Describe>(),
+    Registration::generic::<StatsOfCollection>(),
+    Registration::generic::<Configure>(),
 ];
 
-const ERASES: &str = "a new or lower retain_max_days erases records";
+const RETENTION_ERASES_NOTE: &str = "a new or lower retain_max_days erases records";
 
 /// Checks a second permission of an operation. The error gives the reason `why`.
-pub(super) fn also_needs(
-    guard: &Guard,
+pub(super) fn require_extra_permission(
+    guard: &AccessGuard,
     operation: &str,
     permission: Permission,
     collection: &str,
@@ -48,7 +51,7 @@ pub(super) fn also_needs(
 }
 
 /// The number of days in a setting. 0 if it is missing, or invalid, which the operation reports.
-fn days_of(settings: &Object, name: &str) -> u64 {
+fn days_setting(settings: &Object, name: &str) -> u64 {
     match settings.get(name) {
         Some(Value::Int(days)) => u64::try_from(*days).unwrap_or(0),
         _ => 0,
@@ -83,7 +86,7 @@ pub struct CreateCollection {
 
 impl CreateCollection {
     /// The arguments for the collection `name` with `options`.
-    pub(crate) fn of(name: &str, options: CollectionOptions) -> Self {
+    pub(crate) fn from_options(name: &str, options: CollectionOptions) -> Self {
         CreateCollection {
             name: name.to_owned(),
             settings: options.changes().iter().cloned().collect(),
@@ -107,8 +110,8 @@ impl CreateCollection {
     }
 }
 
-impl Answer for CollectionInfo {
-    fn hide(&mut self, guard: &Guard, _: Option<&str>) {
+impl OperationResponse for CollectionInfo {
+    fn hide(&mut self, guard: &AccessGuard, _: Option<&str>) {
         let name = &self.name;
         self.indexes.iter_mut().for_each(|index| index.hide(guard, Some(name)));
     }
@@ -117,23 +120,23 @@ impl Answer for CollectionInfo {
 impl Operation for CreateCollection {
     type Answer = CollectionInfo;
 
-    const FACTS: Facts = on_database("create_collection", "Creates a collection.")
+    const FACTS: OperationSpec = on_database("create_collection", "Creates a collection.")
         .needs(Permission::Create)
         .writes()
-        .scope(Scope::Directory)
+        .scope(OperationScope::Directory)
         .http("POST /collections")
         .grpc("CreateCollection")
         .command("create");
 
-    fn facts(&self) -> Facts {
-        Facts { can_repeat: self.if_not_exists, ..Self::FACTS }
+    fn facts(&self) -> OperationSpec {
+        OperationSpec { can_repeat: self.if_not_exists, ..Self::FACTS }
     }
 
     fn collection(&self) -> Option<&str> {
         Some(&self.name)
     }
 
-    fn check_limits(&self, database: &Database, guard: &Guard) -> Result<()> {
+    fn check_limits(&self, database: &Database, guard: &AccessGuard) -> Result<()> {
         if self.update {
             guard.check(Self::FACTS.name, Needs::One(Permission::Configure), Some(&self.name))?;
         }
@@ -141,33 +144,44 @@ impl Operation for CreateCollection {
         if database.shard.snapshot().by_name(&self.name).is_err() {
             let operation = Self::FACTS.name;
             let name = &self.name;
-            if days_of(&self.settings, "retain_min_days") > 0 {
+            if days_setting(&self.settings, "retain_min_days") > 0 {
                 let why = "retain_min_days forbids erasures, and cannot be lowered";
-                also_needs(guard, operation, Permission::Configure, name, why)?;
+                require_extra_permission(guard, operation, Permission::Configure, name, why)?;
             }
-            if days_of(&self.settings, "retain_max_days") > 0 {
-                also_needs(guard, operation, Permission::Erase, name, ERASES)?;
+            if days_setting(&self.settings, "retain_max_days") > 0 {
+                require_extra_permission(
+                    guard,
+                    operation,
+                    Permission::Erase,
+                    name,
+                    RETENTION_ERASES_NOTE,
+                )?;
             }
         }
         match &guard.principal.tenant {
             Some(tenant) if database.shard.snapshot().by_name(&self.name).is_err() => {
-                tenant.check_collection(database)
+                tenant.check_collection_quota(database)
             }
             _ => Ok(()),
         }
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<CollectionInfo> {
+    fn run(&self, context: &Context<'_>) -> Result<CollectionInfo> {
         let name = &self.name;
         let options = self.options();
         let view = match self.update {
             true => {
                 validate_name(name)?;
-                on.database.apply_declaration(name, &options, on.actor, on.may_see_documents(name))
+                context.database.apply_declaration(
+                    name,
+                    &options,
+                    context.actor,
+                    context.may_see_documents(name),
+                )
             }
-            false => on.database.create_collection(name, &options, on.actor),
+            false => context.database.create_collection(name, &options, context.actor),
         };
-        view.map(|view| CollectionInfo::of(&view))
+        view.map(|view| CollectionInfo::from_view(&view))
     }
 }
 
@@ -196,7 +210,7 @@ pub struct Dropped {
     pub erased: bool,
 }
 
-impl Answer for Dropped {}
+impl OperationResponse for Dropped {}
 
 impl From<Tombstone> for Dropped {
     fn from(tombstone: Tombstone) -> Dropped {
@@ -215,19 +229,20 @@ impl From<Dropped> for Tombstone {
 impl Operation for DropCollection {
     type Answer = Dropped;
 
-    const FACTS: Facts = on_database("drop_collection", "Hides a collection and frees its name.")
-        .needs(Permission::Drop)
-        .writes()
-        .urgent()
-        .scope(Scope::Named)
-        .http("DELETE /collections/{collection}")
-        .fails(&[Code::Retained])
-        .grpc("DropCollection")
-        .command("drop");
+    const FACTS: OperationSpec =
+        on_database("drop_collection", "Hides a collection and frees its name.")
+            .needs(Permission::Drop)
+            .writes()
+            .urgent()
+            .scope(OperationScope::Named)
+            .http("DELETE /collections/{collection}")
+            .fails(&[Code::Retained])
+            .grpc("DropCollection")
+            .command("drop");
 
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> OperationSpec {
         match self.purge {
-            true => Facts {
+            true => OperationSpec {
                 name: "purge_collection",
                 needs: Needs::One(Permission::Purge),
                 ..Self::FACTS
@@ -240,14 +255,17 @@ impl Operation for DropCollection {
         Some(&self.collection)
     }
 
-    fn check_limits(&self, _: &Database, guard: &Guard) -> Result<()> {
+    fn check_limits(&self, _: &Database, guard: &AccessGuard) -> Result<()> {
         let why = "the documents of a dropped collection are deleted";
-        also_needs(guard, self.facts().name, Permission::Erase, &self.collection, why)
+        require_extra_permission(guard, self.facts().name, Permission::Erase, &self.collection, why)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<Dropped> {
+    fn run(&self, context: &Context<'_>) -> Result<Dropped> {
         validate_name(&self.collection)?;
-        on.database.drop_collection(&self.collection, self.purge, on.actor).map(Dropped::from)
+        context
+            .database
+            .drop_collection(&self.collection, self.purge, context.actor)
+            .map(Dropped::from)
     }
 }
 
@@ -262,7 +280,7 @@ pub struct Describe {
 impl Operation for Describe {
     type Answer = CollectionInfo;
 
-    const FACTS: Facts = on_collection("describe", "Returns identity, settings and size.")
+    const FACTS: OperationSpec = on_collection("describe", "Returns identity, settings and size.")
         .http("GET /collections/{collection}")
         .route_id("describeCollection")
         .grpc("DescribeCollection")
@@ -272,8 +290,8 @@ impl Operation for Describe {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<CollectionInfo> {
-        Ok(CollectionInfo::of(&on.on(&self.collection).view()?))
+    fn run(&self, context: &Context<'_>) -> Result<CollectionInfo> {
+        Ok(CollectionInfo::from_view(&context.collection(&self.collection).view()?))
     }
 }
 
@@ -285,12 +303,12 @@ pub struct StatsOfCollection {
     pub collection: String,
 }
 
-impl Answer for CollectionStats {}
+impl OperationResponse for CollectionStats {}
 
 impl Operation for StatsOfCollection {
     type Answer = CollectionStats;
 
-    const FACTS: Facts = on_collection("stats", "Returns statistics of a collection.")
+    const FACTS: OperationSpec = on_collection("stats", "Returns statistics of a collection.")
         .http("GET /collections/{collection}/stats")
         .route_id("getCollectionStats")
         .grpc("CollectionStats")
@@ -300,9 +318,9 @@ impl Operation for StatsOfCollection {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<CollectionStats> {
-        let now_us = on.database.shard.env.host.clock.wall_us();
-        collection_stats(&on.on(&self.collection).view()?, now_us)
+    fn run(&self, context: &Context<'_>) -> Result<CollectionStats> {
+        let now_us = context.database.shard.env.host.clock.wall_us();
+        collection_stats(&context.collection(&self.collection).view()?, now_us)
     }
 }
 
@@ -319,37 +337,42 @@ pub struct Configure {
 impl Operation for Configure {
     type Answer = CollectionInfo;
 
-    const FACTS: Facts = on_collection("configure", "Changes settings; null restores a default.")
-        .needs(Permission::Configure)
-        .writes_once()
-        .urgent()
-        .http("PATCH /collections/{collection}")
-        .body("changes")
-        .route_id("configureCollection")
-        .fails(&[Code::Unsupported, Code::PreconditionFailed])
-        .grpc("ConfigureCollection")
-        .command("configure");
+    const FACTS: OperationSpec =
+        on_collection("configure", "Changes settings; null restores a default.")
+            .needs(Permission::Configure)
+            .writes_once()
+            .urgent()
+            .http("PATCH /collections/{collection}")
+            .body("changes")
+            .route_id("configureCollection")
+            .fails(&[Code::Unsupported, Code::PreconditionFailed])
+            .grpc("ConfigureCollection")
+            .command("configure");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn check_limits(&self, database: &Database, guard: &Guard) -> Result<()> {
+    fn check_limits(&self, database: &Database, guard: &AccessGuard) -> Result<()> {
         let state = database.shard.snapshot();
-        let unknown = Settings::default();
+        let defaults = CollectionSettings::default();
         let view = state.by_name(&self.collection);
-        let settings = view.map_or(&unknown, |view| &view.descriptor.settings);
-        match settings.is_shortened_by(days_of(&self.changes, "retain_max_days")) {
-            true => {
-                also_needs(guard, Self::FACTS.name, Permission::Erase, &self.collection, ERASES)
-            }
+        let settings = view.map_or(&defaults, |view| &view.descriptor.settings);
+        match settings.is_shortened_by(days_setting(&self.changes, "retain_max_days")) {
+            true => require_extra_permission(
+                guard,
+                Self::FACTS.name,
+                Permission::Erase,
+                &self.collection,
+                RETENTION_ERASES_NOTE,
+            ),
             false => Ok(()),
         }
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<CollectionInfo> {
+    fn run(&self, context: &Context<'_>) -> Result<CollectionInfo> {
         let changes: Vec<_> = self.changes.clone().into_iter().collect();
-        on.database.configure(&self.collection, &changes, on.actor)?;
-        Ok(CollectionInfo::of(&on.on(&self.collection).view()?))
+        context.database.configure(&self.collection, &changes, context.actor)?;
+        Ok(CollectionInfo::from_view(&context.collection(&self.collection).view()?))
     }
 }

@@ -4,19 +4,22 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::text::Base64;
-use super::{Answer, Context, Control, Facts, Offer, Operation, Scope, on_database};
+use super::{
+    Context, Control, Operation, OperationResponse, OperationScope, OperationSpec, Registration,
+    on_database,
+};
 use crate::access::Permission;
 use crate::database::stats::DatabaseStats;
 use crate::error::Result;
+use crate::legacy_messages;
 use crate::proof::VerifierKeys;
-use crate::released;
 use crate::verify::{VerifyOptions, VerifyReport};
 
 /// The operations of this file.
-pub const OPERATIONS: &[Offer] = &[
-    Offer::generic::<Verify>(),
-    Offer::generic::<StatsOfDatabase>(),
-    Offer::typed(
+pub const OPERATIONS: &[Registration] = &[
+    Registration::generic::<Verify>(),
+    Registration::generic::<StatsOfDatabase>(),
+    Registration::typed(
         on_database("backup", "Copies new data into a backup, a folder on the server.")
             .needs(Permission::Backup)
             .writes()
@@ -26,7 +29,7 @@ pub const OPERATIONS: &[Offer] = &[
             .grpc("Backup")
             .command("backup"),
     ),
-    Offer::generic::<VerifierKey>(),
+    Registration::generic::<VerifierKey>(),
 ];
 
 /// Hashes all data again, and compares it with the stored hashes.
@@ -52,7 +55,7 @@ pub struct Verify {
 
 impl Verify {
     /// The request for a run with these options.
-    pub(crate) fn of(options: &VerifyOptions) -> Verify {
+    pub(crate) fn from_options(options: &VerifyOptions) -> Verify {
         Verify {
             collection: options.collection.clone(),
             verifier_key: options.verifier_keys.as_ref().map(lines_of),
@@ -82,16 +85,16 @@ pub fn lines_of(keys: &VerifierKeys) -> String {
     keys.to_string().trim_end().to_owned()
 }
 
-impl Answer for VerifyReport {
+impl OperationResponse for VerifyReport {
     fn complete(&mut self) {
-        released::complete_verification(self);
+        legacy_messages::backfill_verify_report(self);
     }
 }
 
 impl Operation for Verify {
     type Answer = VerifyReport;
 
-    const FACTS: Facts =
+    const FACTS: OperationSpec =
         on_database("verify", "Hashes all data again, and compares it with the stored hashes.")
             .needs(Permission::Verify)
             .reports_progress()
@@ -103,9 +106,9 @@ impl Operation for Verify {
         self.collection.as_deref()
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<VerifyReport> {
-        on.database.check_open()?;
-        on.database.verify(&self.options(on.control)?, on.control.progress)
+    fn run(&self, context: &Context<'_>) -> Result<VerifyReport> {
+        context.database.check_open()?;
+        context.database.verify(&self.options(context.control)?, context.control.progress)
     }
 }
 
@@ -114,12 +117,12 @@ impl Operation for Verify {
 #[serde(deny_unknown_fields)]
 pub struct StatsOfDatabase {}
 
-impl Answer for DatabaseStats {}
+impl OperationResponse for DatabaseStats {}
 
 impl Operation for StatsOfDatabase {
     type Answer = DatabaseStats;
 
-    const FACTS: Facts = on_database("stats", "Returns statistics.")
+    const FACTS: OperationSpec = on_database("stats", "Returns statistics.")
         .needs(Permission::Operate)
         .urgent()
         .http("GET /stats")
@@ -131,8 +134,8 @@ impl Operation for StatsOfDatabase {
         None
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<DatabaseStats> {
-        on.database.stats()
+    fn run(&self, context: &Context<'_>) -> Result<DatabaseStats> {
+        context.database.stats()
     }
 }
 
@@ -149,14 +152,14 @@ pub struct KeyLines {
     pub lines: String,
 }
 
-impl Answer for KeyLines {}
+impl OperationResponse for KeyLines {}
 
 impl Operation for VerifierKey {
     type Answer = KeyLines;
 
-    const FACTS: Facts =
+    const FACTS: OperationSpec =
         on_database("verifier_key", "Returns the keys that verify checkpoints and receipts.")
-            .scope(Scope::RootGroup)
+            .scope(OperationScope::RootGroup)
             .http("GET /verifier-key")
             .grpc("VerifierKey")
             .command("verifier-key");
@@ -165,12 +168,15 @@ impl Operation for VerifierKey {
         None
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<KeyLines> {
-        let lines = match on.guard {
-            None => on.database.keys().verifier_key()?,
+    fn run(&self, context: &Context<'_>) -> Result<KeyLines> {
+        let lines = match context.guard {
+            None => context.database.keys().verifier_key()?,
             Some(guard) => {
-                let principal = guard.now()?;
-                on.database.keys().verifier_key_of(&|collection| principal.sees(collection))?
+                let principal = guard.current_principal()?;
+                context
+                    .database
+                    .keys()
+                    .verifier_key_filtered(&|collection| principal.can_see(collection))?
             }
         };
         Ok(KeyLines { lines: lines.join("\n") + "\n" })

@@ -4,19 +4,19 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Context, Facts, Offer, Operation, on_database};
+use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_database};
 use crate::access::Permission;
 use crate::database::encrypt::EncryptionStatus;
 use crate::error::{Code, Result};
 
 /// The operations of this file.
-pub const OPERATIONS: &[Offer] = &[
-    Offer::generic::<Encryption>(),
-    Offer::generic::<Encrypt>(),
-    Offer::generic::<RotateMasterKey>(),
+pub const OPERATIONS: &[Registration] = &[
+    Registration::generic::<Encryption>(),
+    Registration::generic::<Encrypt>(),
+    Registration::generic::<RotateMasterKey>(),
 ];
 
-impl Answer for EncryptionStatus {}
+impl OperationResponse for EncryptionStatus {}
 
 /// Returns whether the files are encrypted.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -26,19 +26,20 @@ pub struct Encryption {}
 impl Operation for Encryption {
     type Answer = EncryptionStatus;
 
-    const FACTS: Facts = on_database("encryption", "Returns whether the files are encrypted.")
-        .needs(Permission::Operate)
-        .of_node()
-        .http("GET /encryption")
-        .route_id("getEncryption")
-        .command("encrypt");
+    const FACTS: OperationSpec =
+        on_database("encryption", "Returns whether the files are encrypted.")
+            .needs(Permission::Operate)
+            .of_node()
+            .http("GET /encryption")
+            .route_id("getEncryption")
+            .command("encrypt");
 
     fn collection(&self) -> Option<&str> {
         None
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<EncryptionStatus> {
-        on.database.encryptor().status()
+    fn run(&self, context: &Context<'_>) -> Result<EncryptionStatus> {
+        context.database.encryptor().status()
     }
 }
 
@@ -50,7 +51,7 @@ pub struct Encrypt {}
 impl Operation for Encrypt {
     type Answer = EncryptionStatus;
 
-    const FACTS: Facts =
+    const FACTS: OperationSpec =
         on_database("encrypt", "Begins to encrypt the files, which continues in the background.")
             .needs(Permission::Configure)
             .writes_once()
@@ -62,8 +63,8 @@ impl Operation for Encrypt {
         None
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<EncryptionStatus> {
-        on.database.encryptor().begin()
+    fn run(&self, context: &Context<'_>) -> Result<EncryptionStatus> {
+        context.database.encryptor().begin()
     }
 }
 
@@ -75,7 +76,7 @@ pub struct RotateMasterKey {}
 impl Operation for RotateMasterKey {
     type Answer = EncryptionStatus;
 
-    const FACTS: Facts = on_database(
+    const FACTS: OperationSpec = on_database(
         "rotate_master_key",
         "Replaces the master key by the newest one in its file, variable or program.",
     )
@@ -90,7 +91,7 @@ impl Operation for RotateMasterKey {
         None
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<EncryptionStatus> {
-        on.database.encryptor().renew_master_key()
+    fn run(&self, context: &Context<'_>) -> Result<EncryptionStatus> {
+        context.database.encryptor().renew_master_key()
     }
 }

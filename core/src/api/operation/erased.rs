@@ -6,19 +6,19 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Context, Facts, Offer, Operation, on_collection};
+use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_collection};
 use crate::access::Permission;
-use crate::api::place::LogBound;
+use crate::api::position::LogBound;
 use crate::document::Timestamp;
-use crate::embedded::places::{first_after, first_behind};
+use crate::embedded::positions::{checked_seq_after, seq_after};
 use crate::error::Result;
 use crate::host::supervision;
 use crate::limits::PAGE_RECORDS_MAX;
 use crate::proof::{LeafKind, Positions};
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
 /// The operations of this file.
-pub const OPERATIONS: &[Offer] = &[Offer::generic::<ListErased>()];
+pub const OPERATIONS: &[Registration] = &[Registration::generic::<ListErased>()];
 
 /// Returns a page of the erasures in a range of the log.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -76,47 +76,50 @@ pub struct ErasedPage {
     pub next: Option<(u64, u64)>,
 }
 
-impl Answer for ErasedPage {}
+impl OperationResponse for ErasedPage {}
 
 impl Operation for ListErased {
     type Answer = ErasedPage;
 
-    const FACTS: Facts = on_collection("erased", "Lists the erasures in a range of the log.")
-        .needs(Permission::Read)
-        .unlisted();
+    const FACTS: OperationSpec =
+        on_collection("erased", "Lists the erasures in a range of the log.")
+            .needs(Permission::Read)
+            .unlisted();
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<ErasedPage> {
+    fn run(&self, context: &Context<'_>) -> Result<ErasedPage> {
         // Transactions erase nothing, so the list need not wait for prepared ones.
-        let view = on.on(&self.collection).view()?;
+        let view = context.collection(&self.collection).view()?;
         let after = self.after.as_deref();
         let until = self.until.as_deref();
-        let first_seq = first_after(on.database, &view, LogBound::parse_given(after)?, 0)?;
-        let end_seq = first_behind(on.database, &view, LogBound::parse_given(until)?, u64::MAX)?;
-        let of_key = self.key.as_ref().map(|key| view.revisions(key.as_bytes())).transpose()?;
+        let first_seq =
+            checked_seq_after(context.database, &view, LogBound::parse_given(after)?, 0)?;
+        let end_seq = seq_after(context.database, &view, LogBound::parse_given(until)?, u64::MAX)?;
+        let key_revisions =
+            self.key.as_ref().map(|key| view.revisions(key.as_bytes())).transpose()?;
         let mut page = ErasedPage::default();
-        let mut left = PAGE_RECORDS_MAX;
+        let mut remaining = PAGE_RECORDS_MAX;
         let shows_reasons =
-            on.guard.is_none_or(|it| it.principal.may(Permission::Prove, &self.collection));
+            context.guard.is_none_or(|it| it.principal.may(Permission::Prove, &self.collection));
         let erasures = view.collection.erasures.load_full();
         let leaves = first_seq.max(self.from_erasure)..view.end_seq;
         for leaf in erasures.leaves.iter().filter(|leaf| leaves.contains(&leaf.seq)) {
             supervision::check()?;
             let is_within = leaf.seq < end_seq;
-            let names_range = self.by_key && leaf.first < end_seq && leaf.last >= first_seq;
-            if !is_within && !names_range {
+            let erases_in_range = self.by_key && leaf.first < end_seq && leaf.last >= first_seq;
+            if !is_within && !erases_in_range {
                 continue;
             }
             let from_seq = if leaf.seq == self.from_erasure { self.from_seq } else { 0 };
-            if left == 0 {
+            if remaining == 0 {
                 return Ok(ErasedPage { next: Some((leaf.seq, from_seq)), ..page });
             }
             let erasure = view.collection.erasure_at(leaf.seq)?;
             let stored = view.collection.read_leaf(leaf.seq)?;
-            let whole = ErasureInfo {
+            let summary = ErasureInfo {
                 collection: self.collection.clone(),
                 seq: leaf.seq,
                 timestamp: Timestamp::from_micros(stored.time_us).to_string(),
@@ -127,8 +130,8 @@ impl Operation for ListErased {
                 revisions: Vec::new(),
             };
             if !self.by_key {
-                page.erasures.push(whole);
-                left -= 1;
+                page.erasures.push(summary);
+                remaining -= 1;
                 continue;
             }
             // List the records that concern the range, as many as the page can take.
@@ -136,16 +139,16 @@ impl Operation for ListErased {
                 true => erasure.positions.within(from_seq, u64::MAX),
                 false => erasure.positions.within(from_seq.max(first_seq), end_seq),
             };
-            if let Some(entries) = &of_key {
+            if let Some(entries) = &key_revisions {
                 let seqs = entries.iter().rev().map(|entry| entry.seq);
                 let runs: Vec<_> =
                     seqs.filter(|seq| positions.contains(*seq)).map(|seq| (seq, seq)).collect();
                 positions = Positions::from_runs(runs);
             }
             let mut seqs = positions.iter();
-            let taken: Vec<u64> = seqs.by_ref().take(left).collect();
-            left -= taken.len();
-            page.erasures.extend(by_key(&view, &whole, &taken)?);
+            let page_seqs: Vec<u64> = seqs.by_ref().take(remaining).collect();
+            remaining -= page_seqs.len();
+            page.erasures.extend(split_by_key(&view, &summary, &page_seqs)?);
             if let Some(next_seq) = seqs.next() {
                 return Ok(ErasedPage { next: Some((leaf.seq, next_seq)), ..page });
             }
@@ -155,12 +158,16 @@ impl Operation for ListErased {
 }
 
 /// Divides an erasure by the keys of the records at `seqs`.
-fn by_key(view: &View, whole: &ErasureInfo, seqs: &[u64]) -> Result<Vec<ErasureInfo>> {
+fn split_by_key(
+    view: &CollectionView,
+    summary: &ErasureInfo,
+    seqs: &[u64],
+) -> Result<Vec<ErasureInfo>> {
     let mut keys: BTreeMap<Option<String>, Vec<u64>> = BTreeMap::new();
     let mut reader = view.collection.ledger.reader();
     for seq in seqs {
         // The positions of an erasure can include headers of blocks.
-        let leaf = view.collection.look_with(&mut reader, *seq)?;
+        let leaf = view.collection.try_read_with(&mut reader, *seq)?;
         let Some(leaf) = leaf.filter(|leaf| leaf.kind == LeafKind::Record) else { continue };
         // A personal key can still be in a file, until the background work has removed it.
         let key = leaf.key.as_deref().filter(|_| !view.collection.has_personal_keys);
@@ -171,7 +178,7 @@ fn by_key(view: &View, whole: &ErasureInfo, seqs: &[u64]) -> Result<Vec<ErasureI
         records: revisions.len() as u64,
         key,
         revisions,
-        ..whole.clone()
+        ..summary.clone()
     };
     Ok(keys.into_iter().map(part).collect())
 }

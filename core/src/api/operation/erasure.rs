@@ -3,29 +3,31 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::collections::also_needs;
+use super::collections::require_extra_permission;
 use super::subjects::ExportSubject;
-use super::{Answer, Context, Facts, Offer, Operation, on_collection, on_database};
-use crate::access::{Guard, Needs, Permission};
-use crate::collection::descriptor::Hold;
+use super::{
+    Context, Operation, OperationResponse, OperationSpec, Registration, on_collection, on_database,
+};
+use crate::access::{AccessGuard, Needs, Permission};
+use crate::collection::descriptor::LegalHold;
 use crate::database::Database;
 use crate::document::{Document, Timestamp};
 use crate::erasure::records::EraseOptions;
 use crate::error::{Code, Result};
-use crate::transaction::{Caller, ErasedRevisions};
+use crate::transaction::{ErasedRevisions, WriteCaller};
 
 pub use super::subjects::EraseSubject;
 
 /// The operations of this file and of `subjects.rs`.
-pub const OPERATIONS: &[Offer] = &[
-    Offer::generic::<Erase>(),
-    Offer::generic::<EraseSubject>(),
-    Offer::generic::<ExportSubject>(),
-    Offer::generic::<Erasures>(),
-    Offer::generic::<SetHold>(),
-    Offer::generic::<ReleaseHold>(),
-    Offer::generic::<Holds>(),
-    Offer::generic::<Due>(),
+pub const OPERATIONS: &[Registration] = &[
+    Registration::generic::<Erase>(),
+    Registration::generic::<EraseSubject>(),
+    Registration::generic::<ExportSubject>(),
+    Registration::generic::<Erasures>(),
+    Registration::generic::<SetHold>(),
+    Registration::generic::<ReleaseHold>(),
+    Registration::generic::<Holds>(),
+    Registration::generic::<Due>(),
 ];
 
 /// Erases records.
@@ -62,12 +64,12 @@ pub struct Erased {
     pub is_removed: bool,
 }
 
-impl Answer for Erased {}
+impl OperationResponse for Erased {}
 
 impl Operation for Erase {
     type Answer = Erased;
 
-    const FACTS: Facts =
+    const FACTS: OperationSpec =
         on_collection("erase", "Erases documents for ever. Their leaves and all proofs stay.")
             .needs(Permission::Erase)
             // Not `writes_once`: a second execution would count no erased records.
@@ -81,14 +83,14 @@ impl Operation for Erase {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<Erased> {
+    fn run(&self, context: &Context<'_>) -> Result<Erased> {
         let revisions = ErasedRevisions::of(self.revision, self.all_revisions);
         let reason = self.reason.clone();
         let in_background = self.background;
         let options = EraseOptions { revisions, reason, in_background };
         let keys: Vec<&str> = self.keys.iter().map(String::as_str).collect();
-        let caller = Caller { actor: on.actor.clone(), ..Caller::default() };
-        let erased = on.database.eraser().erase(&self.collection, &keys, &options, caller)?;
+        let caller = WriteCaller { actor: context.actor.clone(), ..WriteCaller::default() };
+        let erased = context.database.eraser().erase(&self.collection, &keys, &options, caller)?;
         Ok(Erased { records: erased.records, seq: erased.seq, is_removed: erased.is_removed })
     }
 }
@@ -112,13 +114,14 @@ pub struct SetHold {
 impl Operation for SetHold {
     type Answer = ();
 
-    const FACTS: Facts = on_collection("hold", "Sets a legal hold: nobody can erase the records.")
-        .needs(Permission::Configure)
-        .writes()
-        .http("POST /collections/{collection}/holds")
-        .route_id("setHold")
-        .fails(&[Code::PreconditionFailed])
-        .command("hold");
+    const FACTS: OperationSpec =
+        on_collection("hold", "Sets a legal hold: nobody can erase the records.")
+            .needs(Permission::Configure)
+            .writes()
+            .http("POST /collections/{collection}/holds")
+            .route_id("setHold")
+            .fails(&[Code::PreconditionFailed])
+            .command("hold");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
@@ -128,12 +131,12 @@ impl Operation for SetHold {
         Some(&self.name)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<()> {
+    fn run(&self, context: &Context<'_>) -> Result<()> {
         let filter = self.filter.as_ref().map(Document::try_to_object).transpose()?;
         let name = self.name.clone();
         let keys = self.keys.clone();
-        let hold = Hold { name, keys, filter, ..Hold::default() };
-        on.database.eraser().hold(&self.collection, hold, on.actor)
+        let hold = LegalHold { name, keys, filter, ..LegalHold::default() };
+        context.database.eraser().set_hold(&self.collection, hold, context.actor)
     }
 }
 
@@ -153,7 +156,7 @@ pub struct ReleaseHold {
 impl Operation for ReleaseHold {
     type Answer = ();
 
-    const FACTS: Facts = on_collection("release", "Releases a legal hold.")
+    const FACTS: OperationSpec = on_collection("release", "Releases a legal hold.")
         .needs(Permission::Configure)
         .writes()
         .http("DELETE /collections/{collection}/holds/{hold}")
@@ -169,13 +172,18 @@ impl Operation for ReleaseHold {
         Some(&self.hold)
     }
 
-    fn check_limits(&self, _: &Database, guard: &Guard) -> Result<()> {
+    fn check_limits(&self, _: &Database, guard: &AccessGuard) -> Result<()> {
         let why = "records can expire or be erased after the release";
-        also_needs(guard, Self::FACTS.name, Permission::Erase, &self.collection, why)
+        require_extra_permission(guard, Self::FACTS.name, Permission::Erase, &self.collection, why)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<()> {
-        on.database.eraser().release(&self.collection, &self.hold, self.confirm, on.actor)
+    fn run(&self, context: &Context<'_>) -> Result<()> {
+        context.database.eraser().release_hold(
+            &self.collection,
+            &self.hold,
+            self.confirm,
+            context.actor,
+        )
     }
 }
 
@@ -215,8 +223,8 @@ pub struct HoldInfo {
     pub records: Option<u64>,
 }
 
-impl Answer for HoldList {
-    fn hide(&mut self, guard: &Guard, collection: Option<&str>) {
+impl OperationResponse for HoldList {
+    fn hide(&mut self, guard: &AccessGuard, collection: Option<&str>) {
         if !collection.is_some_and(|name| guard.may_see_documents(name)) {
             for hold in &mut self.holds {
                 hold.keys = Vec::new();
@@ -232,7 +240,7 @@ impl Answer for HoldList {
 impl Operation for Holds {
     type Answer = HoldList;
 
-    const FACTS: Facts = on_collection("holds", "Lists the legal holds.")
+    const FACTS: OperationSpec = on_collection("holds", "Lists the legal holds.")
         .http("GET /collections/{collection}/holds")
         .route_id("listHolds")
         .command("hold");
@@ -242,15 +250,15 @@ impl Operation for Holds {
     }
 
     /// An auditor must see the holds to judge erasures, and an operator to manage them.
-    fn check_limits(&self, _: &Database, guard: &Guard) -> Result<()> {
+    fn check_limits(&self, _: &Database, guard: &AccessGuard) -> Result<()> {
         let may = |permission| guard.principal.may(permission, &self.collection);
         let needed = if may(Permission::Audit) { Permission::Audit } else { Permission::Configure };
         guard.check(Self::FACTS.name, Needs::One(needed), Some(&self.collection))
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<HoldList> {
-        let protected = on.database.eraser().protected_records(&self.collection)?;
-        let info = |hold: Hold| {
+    fn run(&self, context: &Context<'_>) -> Result<HoldList> {
+        let protected = context.database.eraser().protected_records(&self.collection)?;
+        let info = |hold: LegalHold| {
             Ok(HoldInfo {
                 records: protected.get(&hold.name).copied(),
                 name: hold.name,
@@ -260,7 +268,7 @@ impl Operation for Holds {
                 is_hidden: false,
             })
         };
-        let holds = on.database.eraser().holds(&self.collection)?;
+        let holds = context.database.eraser().holds(&self.collection)?;
         Ok(HoldList { holds: holds.into_iter().map(info).collect::<Result<_>>()? })
     }
 }
@@ -288,12 +296,12 @@ pub struct DueRecords {
     pub first_at: Option<String>,
 }
 
-impl Answer for DueRecords {}
+impl OperationResponse for DueRecords {}
 
 impl Operation for Due {
     type Answer = DueRecords;
 
-    const FACTS: Facts = on_collection("due", "Returns how many records expire soon.")
+    const FACTS: OperationSpec = on_collection("due", "Returns how many records expire soon.")
         .http("GET /collections/{collection}/due")
         .route_id("getDueRecords")
         .command("hold");
@@ -302,8 +310,8 @@ impl Operation for Due {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<DueRecords> {
-        let due = on.database.eraser().due(&self.collection, self.days)?;
+    fn run(&self, context: &Context<'_>) -> Result<DueRecords> {
+        let due = context.database.eraser().upcoming_expiry(&self.collection, self.days)?;
         let first_at = due.first_us.map(|time_us| Timestamp::from_micros(time_us).to_string());
         Ok(DueRecords { records: due.records, held: due.held, first_at })
     }
@@ -322,12 +330,12 @@ pub struct ErasureText {
     pub text: String,
 }
 
-impl Answer for ErasureText {}
+impl OperationResponse for ErasureText {}
 
 impl Operation for Erasures {
     type Answer = ErasureText;
 
-    const FACTS: Facts = on_database(
+    const FACTS: OperationSpec = on_database(
         "erasures",
         "Returns the positions of all erased records, as a file that a restore can apply.",
     )
@@ -340,7 +348,7 @@ impl Operation for Erasures {
         None
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<ErasureText> {
-        Ok(ErasureText { text: on.database.eraser().erasure_file()? })
+    fn run(&self, context: &Context<'_>) -> Result<ErasureText> {
+        Ok(ErasureText { text: context.database.eraser().erasure_file()? })
     }
 }

@@ -3,13 +3,13 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Context, Facts, Offer, Operation, on_database};
+use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_database};
 use crate::access::Permission;
 use crate::erasure::expire::ExpiryReport;
 use crate::error::Result;
 
 /// The operations of this file.
-pub const OPERATIONS: &[Offer] = &[Offer::generic::<Expire>()];
+pub const OPERATIONS: &[Registration] = &[Registration::generic::<Expire>()];
 
 /// Counts what has expired by the clock, or confirms the clock and erases it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -20,12 +20,12 @@ pub struct Expire {
     pub confirm: bool,
 }
 
-impl Answer for ExpiryReport {}
+impl OperationResponse for ExpiryReport {}
 
 impl Operation for Expire {
     type Answer = ExpiryReport;
 
-    const FACTS: Facts = on_database(
+    const FACTS: OperationSpec = on_database(
         "expire",
         "Counts the records and dropped collections that are due. With `confirm`, trusts the clock and erases them.",
     )
@@ -34,15 +34,15 @@ impl Operation for Expire {
     .http("POST /expire")
     .command("expire");
 
-    fn facts(&self) -> Facts {
-        Facts { writes: self.confirm, can_repeat: !self.confirm, ..Self::FACTS }
+    fn facts(&self) -> OperationSpec {
+        OperationSpec { writes: self.confirm, can_repeat: !self.confirm, ..Self::FACTS }
     }
 
     fn collection(&self) -> Option<&str> {
         None
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<ExpiryReport> {
-        on.database.eraser().expire(self.confirm, on.actor)
+    fn run(&self, context: &Context<'_>) -> Result<ExpiryReport> {
+        context.database.eraser().expire(self.confirm, context.actor)
     }
 }

@@ -4,15 +4,18 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Context, Facts, Offer, Operation, on_collection};
+use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_collection};
 use crate::access::Permission;
 use crate::document::Timestamp;
 use crate::error::Result;
 use crate::query::Warning;
 
 /// The operations of this file.
-pub const OPERATIONS: &[Offer] =
-    &[Offer::generic::<Claim>(), Offer::generic::<GetJournal>(), Offer::generic::<CheckCoverage>()];
+pub const OPERATIONS: &[Registration] = &[
+    Registration::generic::<Claim>(),
+    Registration::generic::<GetJournal>(),
+    Registration::generic::<CheckCoverage>(),
+];
 
 /// Lets only one follower write to a collection.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -27,7 +30,7 @@ pub struct Claim {
 impl Operation for Claim {
     type Answer = ();
 
-    const FACTS: Facts = on_collection("claim", "Lets only its follower write to it.")
+    const FACTS: OperationSpec = on_collection("claim", "Lets only its follower write to it.")
         .needs(Permission::Write)
         .writes_once()
         .unlisted();
@@ -36,8 +39,8 @@ impl Operation for Claim {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<()> {
-        on.database.claim(&self.collection, &self.journal, on.actor)
+    fn run(&self, context: &Context<'_>) -> Result<()> {
+        context.database.assign_to_follower(&self.collection, &self.journal, context.actor)
     }
 }
 
@@ -57,20 +60,22 @@ pub struct Ownership {
     pub journal: Option<String>,
 }
 
-impl Answer for Ownership {}
+impl OperationResponse for Ownership {}
 
 impl Operation for GetJournal {
     type Answer = Ownership;
 
-    const FACTS: Facts =
+    const FACTS: OperationSpec =
         on_collection("journal", "Returns the journal of its follower.").unlisted();
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<Ownership> {
-        Ok(Ownership { journal: on.on(&self.collection).view()?.descriptor.journal.clone() })
+    fn run(&self, context: &Context<'_>) -> Result<Ownership> {
+        Ok(Ownership {
+            journal: context.collection(&self.collection).view()?.descriptor.journal.clone(),
+        })
     }
 }
 
@@ -86,12 +91,12 @@ pub struct CheckCoverage {
     pub last_us: Option<i64>,
 }
 
-impl Answer for Vec<Warning> {}
+impl OperationResponse for Vec<Warning> {}
 
 impl Operation for CheckCoverage {
     type Answer = Vec<Warning>;
 
-    const FACTS: Facts =
+    const FACTS: OperationSpec =
         on_collection("check_coverage", "Returns what its history does not cover.")
             .needs_either(Permission::Read, Permission::Follow)
             .unlisted();
@@ -100,8 +105,8 @@ impl Operation for CheckCoverage {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<Vec<Warning>> {
-        on.database.coverage_warnings(
+    fn run(&self, context: &Context<'_>) -> Result<Vec<Warning>> {
+        context.database.coverage_warnings(
             &self.collection,
             self.first_us.map(Timestamp::from_micros),
             self.last_us.map(Timestamp::from_micros),

@@ -3,18 +3,18 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Context, Facts, Offer, Operation, on_collection};
-use crate::access::{Guard, Permission};
+use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_collection};
+use crate::access::{AccessGuard, Permission};
 use crate::collection::descriptor::ImportProfile;
 use crate::error::Result;
 
 /// The operations of this file.
-pub const OPERATIONS: &[Offer] =
-    &[Offer::generic::<GetImportProfile>(), Offer::generic::<SwapImportProfile>()];
+pub const OPERATIONS: &[Registration] =
+    &[Registration::generic::<GetImportProfile>(), Registration::generic::<SwapImportProfile>()];
 
-impl Answer for ImportProfile {
+impl OperationResponse for ImportProfile {
     /// With the secret, a reader could test guesses of an erased row against its key.
-    fn hide(&mut self, guard: &Guard, collection: Option<&str>) {
+    fn hide(&mut self, guard: &AccessGuard, collection: Option<&str>) {
         if !collection.is_some_and(|name| guard.principal.may(Permission::Write, name)) {
             self.secret.clear();
         }
@@ -32,15 +32,21 @@ pub struct GetImportProfile {
 impl Operation for GetImportProfile {
     type Answer = ImportProfile;
 
-    const FACTS: Facts =
+    const FACTS: OperationSpec =
         on_collection("import_profile", "Returns how files are imported.").unlisted();
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<ImportProfile> {
-        Ok(on.on(&self.collection).view()?.descriptor.import_profile.clone().unwrap_or_default())
+    fn run(&self, context: &Context<'_>) -> Result<ImportProfile> {
+        Ok(context
+            .collection(&self.collection)
+            .view()?
+            .descriptor
+            .import_profile
+            .clone()
+            .unwrap_or_default())
     }
 }
 
@@ -59,16 +65,22 @@ pub struct SwapImportProfile {
 impl Operation for SwapImportProfile {
     type Answer = ImportProfile;
 
-    const FACTS: Facts = on_collection("swap_import_profile", "Remembers how files are imported.")
-        .needs(Permission::Write)
-        .writes_once()
-        .unlisted();
+    const FACTS: OperationSpec =
+        on_collection("swap_import_profile", "Remembers how files are imported.")
+            .needs(Permission::Write)
+            .writes_once()
+            .unlisted();
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<ImportProfile> {
-        on.database.swap_import_profile(&self.collection, &self.expected, &self.next, on.actor)
+    fn run(&self, context: &Context<'_>) -> Result<ImportProfile> {
+        context.database.swap_import_profile(
+            &self.collection,
+            &self.expected,
+            &self.next,
+            context.actor,
+        )
     }
 }

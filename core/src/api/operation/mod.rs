@@ -29,13 +29,13 @@ pub mod encryption;
 pub mod erased;
 pub mod erasure;
 pub mod expiry;
-mod facts;
 pub mod followed;
 pub mod imports;
-mod offer;
 pub mod proofs;
 pub mod records;
+mod registry;
 pub mod schemas;
+mod spec;
 pub mod subjects;
 pub mod text;
 pub mod witnesses;
@@ -49,24 +49,27 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::access::Guard;
+use crate::access::AccessGuard;
 use crate::api::engine::{Engine, Progress};
 use crate::database::Database;
 use crate::document::Document;
-use crate::embedded::target::Target;
+use crate::embedded::collection::CollectionRef;
 use crate::error::{Code, Error, Result};
 use crate::shard::entry::Actor;
 
-pub use facts::{Facts, On, RouteFacts, Scope, on_collection, on_database, on_transaction};
-pub use offer::{ALL, Generic, Offer, PERFORM, find};
+pub use registry::{ALL, DynamicDispatch, PERFORM, Registration, find};
+pub use spec::{
+    OperationScope, OperationSpec, OperationTarget, RouteSpec, on_collection, on_database,
+    on_transaction,
+};
 
 /// An operation. Its fields are its arguments.
 pub trait Operation: Serialize + DeserializeOwned + JsonSchema + Debug + 'static {
     /// The result.
-    type Answer: Answer;
+    type Answer: OperationResponse;
 
     /// Its specification, from which the interfaces are generated.
-    const FACTS: Facts;
+    const FACTS: OperationSpec;
 
     /// The collection that it concerns. The caller needs the permission there, or in all collections if this is `None`.
     fn collection(&self) -> Option<&str>;
@@ -82,31 +85,31 @@ pub trait Operation: Serialize + DeserializeOwned + JsonSchema + Debug + 'static
     }
 
     /// The specification for this execution, which can depend on the arguments.
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> OperationSpec {
         Self::FACTS
     }
 
     /// Fails if the limits of the caller's tenant do not allow it, or if its arguments need a further permission. The audit
     /// log has not recorded anything yet.
-    fn check_limits(&self, _database: &Database, _guard: &Guard) -> Result<()> {
+    fn check_limits(&self, _database: &Database, _guard: &AccessGuard) -> Result<()> {
         Ok(())
     }
 
     /// Executes it. The rights of the caller were checked. Errors must not contain documents that the caller may not
     /// read ([`Context::may_see_documents`]).
-    fn run(&self, on: &Context<'_>) -> Result<Self::Answer>;
+    fn run(&self, context: &Context<'_>) -> Result<Self::Answer>;
 }
 
 /// The result of an operation. Servers send it as JSON.
-pub trait Answer: Serialize + DeserializeOwned + JsonSchema + Send + 'static {
+pub trait OperationResponse: Serialize + DeserializeOwned + JsonSchema + Send + 'static {
     /// Removes the keys and values of records that the caller may not read. `collection` is that of the operation.
-    fn hide(&mut self, _guard: &Guard, _collection: Option<&str>) {}
+    fn hide(&mut self, _guard: &AccessGuard, _collection: Option<&str>) {}
 
     /// Fills the fields that the response of an earlier server lacks.
     fn complete(&mut self) {}
 }
 
-impl Answer for () {}
+impl OperationResponse for () {}
 
 /// Progress reporting and cancellation of a long operation.
 #[derive(Clone)]
@@ -133,15 +136,15 @@ pub struct Context<'a> {
     /// The user recorded in everything that the operation writes.
     pub actor: &'a Actor,
     /// The rights of the caller. `None` if the caller has the files of the database.
-    pub guard: Option<&'a Guard>,
+    pub guard: Option<&'a AccessGuard>,
     /// Progress reporting and cancellation.
     pub control: &'a Control<'a>,
 }
 
 impl<'a> Context<'a> {
     /// The collection `name`.
-    pub(crate) fn on(&self, name: &'a str) -> Target<'a> {
-        Target { database: self.database, name, actor: self.actor }
+    pub(crate) fn collection(&self, name: &'a str) -> CollectionRef<'a> {
+        CollectionRef { database: self.database, name, actor: self.actor }
     }
 
     /// Whether the caller may read the documents of the collection `name`.
@@ -153,7 +156,7 @@ impl<'a> Context<'a> {
 /// One execution of an operation whose type the engine does not know.
 pub trait Execution {
     /// [`Operation::facts`]
-    fn facts(&self) -> Facts;
+    fn facts(&self) -> OperationSpec;
     /// The name by which a server finds the operation.
     fn path(&self) -> String;
     /// [`Operation::collection`]
@@ -163,28 +166,33 @@ pub trait Execution {
     /// [`Operation::hold`]
     fn hold(&self) -> Option<&str>;
     /// [`Operation::check_limits`]
-    fn check_limits(&self, database: &Database, guard: &Guard) -> Result<()>;
+    fn check_limits(&self, database: &Database, guard: &AccessGuard) -> Result<()>;
     /// Progress reporting and cancellation.
     fn control(&self) -> &Control<'_>;
     /// Executes the operation, and stores its response.
-    fn run(&self, database: &Arc<Database>, actor: &Actor, guard: Option<&Guard>) -> Result<()>;
+    fn run(
+        &self,
+        database: &Arc<Database>,
+        actor: &Actor,
+        guard: Option<&AccessGuard>,
+    ) -> Result<()>;
     /// The arguments, for a server.
     fn arguments(&self) -> Result<Document>;
     /// Decodes and stores the response of a server.
     fn answered(&self, json: &str) -> Result<()>;
     /// Applies [`OperationResponse::hide`] to the stored response.
-    fn hide(&self, guard: &Guard);
+    fn hide(&self, guard: &AccessGuard);
 }
 
 /// An execution of `operation`.
-struct Typed<'a, O: Operation> {
+struct TypedExecution<'a, O: Operation> {
     operation: &'a O,
     control: &'a Control<'a>,
-    answer: RefCell<Option<O::Answer>>,
+    response: RefCell<Option<O::Answer>>,
 }
 
-impl<O: Operation> Execution for Typed<'_, O> {
-    fn facts(&self) -> Facts {
+impl<O: Operation> Execution for TypedExecution<'_, O> {
+    fn facts(&self) -> OperationSpec {
         self.operation.facts()
     }
 
@@ -204,7 +212,7 @@ impl<O: Operation> Execution for Typed<'_, O> {
         self.operation.hold()
     }
 
-    fn check_limits(&self, database: &Database, guard: &Guard) -> Result<()> {
+    fn check_limits(&self, database: &Database, guard: &AccessGuard) -> Result<()> {
         self.operation.check_limits(database, guard)
     }
 
@@ -212,16 +220,21 @@ impl<O: Operation> Execution for Typed<'_, O> {
         self.control
     }
 
-    fn run(&self, database: &Arc<Database>, actor: &Actor, guard: Option<&Guard>) -> Result<()> {
-        let on = Context { database, actor, guard, control: self.control };
-        self.answer.replace(Some(self.operation.run(&on)?));
+    fn run(
+        &self,
+        database: &Arc<Database>,
+        actor: &Actor,
+        guard: Option<&AccessGuard>,
+    ) -> Result<()> {
+        let context = Context { database, actor, guard, control: self.control };
+        self.response.replace(Some(self.operation.run(&context)?));
         guard.into_iter().for_each(|guard| self.hide(guard));
         Ok(())
     }
 
-    fn hide(&self, guard: &Guard) {
-        if let Some(answer) = &mut *self.answer.borrow_mut() {
-            answer.hide(guard, self.operation.collection());
+    fn hide(&self, guard: &AccessGuard) {
+        if let Some(response) = &mut *self.response.borrow_mut() {
+            response.hide(guard, self.operation.collection());
         }
     }
 
@@ -230,13 +243,13 @@ impl<O: Operation> Execution for Typed<'_, O> {
     }
 
     fn answered(&self, json: &str) -> Result<()> {
-        let mut answer: O::Answer = serde_json::from_str(json).map_err(|error| {
+        let mut response: O::Answer = serde_json::from_str(json).map_err(|error| {
             let detail =
                 format!("cannot read the response; the server may have another version: {error}");
             Error::new(Code::Unsupported, detail)
         })?;
-        answer.complete();
-        self.answer.replace(Some(answer));
+        response.complete();
+        self.response.replace(Some(response));
         Ok(())
     }
 }
@@ -247,10 +260,10 @@ pub fn perform<O: Operation>(
     operation: &O,
     control: &Control<'_>,
 ) -> Result<O::Answer> {
-    let execution = Typed { operation, control, answer: RefCell::default() };
+    let execution = TypedExecution { operation, control, response: RefCell::default() };
     engine.perform(&execution)?;
-    let answer = execution.answer.into_inner();
-    answer.ok_or_else(|| Error::new(Code::Internal, "the operation has ended without a result"))
+    let response = execution.response.into_inner();
+    response.ok_or_else(|| Error::new(Code::Internal, "the operation has ended without a result"))
 }
 
 impl Control<'_> {
@@ -259,3 +272,10 @@ impl Control<'_> {
         self.stop.load(Ordering::Relaxed)
     }
 }
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{
+    DynamicDispatch as Generic, OperationResponse as Answer, OperationScope as Scope,
+    OperationSpec as Facts, OperationTarget as On, Registration as Offer, RouteSpec as RouteFacts,
+};

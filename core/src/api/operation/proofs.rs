@@ -4,7 +4,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::text::{Base64, Hexadecimal};
-use super::{Answer, Context, Control, Facts, Offer, Operation, on_collection, perform};
+use super::{
+    Context, Control, Operation, OperationResponse, OperationSpec, Registration, on_collection,
+    perform,
+};
 use crate::access::Permission;
 use crate::api::engine::Engine;
 use crate::api::info::BlockInfo;
@@ -13,20 +16,20 @@ use crate::error::{Code, Result};
 use crate::proof::Hash;
 
 /// The operations of this file.
-pub const OPERATIONS: &[Offer] = &[
-    Offer::generic::<Seal>(),
-    Offer::generic::<Block>(),
-    Offer::generic::<Checkpoint>(),
-    Offer::generic::<Prove>(),
-    Offer::generic::<Consistency>(),
+pub const OPERATIONS: &[Registration] = &[
+    Registration::generic::<Seal>(),
+    Registration::generic::<Block>(),
+    Registration::generic::<Checkpoint>(),
+    Registration::generic::<Prove>(),
+    Registration::generic::<Consistency>(),
     // It needs the files of the database.
-    Offer::typed(
+    Registration::typed(
         on_collection("export_tlog", "Writes the log in a format that third-party tools read.")
             .needs(Permission::Prove)
             .http("GET /collections/{collection}/tlog/checkpoint")
             .command("export-tlog"),
     ),
-    Offer::generic::<Origin>(),
+    Registration::generic::<Origin>(),
 ];
 
 /// Seals pending records, and waits until their block is in the ledger.
@@ -45,12 +48,12 @@ pub struct Sealed {
     pub block: Option<BlockInfo>,
 }
 
-impl Answer for Sealed {}
+impl OperationResponse for Sealed {}
 
 impl Operation for Seal {
     type Answer = Sealed;
 
-    const FACTS: Facts = on_collection("seal", "Seals the open block.")
+    const FACTS: OperationSpec = on_collection("seal", "Seals the open block.")
         .needs(Permission::Write)
         .writes_once()
         .http("POST /collections/{collection}/seal")
@@ -62,8 +65,8 @@ impl Operation for Seal {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<Sealed> {
-        Ok(Sealed { block: on.on(&self.collection).seal()? })
+    fn run(&self, context: &Context<'_>) -> Result<Sealed> {
+        Ok(Sealed { block: context.collection(&self.collection).seal()? })
     }
 }
 
@@ -77,12 +80,12 @@ pub struct Block {
     pub block: u64,
 }
 
-impl Answer for BlockInfo {}
+impl OperationResponse for BlockInfo {}
 
 impl Operation for Block {
     type Answer = BlockInfo;
 
-    const FACTS: Facts = on_collection("block", "Returns the header of a block.")
+    const FACTS: OperationSpec = on_collection("block", "Returns the header of a block.")
         .needs(Permission::Prove)
         .http("GET /collections/{collection}/blocks/{block}")
         .route_id("getBlock")
@@ -93,8 +96,8 @@ impl Operation for Block {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<BlockInfo> {
-        on.on(&self.collection).block(self.block)
+    fn run(&self, context: &Context<'_>) -> Result<BlockInfo> {
+        context.collection(&self.collection).block(self.block)
     }
 }
 
@@ -117,26 +120,27 @@ pub struct Signed {
     pub note: Option<String>,
 }
 
-impl Answer for Signed {}
+impl OperationResponse for Signed {}
 
 impl Operation for Checkpoint {
     type Answer = Signed;
 
-    const FACTS: Facts = on_collection("checkpoint", "Returns a signed checkpoint of all records.")
-        .needs(Permission::Prove)
-        .writes_once()
-        .http("GET /collections/{collection}/checkpoint")
-        .grpc("Checkpoint")
-        .command("checkpoint");
+    const FACTS: OperationSpec =
+        on_collection("checkpoint", "Returns a signed checkpoint of all records.")
+            .needs(Permission::Prove)
+            .writes_once()
+            .http("GET /collections/{collection}/checkpoint")
+            .grpc("Checkpoint")
+            .command("checkpoint");
 
     fn collection(&self) -> Option<&str> {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<Signed> {
+    fn run(&self, context: &Context<'_>) -> Result<Signed> {
         let note = match self.last {
-            true => on.database.prover().last_checkpoint(&self.collection)?,
-            false => Some(on.database.prover().checkpoint(&self.collection)?),
+            true => context.database.prover().last_checkpoint(&self.collection)?,
+            false => Some(context.database.prover().checkpoint(&self.collection)?),
         };
         Ok(Signed { note: note.map(|note| note.text.clone()) })
     }
@@ -172,12 +176,12 @@ pub struct Proven {
     pub receipt: Base64,
 }
 
-impl Answer for Proven {}
+impl OperationResponse for Proven {}
 
 impl Operation for Prove {
     type Answer = Proven;
 
-    const FACTS: Facts =
+    const FACTS: OperationSpec =
         on_collection("prove", "Returns a receipt, which proves a record offline.")
             .needs(Permission::Prove)
             .writes_once()
@@ -193,10 +197,10 @@ impl Operation for Prove {
         Some(&self.key)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<Proven> {
+    fn run(&self, context: &Context<'_>) -> Result<Proven> {
         let Prove { collection, key, revision, since, block, cose } = self.clone();
         let options = ProveOptions { revision, since, block, cose };
-        let receipt = on.database.prover().prove(&collection, &key, &options)?.encode();
+        let receipt = context.database.prover().prove(&collection, &key, &options)?.encode();
         Ok(Proven { receipt: Base64(receipt) })
     }
 }
@@ -241,12 +245,12 @@ pub struct ConsistencyPath {
     pub path: Vec<Hexadecimal>,
 }
 
-impl Answer for ConsistencyPath {}
+impl OperationResponse for ConsistencyPath {}
 
 impl Operation for Consistency {
     type Answer = ConsistencyPath;
 
-    const FACTS: Facts =
+    const FACTS: OperationSpec =
         on_collection("consistency", "Proves that a log continues an earlier one.")
             .needs(Permission::Prove)
             .http("GET /collections/{collection}/consistency")
@@ -257,10 +261,10 @@ impl Operation for Consistency {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<ConsistencyPath> {
+    fn run(&self, context: &Context<'_>) -> Result<ConsistencyPath> {
         let from_size = self.from_size;
         let to_size = self.to_size;
-        let path = on.database.prover().consistency(&self.collection, from_size, to_size)?;
+        let path = context.database.prover().consistency(&self.collection, from_size, to_size)?;
         Ok(ConsistencyPath {
             from_size,
             to_size,
@@ -297,12 +301,12 @@ pub struct OriginName {
     pub origin: String,
 }
 
-impl Answer for OriginName {}
+impl OperationResponse for OriginName {}
 
 impl Operation for Origin {
     type Answer = OriginName;
 
-    const FACTS: Facts = on_collection("origin", "Returns the origin of the log.")
+    const FACTS: OperationSpec = on_collection("origin", "Returns the origin of the log.")
         .needs(Permission::Prove)
         .unlisted()
         .grpc("Origin");
@@ -311,7 +315,12 @@ impl Operation for Origin {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<OriginName> {
-        Ok(OriginName { origin: on.database.keys().origin(&on.on(&self.collection).view()?)? })
+    fn run(&self, context: &Context<'_>) -> Result<OriginName> {
+        Ok(OriginName {
+            origin: context
+                .database
+                .keys()
+                .origin(&context.collection(&self.collection).view()?)?,
+        })
     }
 }

@@ -1,11 +1,11 @@
 //! Operations that are typed methods of [`Engine`](crate::api::engine::Engine), because they are called very often or
 //! return streams: reads and writes of records, queries, feeds, verified reads and transactions.
 
-use super::{Offer, on_collection, on_database, on_transaction};
+use super::{Registration, on_collection, on_database, on_transaction};
 use crate::access::Permission::{Follow, Prove, Read, Write};
 
 /// The operations of this file.
-pub const OPERATIONS: &[Offer] = &Offer::typed_all([
+pub const OPERATIONS: &[Registration] = &Registration::typed_all([
     on_database("run", "Executes a list of operations as one transaction.")
         .writes_once()
         .http("POST /transactions")

@@ -3,22 +3,22 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Context, Facts, Offer, Operation, on_collection};
-use crate::access::{Guard, Permission};
+use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_collection};
+use crate::access::{AccessGuard, Permission};
 use crate::api::info::IndexInfo;
-use crate::database::model::IndexOptions;
+use crate::database::schema_and_indexes::IndexOptions;
 use crate::document::Document;
 use crate::error::{Code, Result};
 
 /// Replaces keys and values that the caller may not see.
-const HIDDEN: &str = "the permission `read` is needed to see the records";
+const REDACTED_TEXT: &str = "the permission `read` is needed to see the records";
 
 /// The operations of this file.
-pub const OPERATIONS: &[Offer] = &[
-    Offer::generic::<SetSchema>(),
-    Offer::generic::<CreateIndex>(),
-    Offer::generic::<DropIndex>(),
-    Offer::generic::<Indexes>(),
+pub const OPERATIONS: &[Registration] = &[
+    Registration::generic::<SetSchema>(),
+    Registration::generic::<CreateIndex>(),
+    Registration::generic::<DropIndex>(),
+    Registration::generic::<Indexes>(),
 ];
 
 /// Sets the schema that new documents must match.
@@ -39,12 +39,12 @@ pub struct SchemaSet {
     pub version: u32,
 }
 
-impl Answer for SchemaSet {}
+impl OperationResponse for SchemaSet {}
 
 impl Operation for SetSchema {
     type Answer = SchemaSet;
 
-    const FACTS: Facts = on_collection("set_schema", "Sets the schema for new documents.")
+    const FACTS: OperationSpec = on_collection("set_schema", "Sets the schema for new documents.")
         .needs(Permission::Configure)
         .writes()
         .http("PUT /collections/{collection}/schema")
@@ -57,10 +57,11 @@ impl Operation for SetSchema {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<SchemaSet> {
+    fn run(&self, context: &Context<'_>) -> Result<SchemaSet> {
         let schema = self.schema.try_to_object()?;
-        let shows_data = on.may_see_documents(&self.collection);
-        let version = on.database.set_schema(&self.collection, &schema, on.actor, shows_data)?;
+        let shows_data = context.may_see_documents(&self.collection);
+        let version =
+            context.database.set_schema(&self.collection, &schema, context.actor, shows_data)?;
         Ok(SchemaSet { version })
     }
 }
@@ -90,10 +91,10 @@ pub struct CreateIndex {
     pub if_not_exists: bool,
 }
 
-impl Answer for IndexInfo {
-    fn hide(&mut self, guard: &Guard, collection: Option<&str>) {
+impl OperationResponse for IndexInfo {
+    fn hide(&mut self, guard: &AccessGuard, collection: Option<&str>) {
         if !collection.is_some_and(|name| guard.may_see_documents(name)) {
-            self.errors.iter_mut().for_each(|error| error.found = HIDDEN.to_owned());
+            self.errors.iter_mut().for_each(|error| error.found = REDACTED_TEXT.to_owned());
         }
     }
 }
@@ -101,7 +102,7 @@ impl Answer for IndexInfo {
 impl Operation for CreateIndex {
     type Answer = IndexInfo;
 
-    const FACTS: Facts = on_collection(
+    const FACTS: OperationSpec = on_collection(
         "create_index",
         "Creates an index. Waits for it, unless `background` is set.",
     )
@@ -121,11 +122,11 @@ impl Operation for CreateIndex {
         Some(&self.name)
     }
 
-    fn facts(&self) -> Facts {
-        Facts { can_repeat: self.if_not_exists, ..Self::FACTS }
+    fn facts(&self) -> OperationSpec {
+        OperationSpec { can_repeat: self.if_not_exists, ..Self::FACTS }
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<IndexInfo> {
+    fn run(&self, context: &Context<'_>) -> Result<IndexInfo> {
         let CreateIndex { collection, name, unique, sparse, background, if_not_exists, .. } = self;
         let options = IndexOptions {
             unique: *unique,
@@ -134,11 +135,12 @@ impl Operation for CreateIndex {
             if_not_exists: *if_not_exists,
         };
         let fields: Vec<&str> = self.fields.iter().map(String::as_str).collect();
-        let created = on.database.create_index(collection, name, &fields, &options, on.actor);
-        created.map(IndexInfo::of).map_err(|error| match error.errors() {
+        let created =
+            context.database.create_index(collection, name, &fields, &options, context.actor);
+        created.map(IndexInfo::from_progress).map_err(|error| match error.errors() {
             // The list of errors names existing records.
-            [_, ..] if !on.may_see_documents(collection) => error.reduced_to(&format!(
-                "index {name:?} cannot contain all records of {collection:?}: {HIDDEN}"
+            [_, ..] if !context.may_see_documents(collection) => error.reduced_to(&format!(
+                "index {name:?} cannot contain all records of {collection:?}: {REDACTED_TEXT}"
             )),
             _ => error,
         })
@@ -158,7 +160,7 @@ pub struct DropIndex {
 impl Operation for DropIndex {
     type Answer = ();
 
-    const FACTS: Facts = on_collection("drop_index", "Drops an index.")
+    const FACTS: OperationSpec = on_collection("drop_index", "Drops an index.")
         .needs(Permission::Configure)
         .writes()
         .http("DELETE /collections/{collection}/indexes/{index}")
@@ -174,8 +176,8 @@ impl Operation for DropIndex {
         Some(&self.index)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<()> {
-        on.database.drop_index(&self.collection, &self.index, on.actor)
+    fn run(&self, context: &Context<'_>) -> Result<()> {
+        context.database.drop_index(&self.collection, &self.index, context.actor)
     }
 }
 
@@ -195,8 +197,8 @@ pub struct IndexList {
     pub indexes: Vec<IndexInfo>,
 }
 
-impl Answer for IndexList {
-    fn hide(&mut self, guard: &Guard, collection: Option<&str>) {
+impl OperationResponse for IndexList {
+    fn hide(&mut self, guard: &AccessGuard, collection: Option<&str>) {
         self.indexes.iter_mut().for_each(|index| index.hide(guard, collection));
     }
 }
@@ -204,7 +206,7 @@ impl Answer for IndexList {
 impl Operation for Indexes {
     type Answer = IndexList;
 
-    const FACTS: Facts = on_collection("indexes", "Lists secondary indexes.")
+    const FACTS: OperationSpec = on_collection("indexes", "Lists secondary indexes.")
         .http("GET /collections/{collection}/indexes")
         .route_id("listIndexes")
         .grpc("ListIndexes")
@@ -214,8 +216,8 @@ impl Operation for Indexes {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<IndexList> {
-        let indexes = on.database.indexes(&self.collection)?;
-        Ok(IndexList { indexes: indexes.into_iter().map(IndexInfo::of).collect() })
+    fn run(&self, context: &Context<'_>) -> Result<IndexList> {
+        let indexes = context.database.indexes(&self.collection)?;
+        Ok(IndexList { indexes: indexes.into_iter().map(IndexInfo::from_progress).collect() })
     }
 }

@@ -3,12 +3,12 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Context, Facts, Operation, on_database};
-use crate::access::{Guard, Pattern, Permission, permitted_patterns};
+use super::{Context, Operation, OperationResponse, OperationSpec, on_database};
+use crate::access::{AccessGuard, Pattern, Permission, permitted_patterns};
 use crate::database::Database;
-use crate::erasure::subjects::{Subject, SubjectExport, SubjectQuery, SubjectReport};
+use crate::erasure::subjects::{SubjectExport, SubjectId, SubjectQuery, SubjectReport};
 use crate::error::{Code, Result};
-use crate::released;
+use crate::legacy_messages;
 
 /// Erases everything about one person.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -36,19 +36,24 @@ pub struct EraseSubject {
 
 impl EraseSubject {
     /// The same operation, whose `on` contains the tenant and the rights of the caller.
-    pub(crate) fn limited(&self, database: &Database, guard: Option<&Guard>) -> Result<Self> {
+    pub(crate) fn restrict_to_caller(
+        &self,
+        database: &Database,
+        guard: Option<&AccessGuard>,
+    ) -> Result<Self> {
         let needs = (Self::FACTS.name, Permission::Erase);
-        let on = permitted_patterns(database, guard, needs, self.tenant.as_deref(), &self.on)?;
-        Ok(EraseSubject { tenant: None, on: texts_of(on), ..self.clone() })
+        let patterns =
+            permitted_patterns(database, guard, needs, self.tenant.as_deref(), &self.on)?;
+        Ok(EraseSubject { tenant: None, on: pattern_strings(patterns), ..self.clone() })
     }
 }
 
-impl Answer for SubjectReport {
+impl OperationResponse for SubjectReport {
     fn complete(&mut self) {
-        released::complete_damaged(&mut self.damaged_collections, &self.not_searched);
+        legacy_messages::backfill_damaged(&mut self.damaged_collections, &self.not_searched);
     }
 
-    fn hide(&mut self, guard: &Guard, _: Option<&str>) {
+    fn hide(&mut self, guard: &AccessGuard, _: Option<&str>) {
         for found in &mut self.collections {
             if !guard.may_see_documents(&found.collection) {
                 found.other_revision_keys.clear();
@@ -60,7 +65,7 @@ impl Answer for SubjectReport {
 impl Operation for EraseSubject {
     type Answer = SubjectReport;
 
-    const FACTS: Facts = on_database(
+    const FACTS: OperationSpec = on_database(
         "erase_subject",
         "Erases the records of all collections that are about one person, and returns a report.",
     )
@@ -78,16 +83,16 @@ impl Operation for EraseSubject {
         self.tenant.as_deref()
     }
 
-    fn facts(&self) -> Facts {
-        Facts { writes: !self.dry_run, ..Self::FACTS }
+    fn facts(&self) -> OperationSpec {
+        OperationSpec { writes: !self.dry_run, ..Self::FACTS }
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<SubjectReport> {
-        let patterns = self.limited(on.database, on.guard)?.on;
-        let query = query_of(&self.subject, &patterns, self.all_revisions)?;
+    fn run(&self, context: &Context<'_>) -> Result<SubjectReport> {
+        let patterns = self.restrict_to_caller(context.database, context.guard)?.on;
+        let query = subject_query(&self.subject, &patterns, self.all_revisions)?;
         match self.dry_run {
-            true => on.database.eraser().count_subject(&query, &self.reason),
-            false => on.database.eraser().erase_subject(&query, &self.reason, on.actor),
+            true => context.database.eraser().count_subject(&query, &self.reason),
+            false => context.database.eraser().erase_subject(&query, &self.reason, context.actor),
         }
     }
 }
@@ -116,29 +121,34 @@ pub struct ExportSubject {
 impl ExportSubject {
     /// The same operation, whose `on` contains the tenant and the rights of the caller. Records the read in the audit log
     /// if reads of these collections are audited.
-    pub(crate) fn limited(&self, database: &Database, guard: Option<&Guard>) -> Result<Self> {
+    pub(crate) fn restrict_to_caller(
+        &self,
+        database: &Database,
+        guard: Option<&AccessGuard>,
+    ) -> Result<Self> {
         let needs = (Self::FACTS.name, Permission::Read);
-        let on = permitted_patterns(database, guard, needs, self.tenant.as_deref(), &self.on)?;
+        let patterns =
+            permitted_patterns(database, guard, needs, self.tenant.as_deref(), &self.on)?;
         if let Some(guard) = guard {
-            for pattern in &on {
+            for pattern in &patterns {
                 let text = pattern.to_string();
-                guard.note_reads_below(Self::FACTS.name, pattern.prefix().unwrap_or(&text))?;
+                guard.audit_prefix_read(Self::FACTS.name, pattern.prefix().unwrap_or(&text))?;
             }
         }
-        Ok(ExportSubject { tenant: None, on: texts_of(on), ..self.clone() })
+        Ok(ExportSubject { tenant: None, on: pattern_strings(patterns), ..self.clone() })
     }
 }
 
-impl Answer for SubjectExport {
+impl OperationResponse for SubjectExport {
     fn complete(&mut self) {
-        released::complete_damaged(&mut self.damaged_collections, &self.not_searched);
+        legacy_messages::backfill_damaged(&mut self.damaged_collections, &self.not_searched);
     }
 }
 
 impl Operation for ExportSubject {
     type Answer = SubjectExport;
 
-    const FACTS: Facts = on_database(
+    const FACTS: OperationSpec = on_database(
         "export_subject",
         "Returns the records of all collections that are about one person.",
     )
@@ -152,25 +162,25 @@ impl Operation for ExportSubject {
         None
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<SubjectExport> {
-        let patterns = self.limited(on.database, on.guard)?.on;
-        let query = query_of(&self.subject, &patterns, self.all_revisions)?;
-        on.database.eraser().export_subject(&query, self.cursor.as_deref())
+    fn run(&self, context: &Context<'_>) -> Result<SubjectExport> {
+        let patterns = self.restrict_to_caller(context.database, context.guard)?.on;
+        let query = subject_query(&self.subject, &patterns, self.all_revisions)?;
+        context.database.eraser().export_subject(&query, self.cursor.as_deref())
     }
 }
 
 /// The argument `on` for these patterns. It is empty for all collections, which nodes of earlier versions accept too.
-fn texts_of(patterns: Vec<Pattern>) -> Vec<String> {
+fn pattern_strings(patterns: Vec<Pattern>) -> Vec<String> {
     match patterns.iter().any(Pattern::is_all) {
         true => Vec::new(),
         false => patterns.into_iter().map(String::from).collect(),
     }
 }
 
-fn query_of<'a>(
+fn subject_query<'a>(
     subject: &'a str,
-    on: &'a [String],
+    patterns: &'a [String],
     all_revisions: bool,
 ) -> Result<SubjectQuery<'a>> {
-    Ok(SubjectQuery { subject: Subject::new(subject)?, on, all_revisions })
+    Ok(SubjectQuery { subject: SubjectId::new(subject)?, collections: patterns, all_revisions })
 }

@@ -3,9 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::offer::PERFORM;
 use super::proofs::Signed;
-use super::{Answer, Context, Facts, Offer, Operation, on_collection};
+use super::registry::PERFORM;
+use super::{Context, Operation, OperationResponse, OperationSpec, Registration, on_collection};
 use crate::access::Permission;
 use crate::error::{Code, Error, Result};
 use crate::proof::{VerifierKey, VerifierKeys};
@@ -14,11 +14,11 @@ use crate::proof::{VerifierKey, VerifierKeys};
 const ROUTE: &str = "POST /collections/{collection}/cosignatures";
 
 /// The operations of this file.
-pub const OPERATIONS: &[Offer] = &[
-    Offer::generic::<AddCosignatures>(),
-    Offer::generic::<LastCosigned>(),
+pub const OPERATIONS: &[Registration] = &[
+    Registration::generic::<AddCosignatures>(),
+    Registration::generic::<LastCosigned>(),
     // The process of the caller sends the requests, so that no client can make a server connect to other machines.
-    Offer::typed(
+    Registration::typed(
         on_collection("ask_witnesses", "Asks witnesses to cosign a checkpoint, and stores it.")
             .needs(Permission::Configure)
             .writes_once()
@@ -50,13 +50,13 @@ pub struct Added {
     pub witnesses: usize,
 }
 
-impl Answer for Added {}
+impl OperationResponse for Added {}
 
 impl Operation for AddCosignatures {
     type Answer = Added;
 
     // A false cosignature under the name of a witness would make receipts invalid for clients that know the witness.
-    const FACTS: Facts =
+    const FACTS: OperationSpec =
         on_collection("add_cosignatures", "Stores cosignatures of witnesses for a checkpoint.")
             .needs(Permission::Configure)
             .writes_once()
@@ -67,7 +67,7 @@ impl Operation for AddCosignatures {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<Added> {
+    fn run(&self, context: &Context<'_>) -> Result<Added> {
         let keys = match self.witnesses.is_empty() {
             true => VerifierKeys::new(),
             false => VerifierKeys::parse(&self.witnesses)?,
@@ -75,7 +75,8 @@ impl Operation for AddCosignatures {
         let keys: Vec<VerifierKey> = keys.witnesses().cloned().collect();
         let name = &self.collection;
         let note = &self.note;
-        let stored = on.database.prover().add_cosignatures(name, note, &keys, self.witnesses_min);
+        let stored =
+            context.database.prover().add_cosignatures(name, note, &keys, self.witnesses_min);
         // A wrong note is a mistake in the request. It says nothing about the log.
         let witnesses = stored.map_err(|error| match error.code() {
             Code::IntegrityViolation => Error::invalid(error.detail()),
@@ -97,7 +98,7 @@ impl Operation for LastCosigned {
     type Answer = Signed;
 
     // It counts as a write, because in a cluster only the leader has the newest cosignatures.
-    const FACTS: Facts =
+    const FACTS: OperationSpec =
         on_collection("last_cosigned", "Returns the last checkpoint that witnesses have cosigned.")
             .needs(Permission::Prove)
             .writes_once()
@@ -108,8 +109,8 @@ impl Operation for LastCosigned {
         Some(&self.collection)
     }
 
-    fn run(&self, on: &Context<'_>) -> Result<Signed> {
-        let note = on.database.prover().last_witnessed(&self.collection)?;
+    fn run(&self, context: &Context<'_>) -> Result<Signed> {
+        let note = context.database.prover().last_witnessed(&self.collection)?;
         Ok(Signed { note: note.map(|note| note.text.clone()) })
     }
 }

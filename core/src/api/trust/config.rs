@@ -41,21 +41,21 @@ fn keys_from_setting(vfs: &dyn Vfs, text: &str) -> Result<VerifierKeys> {
     let line = text.contains('+').then(|| VerifierKeys::parse(text));
     match line {
         Some(Ok(keys)) => Ok(keys),
-        Some(Err(fault)) => match keys_from_file(vfs, Path::new(text)) {
+        Some(Err(parse_error)) => match keys_from_file(vfs, Path::new(text)) {
             Ok(Some(keys)) => Ok(keys),
             // A malformed line may also be an invalid path for the operating system.
-            Ok(None) => Err(neither(&fault)),
-            Err(error) if error.place().is_some() => Err(neither(&fault)),
+            Ok(None) => Err(invalid_setting_error(&parse_error)),
+            Err(error) if error.place().is_some() => Err(invalid_setting_error(&parse_error)),
             Err(error) => Err(error),
         },
         None => verifier_keys_from_file(vfs, Path::new(text)),
     }
 }
 
-fn neither(fault: &Error) -> Error {
+fn invalid_setting_error(parse_error: &Error) -> Error {
     Error::invalid(format!(
         "verifier_key is neither a key's line ({}) nor a file that exists",
-        fault.detail()
+        parse_error.detail()
     ))
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::state::{self, Stored};
+use super::state_format::{self, StoredNote};
 use super::violation;
 use crate::error::{Result, check_limit};
 use crate::limits::{TRUST_BYTES_MAX, TRUST_ORIGINS_MAX};
@@ -13,29 +13,29 @@ use crate::proof::{Checkpoint, VerifiedCheckpoint};
 
 /// A note in the file.
 #[derive(Clone)]
-pub(super) enum Kept {
+pub(super) enum StateEntry {
     /// Verified with a configured key.
-    Ours(Arc<VerifiedCheckpoint>),
+    Verified(Arc<VerifiedCheckpoint>),
     /// A note of a log that no configured key covers. It is not trusted. It is kept for other clients that
     /// have the key.
     Foreign(String),
 }
 
-impl Kept {
+impl StateEntry {
     pub fn note(&self) -> &str {
         match self {
-            Kept::Ours(verified) => verified.note(),
-            Kept::Foreign(note) => note,
+            StateEntry::Verified(verified) => verified.note(),
+            StateEntry::Foreign(note) => note,
         }
     }
 }
 
 /// The notes of the file, by origin.
-pub(super) type Contents = BTreeMap<String, Kept>;
+pub(super) type StateContents = BTreeMap<String, StateEntry>;
 
 /// Checks a note without a key. It must be a signed checkpoint, with a signature line in the name of its
 /// origin.
-pub(super) fn check_foreign(stored: &Stored<'_>) -> Result<()> {
+pub(super) fn check_foreign(stored: &StoredNote<'_>) -> Result<()> {
     let note = Note::parse(stored.note)?;
     let checkpoint = Checkpoint::parse_text(note.text())?;
     if note.signatures().iter().all(|line| line.name != checkpoint.origin) {
@@ -44,9 +44,9 @@ pub(super) fn check_foreign(stored: &Stored<'_>) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn check_room(contents: &Contents) -> Result<()> {
+pub(super) fn check_capacity(contents: &StateContents) -> Result<()> {
     const ADVICE: &str = "use separate state files for the logs of different operators";
-    let bytes = state::rendered_bytes(contents.values().map(Kept::note));
+    let bytes = state_format::rendered_bytes(contents.values().map(StateEntry::note));
     check_limit("the number of logs in a state file", contents.len(), TRUST_ORIGINS_MAX)
         .and_then(|()| check_limit("the size of a state file in bytes", bytes, TRUST_BYTES_MAX))
         .map_err(|error| error.note(ADVICE))

@@ -8,10 +8,10 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::state;
-use crate::disk::found::found;
+use super::state_format;
+use crate::disk::if_exists::if_exists;
 use crate::disk::replace::replace_file;
-use crate::disk::{Access, Vfs, VfsLock};
+use crate::disk::{FileAccess, Vfs, VfsLock};
 use crate::error::{Code, Error, Result, Storage};
 use crate::limits::{EVIDENCE_FILES_MAX, TRUST_BYTES_MAX};
 
@@ -23,8 +23,13 @@ const LOCK_OWNER: &str = "a client of BlockDB that stores a checkpoint\n";
 
 /// Stores two contradictory checkpoints of one log in a file next to `file`, for a witness. Returns its path. The format is
 /// in `docs/internals/format/state.md`. Returns `too_large` if there are too many such files.
-pub fn keep_evidence(vfs: Arc<dyn Vfs>, file: &Path, held: &str, shown: &str) -> Result<PathBuf> {
-    StateFile::new(vfs, file.to_owned())?.keep_evidence(held, shown)
+pub fn keep_evidence(
+    vfs: Arc<dyn Vfs>,
+    file: &Path,
+    held: &str,
+    received: &str,
+) -> Result<PathBuf> {
+    StateFile::new(vfs, file.to_owned())?.keep_evidence(held, received)
 }
 
 /// The file that stores the verified checkpoints.
@@ -53,7 +58,7 @@ impl StateFile {
 
     /// Takes the lock, so that other handles and processes do not replace the file.
     pub fn lock(&self) -> Result<Box<dyn VfsLock>> {
-        let path = self.beside(".lock");
+        let path = self.sibling_path(".lock");
         let mut refusal = None;
         for _ in 0..LOCK_ATTEMPTS {
             match self.vfs.lock(&path, LOCK_OWNER) {
@@ -69,16 +74,16 @@ impl StateFile {
 
     /// Replaces the notes durably. The caller must hold the lock.
     pub fn replace<'a>(&self, notes: impl Iterator<Item = &'a str>) -> Result<()> {
-        let text = state::render(state::STATE, notes);
+        let text = state_format::render(state_format::STATE_MAGIC, notes);
         replace_file(&*self.vfs, &self.path, text.as_bytes())
     }
 
     /// Writes two contradictory notes to a new evidence file, unless a file with the same notes exists.
     /// Returns the path of the file.
-    pub fn keep_evidence(&self, held: &str, shown: &str) -> Result<PathBuf> {
-        let text = state::render(state::EVIDENCE, [held, shown].into_iter());
+    pub fn keep_evidence(&self, held: &str, received: &str) -> Result<PathBuf> {
+        let text = state_format::render(state_format::EVIDENCE_MAGIC, [held, received].into_iter());
         for number in 1..=EVIDENCE_FILES_MAX {
-            let path = self.beside(&format!(".evidence-{number}"));
+            let path = self.sibling_path(&format!(".evidence-{number}"));
             match read_bounded(&*self.vfs, &path, text.len() as u64) {
                 Ok(None) => {}
                 Ok(Some(bytes)) if bytes == text.as_bytes() => return Ok(path),
@@ -105,16 +110,16 @@ impl StateFile {
         Err(Error::too_large(&limit, max + 1, max))
     }
 
-    fn beside(&self, ending: &str) -> PathBuf {
+    fn sibling_path(&self, suffix: &str) -> PathBuf {
         let mut name = self.path.as_os_str().to_owned();
-        name.push(ending);
+        name.push(suffix);
         name.into()
     }
 }
 
 /// Reads a file of at most `max` bytes; returns `None` if it does not exist, and `too_large` if it is larger.
 pub(crate) fn read_bounded(vfs: &dyn Vfs, path: &Path, max: u64) -> Result<Option<Vec<u8>>> {
-    let file = found(vfs.open(path, Access::Read)).during("open", path)?;
+    let file = if_exists(vfs.open(path, FileAccess::Read)).during("open", path)?;
     let Some(file) = file else { return Ok(None) };
     let size = file.size().during("read", path)?;
     if size > max {

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::contents::{Contents, Kept};
+use super::contents::{StateContents, StateEntry};
 use super::{Trust, violation};
 use crate::error::Result;
 use crate::host::bugs::bug;
@@ -17,7 +17,7 @@ impl Trust {
     /// `origin` is the log of a dropped collection, or of a database before a restore.
     pub fn successor(&self, origin: &str) -> Option<String> {
         let log = LogName::of(origin);
-        let mut others = self.names.others(log).into_iter();
+        let mut others = self.seen_logs.other_generations(log).into_iter();
         let seen = others.find(|other| !self.keys.has_given_up(*other));
         let all = seen.into_iter().chain(self.keys.successor(log));
         let newest = all.max_by_key(|other| other.number)?;
@@ -25,7 +25,7 @@ impl Trust {
     }
 
     /// Refuses new leaves of a log that a line of the verifier keys has ended.
-    pub(super) fn require_open(&self, origin: &str) -> Result<()> {
+    pub(super) fn require_not_ended(&self, origin: &str) -> Result<()> {
         let log = LogName::of(origin);
         if self.keys.has_given_up(log) {
             return Err(given_up_log(origin));
@@ -50,35 +50,35 @@ impl Trust {
 
     /// Accepts the next log of a collection that the owner of this handle has dropped.
     pub(crate) fn note_dropped(&self, collection: &str) {
-        self.names.note_dropped(collection);
+        self.seen_logs.record_dropped(collection);
     }
 
     /// The checkpoint of another log with which a new checkpoint of `origin` must agree before it is stored. An earlier log
     /// was compared with the first checkpoint of `origin`, so it is only returned if `is_first`.
-    pub(super) fn relative(
+    pub(super) fn related_checkpoint(
         &self,
         origin: &str,
         is_first: bool,
-        contents: &Contents,
+        contents: &StateContents,
     ) -> Option<Arc<VerifiedCheckpoint>> {
         let log = LogName::of(origin);
         let stored = contents.range(log.name.to_owned()..);
         let stored = stored.take_while(|(other, _)| other.starts_with(log.name));
-        let stored = stored.filter_map(|(_, kept)| match kept {
-            Kept::Ours(verified) => Some(Arc::clone(verified)),
-            Kept::Foreign(_) => None,
+        let stored = stored.filter_map(|(_, entry)| match entry {
+            StateEntry::Verified(verified) => Some(Arc::clone(verified)),
+            StateEntry::Foreign(_) => None,
         });
-        let others = self.names.others(log);
+        let others = self.seen_logs.other_generations(log);
         let held = others.iter().filter_map(|other| self.held(&other.to_string()));
-        let is_bound = |verified: &Arc<VerifiedCheckpoint>| {
+        let must_agree = |verified: &Arc<VerifiedCheckpoint>| {
             let other = LogName::of(&verified.checkpoint().origin);
             other.name == log.name
                 && (other.number > log.number || (is_first && other.number < log.number))
                 && !self.keys.separates(log, other)
-                && !self.names.separates(log, other)
+                && !self.seen_logs.separates(log, other)
                 && !bug!("second_history_accepted")
         };
-        stored.chain(held).filter(is_bound).max_by_key(|verified| {
+        stored.chain(held).filter(must_agree).max_by_key(|verified| {
             let checkpoint = verified.checkpoint();
             (LogName::of(&checkpoint.origin).number, checkpoint.size)
         })

@@ -22,15 +22,15 @@
 //!
 //! A client cannot know whether a checkpoint is the newest one of its log.
 
-pub(super) mod against;
 mod config;
 mod contents;
+pub(super) mod external_checkpoint;
 mod file;
 mod history;
-mod kept;
-mod names;
 pub(crate) mod omissions;
-mod state;
+mod pinned;
+mod seen_logs;
+mod state_format;
 mod warnings;
 
 #[cfg(test)]
@@ -42,10 +42,10 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use self::contents::{Contents, Kept, check_foreign, check_room};
+use self::contents::{StateContents, StateEntry, check_capacity, check_foreign};
 use self::file::StateFile;
-use self::names::Names;
-use self::state::Stored;
+use self::seen_logs::SeenLogs;
+use self::state_format::StoredNote;
 use crate::disk::Vfs;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::{Mutex, RwLock};
@@ -59,7 +59,7 @@ pub use config::verifier_keys_from_file;
 pub use file::keep_evidence;
 #[cfg(feature = "client")]
 pub(crate) use file::read_bounded;
-pub use state::{held_in_state, is_state, notes_in_state};
+pub use state_format::{held_in_state, is_state, notes_in_state};
 
 /// How often the held checkpoint may change while one note is compared with it. It changes only if another
 /// handle stores a larger one, so more changes than this are not expected.
@@ -95,18 +95,18 @@ pub struct Trust {
     keys: VerifierKeys,
     /// The verified checkpoints of each log, by origin. After `new`, a held checkpoint is replaced only while
     /// `file_contents` is locked too.
-    memory: RwLock<HashMap<String, Remembered>>,
+    logs: RwLock<HashMap<String, TrustedLog>>,
     /// Pinned checkpoints that are not yet known to be in the held ones (`pinned.rs`).
-    waiting: RwLock<Vec<Arc<VerifiedCheckpoint>>>,
+    pending_pinned: RwLock<Vec<Arc<VerifiedCheckpoint>>>,
     /// The generations of the logs that were seen under each name. It has its own lock.
-    names: Names,
+    seen_logs: SeenLogs,
     /// The warnings of verified reads, until the caller takes them.
-    warnings: Mutex<warnings::Warnings>,
+    warnings: Mutex<warnings::ProofWarnings>,
     /// The state file. Without one, the checkpoints are only in memory.
     file: Option<StateFile>,
     /// The lock for replacing the file. It guards the contents of the file as this handle last read or wrote
     /// them.
-    turn: Mutex<Contents>,
+    file_contents: Mutex<StateContents>,
 }
 
 /// The result for a checkpoint that was verified.
@@ -122,7 +122,7 @@ pub struct Observed {
 
 /// The state that is kept for one log.
 #[derive(Clone)]
-struct Remembered {
+struct TrustedLog {
     /// The largest verified checkpoint.
     held: Arc<VerifiedCheckpoint>,
     /// The note that was verified last, apart from the held one, and its relation to the held one. The
@@ -131,11 +131,11 @@ struct Remembered {
 }
 
 /// A checkpoint that was held, and the relation of the new checkpoint to it.
-type Compared = (Arc<VerifiedCheckpoint>, Progress);
+type CheckpointRelation = (Arc<VerifiedCheckpoint>, Progress);
 
 /// The next step of [`Trust::observe`]. Steps are chosen under locks, which are released while a consistency
 /// proof is fetched.
-enum Step {
+enum ObserveStep {
     /// The new checkpoint must first be compared with this one.
     Compare(Arc<VerifiedCheckpoint>),
     Done(Observed),
@@ -152,27 +152,27 @@ impl Trust {
         let file = state.map(|(vfs, path)| StateFile::new(vfs, path)).transpose()?;
         let trust = Trust {
             keys,
-            memory: Default::default(),
-            waiting: Default::default(),
-            names: Default::default(),
+            logs: Default::default(),
+            pending_pinned: Default::default(),
+            seen_logs: Default::default(),
             warnings: Default::default(),
             file,
-            turn: Default::default(),
+            file_contents: Default::default(),
         };
         if let Some(file) = trust.file.as_ref().filter(|_| !trust.keys.is_empty()) {
-            let contents = trust.read(file, &Contents::new())?;
-            let mut memory = trust.memory.write();
-            for (origin, kept) in &contents {
-                if let Kept::Ours(held) = kept {
-                    trust.names.note(origin);
-                    let remembered = Remembered { held: Arc::clone(held), recent: None };
-                    memory.insert(origin.clone(), remembered);
+            let contents = trust.read_state_file(file, &StateContents::new())?;
+            let mut logs = trust.logs.write();
+            for (origin, entry) in &contents {
+                if let StateEntry::Verified(held) = entry {
+                    trust.seen_logs.record(origin);
+                    let log = TrustedLog { held: Arc::clone(held), recent: None };
+                    logs.insert(origin.clone(), log);
                 }
             }
-            drop(memory);
-            *trust.turn.lock() = contents;
+            drop(logs);
+            *trust.file_contents.lock() = contents;
         }
-        trust.hold_kept()?;
+        trust.load_pinned()?;
         Ok(trust)
     }
 
@@ -188,7 +188,7 @@ impl Trust {
 
     /// Returns the checkpoint held for a log.
     pub fn held(&self, origin: &str) -> Option<Arc<VerifiedCheckpoint>> {
-        self.memory.read().get(origin).map(|remembered| Arc::clone(&remembered.held))
+        self.logs.read().get(origin).map(|log| Arc::clone(&log.held))
     }
 
     /// Verifies a checkpoint of the log `origin` against the trusted keys and the held checkpoint. The first
@@ -213,23 +213,23 @@ impl Trust {
         note: &str,
         mut proof: impl FnMut(u64, u64) -> Result<Vec<Hash>>,
     ) -> Result<Observed> {
-        self.compare_waiting(origin, note, &mut proof)?;
-        if let Some(observed) = self.recall(origin, note) {
+        self.compare_pending(origin, note, &mut proof)?;
+        if let Some(observed) = self.cached_result(origin, note) {
             return Ok(observed);
         }
         self.require_key()?;
-        let shown = Arc::new(VerifiedCheckpoint::verify(note, &self.keys)?);
-        let found = &shown.checkpoint().origin;
+        let received = Arc::new(VerifiedCheckpoint::verify(note, &self.keys)?);
+        let found = &received.checkpoint().origin;
         if found != origin {
             return Err(violation(format!("expected a checkpoint of {origin:?}, got {found:?}")));
         }
         self.warn(|assessment, keys| assessment.signers(keys, note));
-        let mut compared: Vec<Compared> = Vec::new();
+        let mut compared: Vec<CheckpointRelation> = Vec::new();
         while compared.len() < COMPARISONS_MAX {
-            match self.settle(&shown, &compared)? {
-                Step::Done(observed) => return Ok(observed),
-                Step::Compare(held) => {
-                    let progress = self.compare(&held, &shown, &mut proof)?;
+            match self.resolve(&received, &compared)? {
+                ObserveStep::Done(observed) => return Ok(observed),
+                ObserveStep::Compare(held) => {
+                    let progress = self.compare(&held, &received, &mut proof)?;
                     compared.push((held, progress));
                 }
             }
@@ -240,17 +240,17 @@ impl Trust {
     }
 
     /// Returns the result for a note that was verified before.
-    fn recall(&self, origin: &str, note: &str) -> Option<Observed> {
-        let memory = self.memory.read();
-        let remembered = memory.get(origin)?;
+    fn cached_result(&self, origin: &str, note: &str) -> Option<Observed> {
+        let logs = self.logs.read();
+        let log = logs.get(origin)?;
         let observed = |checkpoint: &Arc<_>, progress| Observed {
             checkpoint: Arc::clone(checkpoint),
             progress: Some(progress),
         };
-        if remembered.held.note() == note {
-            return Some(observed(&remembered.held, Progress::Same));
+        if log.held.note() == note {
+            return Some(observed(&log.held, Progress::Same));
         }
-        match &remembered.recent {
+        match &log.recent {
             Some((recent, progress)) if recent.note() == note => Some(observed(recent, *progress)),
             _ => None,
         }
@@ -260,11 +260,11 @@ impl Trust {
     fn compare(
         &self,
         held: &VerifiedCheckpoint,
-        shown: &VerifiedCheckpoint,
+        received: &VerifiedCheckpoint,
         proof: &mut impl FnMut(u64, u64) -> Result<Vec<Hash>>,
     ) -> Result<Progress> {
-        let (from, to) = (held.checkpoint(), shown.checkpoint());
-        let judged = if !needs_proof(from, to) {
+        let (from, to) = (held.checkpoint(), received.checkpoint());
+        let outcome = if !needs_proof(from, to) {
             compare_in_history(from, to, None)
         } else {
             match proof(from.size, to.size) {
@@ -272,7 +272,7 @@ impl Trust {
                     let proof = ConsistencyProof { held_size: from.size, path };
                     compare_in_history(from, to, Some(&proof))
                 }
-                Err(error) if denies_a_path(error.code()) => Err(match succession(from, to) {
+                Err(error) if is_proof_refused(error.code()) => Err(match succession(from, to) {
                     Some((earlier, later)) => second_history(earlier, &later.origin),
                     None => violation(format!(
                         "no consistency proof connects the {} entries shown with the {} entries held of {}, so \
@@ -286,68 +286,79 @@ impl Trust {
                 Err(error) => return Err(error),
             }
         };
-        judged.map_err(|error| {
+        outcome.map_err(|error| {
             // The later log is accepted already, so the advice must be about the earlier one.
             let is_earlier = succession(from, to).is_some_and(|(earlier, _)| earlier == to);
             let error = if is_earlier { replaced_log(&to.origin, &from.origin) } else { error };
-            self.accuse(error, held, shown)
+            self.save_evidence(error, held, received)
         })
     }
 
     /// Keeps both notes of a fork or a rollback as evidence, and adds the path of the evidence to the error.
-    fn accuse(&self, error: Error, held: &VerifiedCheckpoint, shown: &VerifiedCheckpoint) -> Error {
+    fn save_evidence(
+        &self,
+        error: Error,
+        held: &VerifiedCheckpoint,
+        received: &VerifiedCheckpoint,
+    ) -> Error {
         let Some(file) = &self.file else {
             return error.note("without a state file, no evidence is kept");
         };
-        match file.keep_evidence(held.note(), shown.note()) {
+        match file.keep_evidence(held.note(), received.note()) {
             Ok(path) => error.note(format!("both checkpoints are kept in {}", path.display())),
             Err(failed) => error.note(format!("the evidence could not be kept: {failed}")),
         }
     }
 
     /// Stores the new checkpoint, or returns the held one that it must be compared with first.
-    fn settle(&self, shown: &Arc<VerifiedCheckpoint>, compared: &[Compared]) -> Result<Step> {
-        if let Some(step) = self.settle_in_memory(shown, compared) {
+    fn resolve(
+        &self,
+        received: &Arc<VerifiedCheckpoint>,
+        compared: &[CheckpointRelation],
+    ) -> Result<ObserveStep> {
+        if let Some(step) = self.resolve_in_memory(received, compared) {
             return Ok(step);
         }
-        let mut contents = self.turn.lock();
+        let mut contents = self.file_contents.lock();
         // The held checkpoint may have changed while this thread waited for the lock.
-        if let Some(step) = self.settle_in_memory(shown, compared) {
+        if let Some(step) = self.resolve_in_memory(received, compared) {
             return Ok(step);
         }
-        self.advance(shown, compared, &mut contents)
+        self.advance(received, compared, &mut contents)
     }
 
     /// Returns the next step, or `None` if the new checkpoint must be stored.
-    fn settle_in_memory(
+    fn resolve_in_memory(
         &self,
-        shown: &Arc<VerifiedCheckpoint>,
-        compared: &[Compared],
-    ) -> Option<Step> {
-        let origin = &shown.checkpoint().origin;
+        received: &Arc<VerifiedCheckpoint>,
+        compared: &[CheckpointRelation],
+    ) -> Option<ObserveStep> {
+        let origin = &received.checkpoint().origin;
         let held = self.held(origin)?;
-        let Some(progress) = standing(&held, compared) else { return Some(Step::Compare(held)) };
-        if replaces(shown, &held, progress) {
+        let Some(progress) = relation_to(&held, compared) else {
+            return Some(ObserveStep::Compare(held));
+        };
+        if replaces(received, &held, progress) {
             return None;
         }
-        if let Some(remembered) = self.memory.write().get_mut(origin)
-            && Arc::ptr_eq(&remembered.held, &held)
+        if let Some(log) = self.logs.write().get_mut(origin)
+            && Arc::ptr_eq(&log.held, &held)
         {
-            remembered.recent = recognizable(shown, progress);
+            log.recent = cache_entry(received, progress);
         }
-        let checkpoint = Arc::clone(shown);
-        Some(Step::Done(Observed { checkpoint, progress: Some(progress) }))
+        let checkpoint = Arc::clone(received);
+        Some(ObserveStep::Done(Observed { checkpoint, progress: Some(progress) }))
     }
 
     /// Stores and then holds the new checkpoint, or a larger one that another handle has stored meanwhile. The caller
     /// holds the lock `file_contents`.
     fn advance(
         &self,
-        shown: &Arc<VerifiedCheckpoint>,
-        compared: &[Compared],
-        contents: &mut Contents,
-    ) -> Result<Step> {
-        let origin = &shown.checkpoint().origin;
+        received: &Arc<VerifiedCheckpoint>,
+        compared: &[CheckpointRelation],
+        contents: &mut StateContents,
+    ) -> Result<ObserveStep> {
+        let origin = &received.checkpoint().origin;
         let held = self.held(origin);
         // Read the file under its lock, because another handle may have stored a checkpoint.
         let locked = match &self.file {
@@ -356,10 +367,10 @@ impl Trust {
         };
         let mut newest = held;
         if let Some((file, _)) = &locked {
-            *contents = self.read(file, contents)?;
-            if let Some(Kept::Ours(stored)) = contents.get(origin) {
-                if standing(stored, compared).is_none() {
-                    return Ok(Step::Compare(Arc::clone(stored)));
+            *contents = self.read_state_file(file, contents)?;
+            if let Some(StateEntry::Verified(stored)) = contents.get(origin) {
+                if relation_to(stored, compared).is_none() {
+                    return Ok(ObserveStep::Compare(Arc::clone(stored)));
                 }
                 newest = Some(match newest {
                     Some(held) if size(&held) > size(stored) => held,
@@ -368,97 +379,103 @@ impl Trust {
             }
         }
         // New leaves must also agree with the other logs of the same name.
-        let progress = newest.as_ref().and_then(|newest| standing(newest, compared));
+        let progress = newest.as_ref().and_then(|newest| relation_to(newest, compared));
         let mut related = None;
         if progress.is_none_or(|progress| progress == Progress::Ahead) {
-            self.require_open(origin)?;
-            if let Some(relative) = self.relative(origin, newest.is_none(), contents) {
-                related = standing(&relative, compared);
+            self.require_not_ended(origin)?;
+            if let Some(relative) = self.related_checkpoint(origin, newest.is_none(), contents) {
+                related = relation_to(&relative, compared);
                 if related.is_none() {
-                    return Ok(Step::Compare(relative));
+                    return Ok(ObserveStep::Compare(relative));
                 }
             }
         }
         // Choose the checkpoint to hold, and make it durable before it is visible in memory.
         let (next, recent) = match (newest, progress) {
-            (Some(newest), Some(progress)) if !replaces(shown, &newest, progress) => {
-                (newest, recognizable(shown, progress))
+            (Some(newest), Some(progress)) if !replaces(received, &newest, progress) => {
+                (newest, cache_entry(received, progress))
             }
             (Some(newest), Some(Progress::Ahead)) => {
-                (Arc::clone(shown), recognizable(&newest, Progress::Behind))
+                (Arc::clone(received), cache_entry(&newest, Progress::Behind))
             }
-            (Some(newest), _) => (Arc::clone(shown), recognizable(&newest, Progress::Same)),
-            (None, _) => (Arc::clone(shown), None),
+            (Some(newest), _) => (Arc::clone(received), cache_entry(&newest, Progress::Same)),
+            (None, _) => (Arc::clone(received), None),
         };
         let merged = self.merge(contents, &next)?;
         if let Some((file, _)) = &locked {
-            file.replace(merged.values().map(Kept::note))?;
+            file.replace(merged.values().map(StateEntry::note))?;
         }
         *contents = merged;
-        self.names.note(origin);
-        self.memory.write().insert(origin.clone(), Remembered { held: next, recent });
-        Ok(Step::Done(Observed { checkpoint: Arc::clone(shown), progress: progress.or(related) }))
+        self.seen_logs.record(origin);
+        self.logs.write().insert(origin.clone(), TrustedLog { held: next, recent });
+        Ok(ObserveStep::Done(Observed {
+            checkpoint: Arc::clone(received),
+            progress: progress.or(related),
+        }))
     }
 
     /// Returns the new contents of the file: for each log the larger of the stored and the held checkpoint,
     /// and `next` for its own log.
-    fn merge(&self, contents: &Contents, next: &Arc<VerifiedCheckpoint>) -> Result<Contents> {
+    fn merge(
+        &self,
+        contents: &StateContents,
+        next: &Arc<VerifiedCheckpoint>,
+    ) -> Result<StateContents> {
         let mut merged = contents.clone();
-        let memory: Vec<_> =
-            self.memory.read().values().map(|remembered| Arc::clone(&remembered.held)).collect();
-        for held in memory {
+        let logs: Vec<_> = self.logs.read().values().map(|log| Arc::clone(&log.held)).collect();
+        for held in logs {
             let origin = &held.checkpoint().origin;
-            if let Some(Kept::Ours(stored)) = merged.get(origin) {
+            if let Some(StateEntry::Verified(stored)) = merged.get(origin) {
                 if size(stored) == size(&held) {
                     compare(held.checkpoint(), stored.checkpoint(), None)
-                        .map_err(|error| self.accuse(error, &held, stored))?;
+                        .map_err(|error| self.save_evidence(error, &held, stored))?;
                 }
                 if size(stored) >= size(&held) {
                     continue;
                 }
             }
-            merged.insert(origin.clone(), Kept::Ours(held));
+            merged.insert(origin.clone(), StateEntry::Verified(held));
         }
-        merged.insert(next.checkpoint().origin.clone(), Kept::Ours(Arc::clone(next)));
-        check_room(&merged)?;
+        merged.insert(next.checkpoint().origin.clone(), StateEntry::Verified(Arc::clone(next)));
+        check_capacity(&merged)?;
         Ok(merged)
     }
 
     /// Reads and verifies the file. A note is not verified again if the same bytes are in `known` or in
     /// memory.
-    fn read(&self, file: &StateFile, known: &Contents) -> Result<Contents> {
-        let Some(bytes) = file.read()? else { return Ok(Contents::new()) };
-        let mut contents = Contents::new();
-        for stored in state::parse(&bytes, file.path())? {
-            let kept = match known.get(stored.origin) {
-                Some(kept) if kept.note() == stored.note => kept.clone(),
-                _ => self.judge(&stored, file)?,
+    fn read_state_file(&self, file: &StateFile, known: &StateContents) -> Result<StateContents> {
+        let Some(bytes) = file.read()? else { return Ok(StateContents::new()) };
+        let mut contents = StateContents::new();
+        for stored in state_format::parse(&bytes, file.path())? {
+            let entry = match known.get(stored.origin) {
+                Some(entry) if entry.note() == stored.note => entry.clone(),
+                _ => self.verify_stored(&stored, file)?,
             };
-            contents.insert(stored.origin.to_owned(), kept);
+            contents.insert(stored.origin.to_owned(), entry);
         }
         Ok(contents)
     }
 
-    fn judge(&self, stored: &Stored<'_>, file: &StateFile) -> Result<Kept> {
+    fn verify_stored(&self, stored: &StoredNote<'_>, file: &StateFile) -> Result<StateEntry> {
         if let Some(held) = self.held(stored.origin).filter(|held| held.note() == stored.note) {
-            return Ok(Kept::Ours(held));
+            return Ok(StateEntry::Verified(held));
         }
-        let place = format!("{} line {}", file.path().display(), stored.line);
+        let location = format!("{} line {}", file.path().display(), stored.line);
         if self.keys.logs(stored.origin).is_empty() {
             check_foreign(stored)
-                .map_err(|error| violation(format!("{place}: {}", error.detail())))?;
-            return Ok(Kept::Foreign(stored.note.to_owned()));
+                .map_err(|error| violation(format!("{location}: {}", error.detail())))?;
+            return Ok(StateEntry::Foreign(stored.note.to_owned()));
         }
         let verified = VerifiedCheckpoint::verify(stored.note, &self.keys).map_err(|error| {
             violation(format!(
-                "{place}: {}; if its key was rotated or revoked, configure the old key in addition to \
+                "{location}: {}; if its key was rotated or revoked, configure the old key in addition to \
                  the new one; to forget that log, remove lines {} to {}",
                 error.detail(),
                 stored.line - 1,
-                stored.line + stored.lines - 1
+                stored.line + stored.line_count - 1
             ))
         })?;
-        Ok(Kept::Ours(Arc::new(verified)))
+        Ok(StateEntry::Verified(Arc::new(verified)))
     }
 }
 
@@ -474,7 +491,10 @@ fn size(verified: &VerifiedCheckpoint) -> u64 {
 }
 
 /// Returns the relation of the new checkpoint to `held`, if they were compared.
-fn standing(held: &Arc<VerifiedCheckpoint>, compared: &[Compared]) -> Option<Progress> {
+fn relation_to(
+    held: &Arc<VerifiedCheckpoint>,
+    compared: &[CheckpointRelation],
+) -> Option<Progress> {
     let is_held =
         |other: &Arc<VerifiedCheckpoint>| Arc::ptr_eq(other, held) || other.note() == held.note();
     compared.iter().find(|(other, _)| is_held(other)).map(|(_, progress)| *progress)
@@ -483,30 +503,33 @@ fn standing(held: &Arc<VerifiedCheckpoint>, compared: &[Compared]) -> Option<Pro
 /// True if the new checkpoint replaces the held one. It must be larger, or have the same leaves and
 /// signatures of more configured keys or witnesses. The second rule lets a log that does not grow be verified
 /// after a key rotation. Such replacements end, because the set of signers only grows.
-fn replaces(shown: &VerifiedCheckpoint, held: &VerifiedCheckpoint, progress: Progress) -> bool {
+fn replaces(received: &VerifiedCheckpoint, held: &VerifiedCheckpoint, progress: Progress) -> bool {
     let keys = |verified: &VerifiedCheckpoint| verified.log_key_ids().len();
     let witnesses = |verified: &VerifiedCheckpoint| verified.witnesses().len();
     match progress {
         Progress::Ahead => true,
         Progress::Behind => false,
         Progress::Same => {
-            let has_all = held.log_key_ids().iter().all(|id| shown.log_key_ids().contains(id))
+            let has_all = held.log_key_ids().iter().all(|id| received.log_key_ids().contains(id))
                 && held.witnesses().iter().all(|witness| {
-                    shown.witnesses().iter().any(|other| other.name == witness.name)
+                    received.witnesses().iter().any(|other| other.name == witness.name)
                 });
-            has_all && (keys(shown) > keys(held) || witnesses(shown) > witnesses(held))
+            has_all && (keys(received) > keys(held) || witnesses(received) > witnesses(held))
         }
     }
 }
 
 /// Keeps a note so that it is recognized later, unless it is too long.
-fn recognizable(verified: &Arc<VerifiedCheckpoint>, progress: Progress) -> Option<Compared> {
-    let short = verified.note().len() <= TRUST_RECENT_BYTES_MAX;
-    short.then(|| (Arc::clone(verified), progress))
+fn cache_entry(
+    verified: &Arc<VerifiedCheckpoint>,
+    progress: Progress,
+) -> Option<CheckpointRelation> {
+    let is_short = verified.note().len() <= TRUST_RECENT_BYTES_MAX;
+    is_short.then(|| (Arc::clone(verified), progress))
 }
 
 /// True if the error means that the log has no such proof. Other errors mean that the log could not be asked.
-fn denies_a_path(code: Code) -> bool {
+fn is_proof_refused(code: Code) -> bool {
     matches!(code, Code::NotFound | Code::InvalidArgument | Code::IntegrityViolation)
 }
 

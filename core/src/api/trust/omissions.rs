@@ -22,7 +22,7 @@ impl ProvenErasures {
     }
 
     /// Removes the erased records from `missing`.
-    pub fn explain(&self, missing: &mut Positions) {
+    pub fn remove_erased(&self, missing: &mut Positions) {
         if let Some((first, last)) = missing.first().zip(missing.last()) {
             missing.remove(&self.0.within(first, last + 1));
         }

@@ -11,17 +11,17 @@ use serde::{Serialize, Serializer};
 use crate::api::collection::Collection;
 use crate::api::operation::witnesses::AddCosignatures;
 use crate::error::{Code, Error, Reason, Result};
+use crate::legacy_messages::has_accept_advice;
 use crate::proof::witness::{cosignature_in, size_in};
 use crate::proof::{
     Acceptance, AddCheckpoint, Checkpoint, KeyKind, LogName, Note, NoteSignature, VerifierKey,
 };
-use crate::released::names_acceptance;
 
 /// Requests for one checkpoint. The second one usually succeeds, because the witness has sent the size that it knows. More
 /// are needed only if others send checkpoints of the same log meanwhile.
 const REQUESTS_MAX: u32 = 4;
 /// Characters of a witness's response that an error repeats.
-const SHOWN_CHARS_MAX: usize = 1000;
+const QUOTED_CHARS_MAX: usize = 1000;
 
 /// The response of a witness to an HTTP request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub struct WitnessReply {
 }
 
 /// Sends the body of a request, and returns the response.
-type Transport = dyn Fn(&str) -> Result<WitnessReply> + Send + Sync;
+type SendFn = dyn Fn(&str) -> Result<WitnessReply> + Send + Sync;
 
 /// A witness, and how to reach it.
 ///
@@ -58,7 +58,7 @@ type Transport = dyn Fn(&str) -> Result<WitnessReply> + Send + Sync;
 /// ```
 pub struct Witness {
     key: VerifierKey,
-    send: Box<Transport>,
+    send: Box<SendFn>,
 }
 
 impl fmt::Debug for Witness {
@@ -218,13 +218,13 @@ impl Exchange {
         let text = signed.text().to_owned();
         let checkpoint = Checkpoint::parse_text(&text)?;
         // Witnesses ignore the signatures of others, and some limit the size of a request.
-        let mut own = Note::unsigned(&*text)?;
+        let mut log_note = Note::unsigned(&*text)?;
         let lines = signed.signatures().iter().filter(|line| line.name == checkpoint.origin);
-        lines.cloned().try_for_each(|line| own.push(line))?;
+        lines.cloned().try_for_each(|line| log_note.push(line))?;
         Ok(Exchange {
             collection: collection.clone(),
             witness: witness.clone(),
-            note: own.to_string(),
+            note: log_note.to_string(),
             text,
             // A size beyond the checkpoint is wrong or outdated. The witness sends the right one.
             old_size: if old_size > checkpoint.size { 0 } else { old_size },
@@ -254,15 +254,15 @@ impl Exchange {
     /// does not continue the checkpoint that the witness has cosigned before, or if its signature is invalid.
     pub fn take(&mut self, reply: &WitnessReply) -> Result<Option<NoteSignature>> {
         let name = self.witness.name();
-        let answer: String = reply.body.trim().chars().take(SHOWN_CHARS_MAX).collect();
+        let response: String = reply.body.trim().chars().take(QUOTED_CHARS_MAX).collect();
         let refused = |code: Code, why: &str| {
             let status = reply.status;
-            Error::new(code, format!("the witness {name} {why}: status {status}, {answer:?}"))
+            Error::new(code, format!("the witness {name} {why}: status {status}, {response:?}"))
         };
         let other_history = || {
             let why = "has cosigned another history of this log";
             // A witness of BlockDB knows both logs, so its advice is the better one.
-            let advice = match names_acceptance(&answer) {
+            let advice = match has_accept_advice(&response) {
                 true => {
                     "only the witness's owner can add this line, to its file of logs".to_owned()
                 }
@@ -297,9 +297,9 @@ impl Exchange {
 
     /// Checks the size of the last checkpoint that the witness has cosigned. The log may have fewer leaves now.
     fn checked_size(&self, size: u64) -> Result<u64> {
-        let own = self.checkpoint.size;
+        let local_size = self.checkpoint.size;
         let name = self.witness.name();
-        if size <= own {
+        if size <= local_size {
             return Ok(size);
         }
         // Another process may have sent a newer checkpoint.
@@ -327,13 +327,13 @@ impl Exchange {
     /// What an operator can do if the witness has cosigned another history.
     fn advice(&self) -> String {
         let origin = &self.checkpoint.origin;
-        let older = "this folder is an older or a second copy of the database: serve the newest one; if that is lost, \
+        let stale_copy_advice = "this folder is an older or a second copy of the database: serve the newest one; if that is lost, \
                      make a backup of this one and restore it, which begins logs that the witness's owner can accept";
         match LogName::of(origin).number {
-            1 => older.to_owned(),
+            1 => stale_copy_advice.to_owned(),
             _ => format!(
                 "if a restore has lost records, or the collection was created again, the witness's owner can add the \
-                 line `{}` to its file of logs; otherwise {older}",
+                 line `{}` to its file of logs; otherwise {stale_copy_advice}",
                 Acceptance::of(origin)
             ),
         }

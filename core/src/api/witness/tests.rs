@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::*;
 use crate::api::db::Db;
 use crate::api::proofs::check_with;
-use crate::disk::Access;
+use crate::disk::FileAccess;
 use crate::doc;
 use crate::host::Host;
 use crate::host::sync::Mutex;
@@ -14,20 +14,20 @@ use crate::proof::{CheckOptions, Submission, VerifierKeys, WitnessKey};
 use crate::shard::open_collection::cosigned;
 
 /// A witness that knows one database.
-struct Peer {
+struct FakeWitness {
     key: WitnessKey,
     logs: VerifierKeys,
     last: Mutex<HashMap<String, Checkpoint>>,
 }
 
-impl Peer {
-    fn new(name: &str, db: &Db) -> Arc<Peer> {
+impl FakeWitness {
+    fn new(name: &str, db: &Db) -> Arc<FakeWitness> {
         let key = WitnessKey::from_seed(name, &[name.len() as u8; 32]).unwrap();
         let logs = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
-        Arc::new(Peer { key, logs, last: Mutex::default() })
+        Arc::new(FakeWitness { key, logs, last: Mutex::default() })
     }
 
-    fn answer(&self, body: &str) -> WitnessReply {
+    fn respond(&self, body: &str) -> WitnessReply {
         let mut last = self.last.lock();
         let read = Submission::read(body, |origin| self.logs.logs(origin));
         let checked = read.and_then(|submission| {
@@ -43,20 +43,20 @@ impl Peer {
         }
     }
 
-    fn witness(self: &Arc<Peer>) -> Witness {
+    fn witness(self: &Arc<FakeWitness>) -> Witness {
         let peer = self.clone();
         let key = self.key.verifiers()[0].clone();
-        Witness::new(key, move |body| Ok(peer.answer(body))).unwrap()
+        Witness::new(key, move |body| Ok(peer.respond(body))).unwrap()
     }
 }
 
-fn absent() -> Witness {
+fn unreachable_witness() -> Witness {
     let key = WitnessKey::from_seed("absent.example", &[9; 32]).unwrap().verifiers()[0].clone();
     Witness::new(key, |_| Err(Error::new(Code::Unavailable, "no answer"))).unwrap()
 }
 
 /// Whether a receipt of `key` is valid with the signatures of `count` of these witnesses.
-fn is_witnessed(db: &Db, key: &str, peers: &[&Arc<Peer>], count: usize) -> bool {
+fn is_witnessed(db: &Db, key: &str, peers: &[&Arc<FakeWitness>], count: usize) -> bool {
     let mut keys = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
     peers.iter().for_each(|peer| keys.push(peer.key.verifiers()[0].clone()).unwrap());
     let receipt = db.collection("orders").prove(key).unwrap();
@@ -72,8 +72,8 @@ fn checkpoints_and_receipts_contain_the_cosignatures_also_after_a_restart() {
     let db = Db::open(&path).unwrap();
     let orders = db.create_collection("orders", Default::default()).unwrap();
     orders.insert(("o-1", doc! { "n": 1 })).unwrap();
-    let peer = Peer::new("w1.example", &db);
-    let cosigned = Witness::ask_all(&orders, &[peer.witness(), absent()], 1).unwrap();
+    let peer = FakeWitness::new("w1.example", &db);
+    let cosigned = Witness::ask_all(&orders, &[peer.witness(), unreachable_witness()], 1).unwrap();
     assert_eq!(cosigned.witnesses, ["w1.example"]);
     assert_eq!(cosigned.failures[0].0, "absent.example");
     assert_eq!(orders.last_checkpoint().unwrap().as_ref(), Some(&cosigned.note));
@@ -97,11 +97,12 @@ fn receipts_satisfy_the_policy_while_a_witness_is_absent() {
     let db = Db::open(":memory:").unwrap();
     let orders = db.create_collection("orders", Default::default()).unwrap();
     orders.insert(("o-1", doc! {})).unwrap();
-    let peers = [Peer::new("w1.example", &db), Peer::new("second.example", &db)];
+    let peers = [FakeWitness::new("w1.example", &db), FakeWitness::new("second.example", &db)];
     let both = [&peers[0], &peers[1]];
-    Witness::ask_all(&orders, &both.map(Peer::witness), 2).unwrap();
+    Witness::ask_all(&orders, &both.map(FakeWitness::witness), 2).unwrap();
     orders.insert(("o-2", doc! {})).unwrap();
-    let cosigned = Witness::ask_all(&orders, &[peers[0].witness(), absent()], 2).unwrap();
+    let cosigned =
+        Witness::ask_all(&orders, &[peers[0].witness(), unreachable_witness()], 2).unwrap();
     assert_eq!(cosigned.witnesses.len(), 1);
     assert!(is_witnessed(&db, "o-1", &both, 2));
 }
@@ -111,7 +112,7 @@ fn a_witness_that_knows_another_history_is_an_integrity_violation() {
     let db = Db::open(":memory:").unwrap();
     let orders = db.create_collection("orders", Default::default()).unwrap();
     orders.insert(("o-1", doc! {})).unwrap();
-    let peer = Peer::new("w1.example", &db);
+    let peer = FakeWitness::new("w1.example", &db);
     Witness::ask_all(&orders, &[peer.witness()], 1).unwrap();
     let origin = orders.origin().unwrap();
     let known = peer.last.lock()[&origin].clone();
@@ -174,12 +175,12 @@ fn a_changed_byte_in_the_file_is_reported_and_the_file_is_not_used() {
     let path = dir.path().join("data");
     let db = Db::open(&path).unwrap();
     let orders = db.create_collection("orders", Default::default()).unwrap();
-    let peer = Peer::new("w1.example", &db);
+    let peer = FakeWitness::new("w1.example", &db);
     Witness::ask_all(&orders, &[peer.witness()], 1).unwrap();
     let view = db.database().shard.snapshot().by_name("orders").unwrap().clone();
     let path_of_file = cosigned::path(&view.collection.dir);
     db.close().unwrap();
-    let file = Host::real().vfs.open(&path_of_file, Access::ReadWrite).unwrap();
+    let file = Host::real().vfs.open(&path_of_file, FileAccess::ReadWrite).unwrap();
     let mut bytes = vec![0; file.size().unwrap() as usize];
     file.read_exact_at(&mut bytes, 0).unwrap();
     for at in (0..bytes.len()).step_by(23) {

@@ -1,16 +1,16 @@
 //! The one way to make a proof for a reader. Receipts, completeness proofs, evidence and period files wait for the witnesses here, and
 //! get the consistency proof from the reader's checkpoint.
 
-use super::{LOOK, WitnessWait, size_and_witness};
+use super::{POLL_INTERVAL, WitnessWait, size_and_witness};
 use crate::api::answers::ProveFindOptions;
 use crate::api::collection::Collection;
 use crate::api::operation::witnesses::LastCosigned;
-use crate::api::place::LogBound;
+use crate::api::position::LogBound;
 use crate::database::proofs::ProveOptions;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
-use crate::proof::answer::Pieces;
+use crate::proof::answer::AnswerDecoder;
 use crate::proof::history::{compare_in_history, needs_proof};
 use crate::proof::{
     Checkpoint, ConsistencyProof, Receipt, TlogProof, VerifiedCheckpoint, VerifierKeys,
@@ -27,7 +27,7 @@ pub struct Recipient<'a> {
 
 /// A new proof.
 #[derive(Clone, Debug)]
-pub struct Made<T> {
+pub struct IssuedProof<T> {
     /// The proof.
     pub proof: T,
     /// Whether witnesses have signed this log earlier, but not this proof. The recipient is not known to require them.
@@ -41,9 +41,11 @@ impl Recipient<'_> {
         collection: &Collection,
         key: &str,
         options: &ProveOptions,
-    ) -> Result<Made<Vec<u8>>> {
-        let mut options =
-            ProveOptions { since: self.since(collection, &options.since)?, ..options.clone() };
+    ) -> Result<IssuedProof<Vec<u8>>> {
+        let mut options = ProveOptions {
+            since: self.base_checkpoint(collection, &options.since)?,
+            ..options.clone()
+        };
         self.witnessed(collection, |_| {
             let bytes = collection.prove_with(key, &options)?;
             let receipt = Receipt::decode(&bytes)?;
@@ -59,13 +61,15 @@ impl Recipient<'_> {
         collection: &Collection,
         filter: &Document,
         options: &ProveFindOptions,
-    ) -> Result<Made<Vec<u8>>> {
-        let mut options =
-            ProveFindOptions { since: self.since(collection, &options.since)?, ..options.clone() };
+    ) -> Result<IssuedProof<Vec<u8>>> {
+        let mut options = ProveFindOptions {
+            since: self.base_checkpoint(collection, &options.since)?,
+            ..options.clone()
+        };
         self.witnessed(collection, |last| {
             options.last |= last;
             let answer = collection.prove_find(filter.clone(), &options)?;
-            let note = Pieces(&answer).head()?.checkpoint;
+            let note = AnswerDecoder(&answer).head()?.checkpoint;
             Ok((answer, note))
         })
     }
@@ -78,17 +82,18 @@ impl Recipient<'_> {
         &self,
         collection: &Collection,
         mut make: impl FnMut(bool) -> Result<(T, String)>,
-    ) -> Result<Made<T>> {
+    ) -> Result<IssuedProof<T>> {
         let (proof, note) = make(false)?;
         if self.has_witnesses(&note)? {
-            return Ok(Made { proof, lacks_witnesses: false });
+            return Ok(IssuedProof { proof, lacks_witnesses: false });
         }
         let (size, _) = size_and_witness(&note)?;
-        let cosigned = self.wait(&WitnessWait::begin(self.is_served), collection, size)?;
+        let cosigned =
+            self.await_cosignatures(&WitnessWait::begin(self.is_served), collection, size)?;
         // Without a server, each new proof can add a leaf with the time. So the last witnessed state serves if it has all records.
         let is_usable = match cosigned {
             Some(cosigned) if cosigned >= size => true,
-            Some(cosigned) if self.required() > 0 && !self.is_served => collection
+            Some(cosigned) if self.witnesses_min() > 0 && !self.is_served => collection
                 .changes(cosigned.saturating_sub(1), LogBound::Open)?
                 .next()
                 .transpose()?
@@ -98,15 +103,15 @@ impl Recipient<'_> {
         if is_usable {
             match make(true) {
                 Ok((proof, note)) if self.has_witnesses(&note)? => {
-                    return Ok(Made { proof, lacks_witnesses: false });
+                    return Ok(IssuedProof { proof, lacks_witnesses: false });
                 }
                 // The witnessed state can be from before an erasure, or before the first statement.
                 Err(error) if error.code() != Code::PreconditionFailed => return Err(error),
                 _ => {}
             }
         }
-        match self.required() {
-            0 => Ok(Made { proof, lacks_witnesses: cosigned.is_some() }),
+        match self.witnesses_min() {
+            0 => Ok(IssuedProof { proof, lacks_witnesses: cosigned.is_some() }),
             _ => Err(self.unwitnessed()),
         }
     }
@@ -137,10 +142,10 @@ impl Recipient<'_> {
         collection: &Collection,
         shown: &Checkpoint,
     ) -> Result<Option<ConsistencyProof>> {
-        let Some(kept) = self.keys.and_then(|keys| keys.checkpoint_for(&shown.origin)) else {
+        let Some(pinned) = self.keys.and_then(|keys| keys.checkpoint_for(&shown.origin)) else {
             return Ok(None);
         };
-        let held = &kept.checkpoint;
+        let held = &pinned.checkpoint;
         let refused =
             |error: Error| error.within("the log is not shown to continue the reader's checkpoint");
         let proof = needs_proof(held, shown)
@@ -157,14 +162,18 @@ impl Recipient<'_> {
     }
 
     /// Returns the `explicit` checkpoint, or else that of the recipient.
-    fn since(&self, collection: &Collection, named: &Option<String>) -> Result<Option<String>> {
-        match self.keys.filter(|_| named.is_none()) {
+    fn base_checkpoint(
+        &self,
+        collection: &Collection,
+        explicit: &Option<String>,
+    ) -> Result<Option<String>> {
+        match self.keys.filter(|_| explicit.is_none()) {
             Some(keys) => Ok(keys.checkpoint_for(&collection.origin()?).map(|it| it.note.clone())),
-            None => Ok(named.clone()),
+            None => Ok(explicit.clone()),
         }
     }
 
-    fn required(&self) -> usize {
+    fn witnesses_min(&self) -> usize {
         self.keys.map_or(0, VerifierKeys::witnesses_min)
     }
 
@@ -181,15 +190,15 @@ impl Recipient<'_> {
                 );
                 Error::new(Code::Unverified, detail)
             })?;
-        match verified.filter(|_| self.required() > 0) {
-            Some(verified) => Ok(verified.witnesses().len() >= self.required()),
+        match verified.filter(|_| self.witnesses_min() > 0) {
+            Some(verified) => Ok(verified.witnesses().len() >= self.witnesses_min()),
             None => Ok(size_and_witness(note)?.1),
         }
     }
 
     /// Waits until the witnesses have signed `size` leaves. Returns how many they have signed, or `None` if none.
     #[allow(clippy::disallowed_methods, reason = "this delay is never replayed")]
-    pub(super) fn wait(
+    pub(super) fn await_cosignatures(
         &self,
         wait: &WitnessWait,
         collection: &Collection,
@@ -199,23 +208,25 @@ impl Recipient<'_> {
         loop {
             let note = match collection.perform(&operation) {
                 // An earlier server cannot say what its witnesses have signed.
-                Err(error) if error.code() == Code::Unsupported && self.required() == 0 => None,
+                Err(error) if error.code() == Code::Unsupported && self.witnesses_min() == 0 => {
+                    None
+                }
                 last => last?.note,
             };
             let cosigned = match note {
                 Some(note) if self.has_witnesses(&note)? => Some(size_and_witness(&note)?.0),
                 _ => None,
             };
-            let is_unexpected = cosigned.is_none() && self.required() == 0;
-            if is_unexpected
+            let expects_no_witness = cosigned.is_none() && self.witnesses_min() == 0;
+            if expects_no_witness
                 || cosigned >= Some(size)
-                || wait.host.clock.monotonic_us() >= wait.until_us
+                || wait.host.clock.monotonic_us() >= wait.deadline_us
             {
                 return Ok(cosigned);
             }
-            supervision::rest();
+            supervision::release_cpu();
             supervision::check()?;
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }

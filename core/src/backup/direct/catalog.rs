@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::objects::{StoredObject, digest};
-use crate::backup::keep::Keep;
-use crate::backup::original::{Original, Originals};
+use super::objects::{StoredObject, sha256_hex};
+use crate::backup::retention::BackupRetention;
+use crate::backup::snapshot::{BackupSnapshot, SourceCollection};
 use crate::collection::CollectionId;
 use crate::disk::encryption::BackupKey;
 use crate::disk::fields::{Field, fields};
-use crate::host::trusted::ClockMark;
+use crate::host::trusted_clock::ClockRecord;
 use crate::proof::Positions;
 
 /// A shorter piece at the end of a log is sent again with the next blocks. Otherwise each backup would add a small
@@ -21,36 +21,36 @@ const PIECE_BYTES_MIN: u64 = 256 << 10;
 
 /// All pieces and states of a backup.
 #[derive(Clone, Debug)]
-pub struct Catalog {
+pub struct BackupCatalog {
     pub database_id: CollectionId,
-    pub logs: BTreeMap<CollectionId, SentLog>,
+    pub logs: BTreeMap<CollectionId, CatalogLog>,
     /// By their times, in microseconds since the epoch.
-    pub states: BTreeMap<i64, ListedState>,
+    pub states: BTreeMap<i64, CatalogStateEntry>,
 }
 
 /// The log of one collection.
 #[derive(Clone, Debug)]
-pub struct SentLog {
+pub struct CatalogLog {
     /// The collection at the last snapshot that had it. The pieces lack the documents that were erased until then.
-    pub original: Original,
+    pub source: SourceCollection,
     /// By the position of their first leaves.
-    pub pieces: BTreeMap<u64, Piece>,
+    pub pieces: BTreeMap<u64, LogPiece>,
 }
 
 /// Some whole blocks of a log.
 #[derive(Clone, Debug)]
-pub struct Piece {
+pub struct LogPiece {
     /// The position after its last leaf.
     pub end_seq: u64,
     /// The number of its records.
     pub records: u64,
-    pub form: Form,
+    pub format: PieceFormat,
     pub object: StoredObject,
 }
 
 /// The content of the object of a piece.
 #[derive(Clone, Debug)]
-pub enum Form {
+pub enum PieceFormat {
     /// The leaves of the blocks, with their documents.
     Leaves,
     /// The reference to an archived segment.
@@ -59,34 +59,34 @@ pub enum Form {
     Archived(String, Option<BackupKey>),
 }
 
-impl Field for Form {
+impl Field for PieceFormat {
     fn put(&self, out: &mut Vec<u8>) {
         match self {
-            Form::Leaves => 0u8.put(out),
-            Form::Reference => 1u8.put(out),
-            Form::Archived(sha256, key) => (2u8, sha256.clone(), key.clone()).put(out),
+            PieceFormat::Leaves => 0u8.put(out),
+            PieceFormat::Reference => 1u8.put(out),
+            PieceFormat::Archived(sha256, key) => (2u8, sha256.clone(), key.clone()).put(out),
         }
     }
 
     fn take(from: &mut &[u8]) -> Option<Self> {
         match u8::take(from)? {
-            0 => Some(Form::Leaves),
-            1 => Some(Form::Reference),
-            2 => Some(Form::Archived(Field::take(from)?, Field::take(from)?)),
+            0 => Some(PieceFormat::Leaves),
+            1 => Some(PieceFormat::Reference),
+            2 => Some(PieceFormat::Archived(Field::take(from)?, Field::take(from)?)),
             _ => None,
         }
     }
 }
 
-impl Piece {
+impl LogPiece {
     pub fn is_reference(&self) -> bool {
-        matches!(self.form, Form::Reference)
+        matches!(self.format, PieceFormat::Reference)
     }
 }
 
 /// The entry of a state in the catalog.
 #[derive(Clone, Debug)]
-pub struct ListedState {
+pub struct CatalogStateEntry {
     pub is_partial: bool,
     /// See [`snapshot_digest`].
     pub sha256: String,
@@ -95,47 +95,47 @@ pub struct ListedState {
 
 /// The content of the object of a state.
 #[derive(Clone, Debug)]
-pub struct SentState {
-    pub originals: Originals,
-    pub clock: Option<ClockMark>,
+pub struct StateObject {
+    pub snapshot: BackupSnapshot,
+    pub clock: Option<ClockRecord>,
 }
 
 fields! {
-    Catalog { database_id, logs, states }
-    SentLog { original, pieces }
-    Piece { end_seq, records, form, object }
-    ListedState { is_partial, sha256, object }
-    SentState { originals, clock }
+    BackupCatalog { database_id, logs, states }
+    CatalogLog { source, pieces }
+    LogPiece { end_seq, records, format, object }
+    CatalogStateEntry { is_partial, sha256, object }
+    StateObject { snapshot, clock }
 }
 
 /// Identifies a state. It covers the last hash of each log.
-pub fn digest_of(state: &Originals) -> String {
+pub fn snapshot_digest(state: &BackupSnapshot) -> String {
     let mut bytes = Vec::new();
-    for (group, Original { descriptor, end_seq, head, .. }) in &state.collections {
+    for (group, SourceCollection { descriptor, end_seq, head, .. }) in &state.collections {
         (*group, descriptor.id, *end_seq, *head).put(&mut bytes);
     }
-    digest(&bytes)
+    sha256_hex(&bytes)
 }
 
-impl SentLog {
+impl CatalogLog {
     /// Continues with the collection of a later snapshot, whose new leaves have `erased` these records.
-    pub fn advance(&mut self, original: Original, erased: &Positions) {
-        if original.is_purged() && !self.original.is_purged() {
+    pub fn advance(&mut self, source: SourceCollection, erased: &Positions) {
+        if source.is_purged() && !self.source.is_purged() {
             self.pieces.clear();
         }
         self.pieces.retain(|first_seq, piece| !erased.meets(*first_seq, piece.end_seq));
-        if original.end_seq > self.original.end_seq
+        if source.end_seq > self.source.end_seq
             && let Some(last) = self.pieces.last_entry()
             && last.get().object.bytes < PIECE_BYTES_MIN
-            && matches!(last.get().form, Form::Leaves)
+            && matches!(last.get().format, PieceFormat::Leaves)
         {
             last.remove();
         }
-        self.original = original;
+        self.source = source;
     }
 
     /// Removes the copies of the first `archived_end` leaves, which are archived, and the references to later ones.
-    pub fn align(&mut self, archived_end: u64) {
+    pub fn align_with_archive(&mut self, archived_end: u64) {
         self.pieces.retain(|first_seq, piece| match piece.is_reference() {
             true => piece.end_seq <= archived_end,
             false => *first_seq >= archived_end,
@@ -145,38 +145,39 @@ impl SentLog {
     /// The leaves that are in no piece.
     pub fn gaps(&self) -> Vec<Range<u64>> {
         let starts = std::iter::once(0).chain(self.pieces.values().map(|piece| piece.end_seq));
-        let ends = self.pieces.keys().copied().chain([self.original.end_seq]);
+        let ends = self.pieces.keys().copied().chain([self.source.end_seq]);
         starts.zip(ends).map(|(start, end)| start..end).filter(|gap| !gap.is_empty()).collect()
     }
 }
 
-impl Catalog {
+impl BackupCatalog {
     /// The time under which `snapshot` is listed. It replaces the newest state if nothing has changed, and is later
     /// than it otherwise. The time of a snapshot alone does not ensure this, because the groups have different clocks.
-    pub fn time_of(&self, cut: &Originals) -> i64 {
-        let Some((last_us, last)) = self.states.last_key_value() else { return cut.time_us };
-        let is_same = last.sha256 == digest_of(cut) && last.is_partial == cut.partial.is_some();
-        cut.time_us.max(last_us + i64::from(!is_same))
+    pub fn listing_time_us(&self, snapshot: &BackupSnapshot) -> i64 {
+        let Some((last_us, last)) = self.states.last_key_value() else { return snapshot.time_us };
+        let is_same = last.sha256 == snapshot_digest(snapshot)
+            && last.is_partial == snapshot.partial.is_some();
+        snapshot.time_us.max(last_us + i64::from(!is_same))
     }
 
     /// Removes the states that `retention` does not include.
-    pub fn thin_out(&mut self, keep: &Keep) {
+    pub fn apply_retention(&mut self, retention: &BackupRetention) {
         let times = |is_partial: bool| -> BTreeSet<i64> {
             let states = self.states.iter().filter(|(_, state)| state.is_partial == is_partial);
             states.map(|(time_us, _)| *time_us).collect()
         };
-        let kept = keep.kept_with_partial(&times(false), &times(true));
-        self.states.retain(|time_us, _| kept.contains(time_us));
+        let retained_times = retention.kept_with_partial(&times(false), &times(true));
+        self.states.retain(|time_us, _| retained_times.contains(time_us));
     }
 
     /// The time of the last complete state until `time_us`.
-    pub fn complete_until(&self, time_us: i64) -> Option<i64> {
+    pub fn last_complete_time_us(&self, time_us: i64) -> Option<i64> {
         let mut states = self.states.range(..=time_us);
         states.rfind(|(_, state)| !state.is_partial).map(|(time_us, _)| *time_us)
     }
 
     /// The pieces of all logs.
-    pub fn pieces(&self) -> impl Iterator<Item = &Piece> {
+    pub fn pieces(&self) -> impl Iterator<Item = &LogPiece> {
         self.logs.values().flat_map(|log| log.pieces.values())
     }
 

@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Bucket;
-use super::catalog::{Catalog, Piece, SentState, digest_of};
-use super::objects::Unpacker;
-use super::outdated::leaves_of;
-use crate::backup::mirror::Mirror;
-use crate::backup::original::{Original, Originals};
-use crate::backup::restore::{RestoreReport, Scope, StoredState, load_backup};
-use crate::backup::states::none_until;
+use super::BackupBucket;
+use super::catalog::{BackupCatalog, LogPiece, StateObject, snapshot_digest};
+use super::objects::ObjectUnpacker;
+use super::previous_pieces::decode_leaves;
+use crate::backup::mirror::BackupMirror;
+use crate::backup::restore::{RestoreReport, RestoreScope, RestoreSource, load_backup};
+use crate::backup::snapshot::{BackupSnapshot, SourceCollection};
+use crate::backup::states::no_state_error;
 use crate::collection::CollectionId;
 use crate::database::Options;
 use crate::document::Timestamp;
@@ -27,39 +27,39 @@ use crate::host::Host;
 use crate::host::cancel::Cancel;
 use crate::ledger::LedgerPosition;
 use crate::shard::restart_point::RestartPoint;
-use crate::shard::state::directory::Awaited;
+use crate::shard::state::directory::PendingRestore;
 
 /// A fetch fails if it has received nothing for this time.
-const PATIENCE_US: u64 = 120 * 1_000_000;
+const IDLE_TIMEOUT_US: u64 = 120 * 1_000_000;
 /// Pause before the next attempt. Requests have longer ones of their own.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Pieces that are received at the same time. Each is in memory.
-const PIECES_AT_ONCE: usize = 4;
+const CONCURRENT_PIECES: usize = 4;
 
 /// A backup folder that is being filled.
 struct Fetch<'a> {
     options: &'a Options,
-    bucket: &'a dyn Bucket,
+    bucket: &'a dyn BackupBucket,
     folder: &'a Path,
     /// Only this group is restored. The system collection is always fetched.
     group: Option<u32>,
     /// Returns the time of the state to restore.
-    choose: &'a dyn Fn(&Catalog) -> Result<i64>,
+    choose_state: &'a dyn Fn(&BackupCatalog) -> Result<i64>,
     /// Accepts or refuses this state.
-    check: &'a dyn Fn(&Catalog, &Originals) -> Result<()>,
+    check_state: &'a dyn Fn(&BackupCatalog, &BackupSnapshot) -> Result<()>,
     /// Ends the fetch with an error.
     cancel: &'a dyn Cancel,
 }
 
 /// What a fetch has received so far.
 #[derive(Default)]
-struct Received {
+struct FetchProgress {
     /// The chosen state, and the folder that receives its logs. `None` until a catalog has been read.
-    begun: Option<(SentState, Mirror)>,
+    target: Option<(StateObject, BackupMirror)>,
     /// When the last piece or the first head was received, in monotonic microseconds.
-    last_us: Option<u64>,
+    last_received_us: Option<u64>,
     /// The logs that end before a lost piece, with its error. The tree cannot continue without its leaves.
-    shortened: BTreeMap<CollectionId, Error>,
+    truncated_logs: BTreeMap<CollectionId, Error>,
 }
 
 impl Options {
@@ -68,7 +68,7 @@ impl Options {
     #[doc(hidden)]
     pub fn restore_direct(
         &self,
-        bucket: &dyn Bucket,
+        bucket: &dyn BackupBucket,
         folder: &Path,
         dir: &Path,
         blocks: &[(&str, u64)],
@@ -77,22 +77,22 @@ impl Options {
         self.check_restore(dir, blocks, time)?;
         let address = bucket.address();
         if let Some(time) = time.filter(|_| self.restored_nodes.is_none())
-            && let Some(source) = self.fetch_moment(bucket, folder, dir, time)?
+            && let Some(source) = self.fetch_point_in_time(bucket, folder, dir, time)?
         {
-            return self.restore_source(source, dir, blocks, &Scope::Whole);
+            return self.restore_source(source, dir, blocks, &RestoreScope::SingleGroup);
         }
-        let choose = |catalog: &Catalog| {
+        let choose_state = |catalog: &BackupCatalog| {
             let at = time.unwrap_or(Timestamp::from_micros(i64::MAX));
             let chosen = catalog.states.range(..=at.micros()).next_back();
             chosen.map(|(time_us, _)| *time_us).ok_or_else(|| match catalog.states.keys().next() {
-                Some(first_us) => none_until(Path::new(address), at, *first_us),
+                Some(first_us) => no_state_error(Path::new(address), at, *first_us),
                 None => Error::corrupt(Path::new(address), 0, "the catalog has no state"),
             })
         };
-        let check = |catalog: &Catalog, state: &Originals| {
-            let complete_us = catalog.complete_until(state.time_us);
+        let check_state = |catalog: &BackupCatalog, state: &BackupSnapshot| {
+            let complete_us = catalog.last_complete_time_us(state.time_us);
             self.check_partial(state.partial.as_ref(), state.time_us, complete_us)?;
-            match self.restored_nodes.is_some() && state.described().is_empty() {
+            match self.restored_nodes.is_some() && state.group_descriptors().is_empty() {
                 true => Err(Error::invalid(format!(
                     "the backup in {address} has no collections in shards; restore it without --nodes"
                 ))),
@@ -101,64 +101,68 @@ impl Options {
         };
         let group = self.restored_nodes.map(|_| 0);
         let cancel = || Ok(());
-        let choose = &choose;
-        let check = &check;
+        let choose_state = &choose_state;
+        let check_state = &check_state;
         let cancel = &cancel;
-        let fetch = Fetch { options: self, bucket, folder, group, choose, check, cancel };
-        let (source, state) = fetch.complete()?;
-        let scope = self.restored_nodes.map_or(Scope::Whole, |nodes| {
-            Scope::Root(Awaited {
+        let fetch =
+            Fetch { options: self, bucket, folder, group, choose_state, check_state, cancel };
+        let (source, state) = fetch.run()?;
+        let scope = self.restored_nodes.map_or(RestoreScope::SingleGroup, |nodes| {
+            RestoreScope::RootGroup(PendingRestore {
                 backup: address.to_owned(),
                 group: 0,
                 time_us: state.time_us,
-                sha256: digest_of(&state),
+                sha256: snapshot_digest(&state),
                 nodes,
-                has_erasures: self.erasures.is_some(),
+                has_erasures: self.erasure_file.is_some(),
             })
         });
-        Ok(self.restore_source(source, dir, blocks, &scope)?.with_gap(state.time_us, time))
+        Ok(self.restore_source(source, dir, blocks, &scope)?.warn_if_older(state.time_us, time))
     }
 
     /// Fetches the logs of the first state after `time`, and returns their state at this time. Returns `None` if a
     /// stored state has to be restored instead. A later fetch into `folder` continues this one.
-    fn fetch_moment<'a>(
+    fn fetch_point_in_time<'a>(
         &self,
-        bucket: &dyn Bucket,
+        bucket: &dyn BackupBucket,
         folder: &'a Path,
         dir: &Path,
         time: Timestamp,
-    ) -> Result<Option<StoredState<'a>>> {
+    ) -> Result<Option<RestoreSource<'a>>> {
         let needs_stored_state = Cell::new(false);
-        let give_up = || {
+        let fall_back = || {
             needs_stored_state.set(true);
             Error::new(Code::NotFound, "no later state has this moment")
         };
-        let choose = |catalog: &Catalog| match catalog.states.range(time.micros()..).next() {
-            Some((time_us, state)) if *time_us > time.micros() && !state.is_partial => Ok(*time_us),
-            _ => Err(give_up()),
-        };
+        let choose_state =
+            |catalog: &BackupCatalog| match catalog.states.range(time.micros()..).next() {
+                Some((time_us, state)) if *time_us > time.micros() && !state.is_partial => {
+                    Ok(*time_us)
+                }
+                _ => Err(fall_back()),
+            };
         let fetch = Fetch {
             options: self,
             bucket,
             folder,
             group: None,
-            choose: &choose,
-            check: &|_, _| Ok(()),
+            choose_state: &choose_state,
+            check_state: &|_, _| Ok(()),
             cancel: &|| Ok(()),
         };
-        let source = match fetch.complete() {
+        let source = match fetch.run() {
             Err(_) if needs_stored_state.get() => return Ok(None),
             fetched => fetched?.0,
         };
-        let moment = source.at_moment(self, dir, time)?;
-        let StoredState { database_id, whole, elsewhere, shortened, .. } = source;
-        Ok(moment.map(|promised| StoredState {
+        let point_in_time = source.state_at(self, dir, time)?;
+        let RestoreSource { database_id, latest, in_other_groups, truncated_logs, .. } = source;
+        Ok(point_in_time.map(|target| RestoreSource {
             dir: folder,
             database_id,
-            whole,
-            promised,
-            elsewhere,
-            shortened,
+            latest,
+            target,
+            in_other_groups,
+            truncated_logs,
         }))
     }
 
@@ -167,138 +171,160 @@ impl Options {
     #[cfg(all(feature = "cluster", feature = "client"))]
     pub(crate) fn restore_group(
         &self,
-        bucket: &dyn Bucket,
+        bucket: &dyn BackupBucket,
         (folder, dir): (&Path, &Path),
-        awaited: &Awaited,
-        incarnation: u64,
+        pending_restore: &PendingRestore,
+        generation: u64,
         cancel: &dyn Cancel,
     ) -> Result<RestoreReport> {
-        let replaced = || {
+        let replaced_error = || {
             let detail = format!(
                 "the backup in {} no longer has the state of {}, from which group 0 was restored; restore the cluster again",
-                awaited.backup,
-                Timestamp::from_micros(awaited.time_us)
+                pending_restore.backup,
+                Timestamp::from_micros(pending_restore.time_us)
             );
             Error::new(Code::NotFound, detail)
         };
-        let choose = |catalog: &Catalog| {
-            let is_kept = catalog.states.contains_key(&awaited.time_us);
-            is_kept.then_some(awaited.time_us).ok_or_else(replaced)
+        let choose_state = |catalog: &BackupCatalog| {
+            let is_kept = catalog.states.contains_key(&pending_restore.time_us);
+            is_kept.then_some(pending_restore.time_us).ok_or_else(replaced_error)
         };
-        let check = |_: &Catalog, state: &Originals| {
-            (digest_of(state) == awaited.sha256).then_some(()).ok_or_else(replaced)
+        let check_state = |_: &BackupCatalog, state: &BackupSnapshot| {
+            (snapshot_digest(state) == pending_restore.sha256)
+                .then_some(())
+                .ok_or_else(replaced_error)
         };
-        let group = Some(awaited.group);
-        let choose = &choose;
-        let check = &check;
-        let fetch = Fetch { options: self, bucket, folder, group, choose, check, cancel };
-        let (source, _) = fetch.complete()?;
-        self.restore_source(source, dir, &[], &Scope::Group { incarnation })
+        let group = Some(pending_restore.group);
+        let choose_state = &choose_state;
+        let check_state = &check_state;
+        let fetch =
+            Fetch { options: self, bucket, folder, group, choose_state, check_state, cancel };
+        let (source, _) = fetch.run()?;
+        self.restore_source(source, dir, &[], &RestoreScope::Group { generation })
     }
 }
 
 impl<'a> Fetch<'a> {
     /// Fills the folder. Returns what to restore from it, and the whole state.
-    fn complete(&self) -> Result<(StoredState<'a>, Originals)> {
-        let mut received = Received::default();
+    fn run(&self) -> Result<(RestoreSource<'a>, BackupSnapshot)> {
+        let mut progress = FetchProgress::default();
         let clock = &self.options.host.clock;
         let catalog = loop {
-            let error = match self.update(&mut received) {
+            let error = match self.fetch_missing(&mut progress) {
                 Ok(catalog) => break catalog,
                 Err(error) => error,
             };
             // Before the first head, the address or the network may be wrong.
-            let is_recent = |last_us: u64| clock.monotonic_us() < last_us + PATIENCE_US;
-            if error.code() != Code::Unavailable || !received.last_us.is_some_and(is_recent) {
+            let is_recent = |last_us: u64| clock.monotonic_us() < last_us + IDLE_TIMEOUT_US;
+            if error.code() != Code::Unavailable
+                || !progress.last_received_us.is_some_and(is_recent)
+            {
                 return Err(error);
             }
             self.cancel.check()?;
-            self.bucket.pause(PAUSE);
+            self.bucket.pause(RETRY_DELAY);
         };
-        let (state, mirror) = received.begun.expect("a successful update has chosen the state");
-        let SentState { originals, clock } = state;
+        let (state, mirror) = progress.target.expect("a successful update has chosen the state");
+        let StateObject { snapshot, clock } = state;
         let database_id = catalog.database_id;
 
         // The folder gets the newest ends and descriptors. They decide which documents are erased.
-        let needed: Vec<&(u32, Original)> = self.needed(&originals, database_id).collect();
-        let shortened = received.shortened;
-        let whole = needed.iter().filter(|(_, it)| !shortened.contains_key(&it.descriptor.id));
-        let newest = whole.map(|(_, it)| &catalog.logs[&it.descriptor.id].original);
+        let needed: Vec<&(u32, SourceCollection)> =
+            self.needed_collections(&snapshot, database_id).collect();
+        let truncated_logs = progress.truncated_logs;
+        let latest =
+            needed.iter().filter(|(_, it)| !truncated_logs.contains_key(&it.descriptor.id));
+        let newest = latest.map(|(_, it)| &catalog.logs[&it.descriptor.id].source);
         let others = catalog.logs.iter().filter(|(id, _)| **id != database_id);
-        let described = others.map(|(_, log)| log.original.descriptor.clone()).collect();
-        mirror.finish_copy(newest, described)?;
-        let (_, whole) = load_backup(&*self.options.host.vfs, self.folder)?;
+        let descriptors = others.map(|(_, log)| log.source.descriptor.clone()).collect();
+        mirror.finish_copy(newest, descriptors)?;
+        let (_, latest) = load_backup(&*self.options.host.vfs, self.folder)?;
 
         // The restore ends each log where the chosen state ends it.
-        let mut promised = RestartPoint {
-            last_time_us: originals.time_us,
+        let mut target = RestartPoint {
+            last_time_us: snapshot.time_us,
             clock,
-            partial: originals.partial.clone(),
+            partial: snapshot.partial.clone(),
             ..RestartPoint::default()
         };
-        for (group, Original { descriptor, end_seq, last_note, .. }) in needed {
+        for (group, SourceCollection { descriptor, end_seq, last_checkpoint, .. }) in needed {
             let end = LedgerPosition { end_seq: *end_seq, ..LedgerPosition::default() };
-            promised.collections.insert(descriptor.id, end);
-            let last_note = last_note.as_ref().filter(|_| !shortened.contains_key(&descriptor.id));
-            promised.signed.extend(last_note.map(|(signed, _)| (descriptor.id, *signed)));
-            promised.described.extend((*group != 0).then(|| descriptor.clone()));
+            target.collections.insert(descriptor.id, end);
+            let last_checkpoint =
+                last_checkpoint.as_ref().filter(|_| !truncated_logs.contains_key(&descriptor.id));
+            target.signed.extend(last_checkpoint.map(|(signed, _)| (descriptor.id, *signed)));
+            target.foreign_descriptors.extend((*group != 0).then(|| descriptor.clone()));
         }
-        let all = originals.collections.iter().map(|(_, original)| original);
-        let elsewhere = all.filter(|it| !promised.collections.contains_key(&it.descriptor.id));
-        let elsewhere = elsewhere.cloned().collect();
+        let all = snapshot.collections.iter().map(|(_, source)| source);
+        let in_other_groups = all.filter(|it| !target.collections.contains_key(&it.descriptor.id));
+        let in_other_groups = in_other_groups.cloned().collect();
         Ok((
-            StoredState { dir: self.folder, database_id, whole, promised, elsewhere, shortened },
-            originals,
+            RestoreSource {
+                dir: self.folder,
+                database_id,
+                latest,
+                target,
+                in_other_groups,
+                truncated_logs,
+            },
+            snapshot,
         ))
     }
 
     /// The collections of `state` that this fetch needs.
-    fn needed<'s>(
+    fn needed_collections<'s>(
         &self,
-        state: &'s Originals,
+        state: &'s BackupSnapshot,
         database_id: CollectionId,
-    ) -> impl Iterator<Item = &'s (u32, Original)> + use<'s> {
-        let wanted = self.group;
-        state.collections.iter().filter(move |(group, original)| {
-            wanted.is_none_or(|wanted| wanted == *group) || original.descriptor.id == database_id
+    ) -> impl Iterator<Item = &'s (u32, SourceCollection)> + use<'s> {
+        let requested_group = self.group;
+        state.collections.iter().filter(move |(group, source)| {
+            requested_group.is_none_or(|requested_group| requested_group == *group)
+                || source.descriptor.id == database_id
         })
     }
 
     /// Receives what the folder lacks of the newest catalog. Returns this catalog.
-    fn update(&self, received: &mut Received) -> Result<Catalog> {
+    fn fetch_missing(&self, progress: &mut FetchProgress) -> Result<BackupCatalog> {
         let host = &self.options.host;
         let head = self.bucket.head()?;
-        received.last_us.get_or_insert_with(|| host.clock.monotonic_us());
-        let unpacker = Unpacker::new(host, self.bucket, &head, true)?;
-        let catalog: Catalog = unpacker.read(&head.catalog)?;
-        let (state, mirror) = match &mut received.begun {
-            Some(begun) => begun,
+        progress.last_received_us.get_or_insert_with(|| host.clock.monotonic_us());
+        let unpacker = ObjectUnpacker::new(host, self.bucket, &head, true)?;
+        let catalog: BackupCatalog = unpacker.read(&head.catalog)?;
+        let (state, mirror) = match &mut progress.target {
+            Some(target) => target,
             empty => {
-                let listed = &catalog.states[&(self.choose)(&catalog)?];
-                let state: SentState = unpacker.read(&listed.object)?;
-                (self.check)(&catalog, &state.originals)?;
-                empty.insert((state, Mirror::open(self.options, self.folder, catalog.database_id)?))
+                let entry = &catalog.states[&(self.choose_state)(&catalog)?];
+                let state: StateObject = unpacker.read(&entry.object)?;
+                (self.check_state)(&catalog, &state.snapshot)?;
+                empty.insert((
+                    state,
+                    BackupMirror::open(self.options, self.folder, catalog.database_id)?,
+                ))
             }
         };
 
-        let mut due: Vec<(CollectionId, &Piece)> = Vec::new();
-        received.shortened.clear();
-        for (_, Original { descriptor, .. }) in self.needed(&state.originals, catalog.database_id) {
+        let mut missing_pieces: Vec<(CollectionId, &LogPiece)> = Vec::new();
+        progress.truncated_logs.clear();
+        for (_, SourceCollection { descriptor, .. }) in
+            self.needed_collections(&state.snapshot, catalog.database_id)
+        {
             let log = catalog.logs.get(&descriptor.id).filter(|log| log.gaps().is_empty());
             let log = log.ok_or_else(|| {
-                let what = format!("the catalog lacks blocks of collection {:?}", descriptor.name);
-                Error::corrupt(&unpacker.path(&head.catalog), 0, what)
+                let detail =
+                    format!("the catalog lacks blocks of collection {:?}", descriptor.name);
+                Error::corrupt(&unpacker.path(&head.catalog), 0, detail)
             })?;
             let size = mirror.size(descriptor.id);
             let pieces = log.pieces.values().filter(|piece| piece.end_seq > size);
-            due.extend(pieces.map(|piece| (descriptor.id, piece)));
+            missing_pieces.extend(pieces.map(|piece| (descriptor.id, piece)));
         }
-        for pieces in due.chunks(PIECES_AT_ONCE) {
+        for pieces in missing_pieces.chunks(CONCURRENT_PIECES) {
             self.cancel.check()?;
             let names: Vec<&str> =
                 pieces.iter().map(|(_, piece)| piece.object.name.as_str()).collect();
             for ((id, piece), content) in pieces.iter().zip(self.bucket.get(&names)?) {
-                if received.shortened.contains_key(id) {
+                if progress.truncated_logs.contains_key(id) {
                     continue;
                 }
                 match add_piece(host, mirror, &unpacker, *id, piece, content) {
@@ -308,11 +334,11 @@ impl<'a> Fetch<'a> {
                             && self.group.is_none()
                             && *id != catalog.database_id =>
                     {
-                        received.shortened.insert(*id, error);
+                        progress.truncated_logs.insert(*id, error);
                     }
                     added => added?,
                 }
-                received.last_us = Some(host.clock.monotonic_us());
+                progress.last_received_us = Some(host.clock.monotonic_us());
             }
         }
         Ok(catalog)
@@ -322,21 +348,21 @@ impl<'a> Fetch<'a> {
 /// Adds a piece of the log `id`, whose `content` was received.
 fn add_piece(
     host: &Host,
-    mirror: &mut Mirror,
-    unpacker: &Unpacker<'_>,
+    mirror: &mut BackupMirror,
+    unpacker: &ObjectUnpacker<'_>,
     id: CollectionId,
-    piece: &Piece,
+    piece: &LogPiece,
     content: Option<Bytes>,
 ) -> Result<()> {
     let object = &piece.object;
     let path = unpacker.path(&piece.object);
     let add = || {
         if piece.is_reference() {
-            let is_added = mirror.put_reference(id, &unpacker.unpack(object, content)?)?;
-            return is_added.then_some(()).ok_or_else(archived_meanwhile);
+            let is_added = mirror.append_reference(id, &unpacker.unpack(object, content)?)?;
+            return is_added.then_some(()).ok_or_else(archived_during_restore_error);
         }
-        let leaves = leaves_of(host, unpacker, id, piece, content)?;
-        leaves.into_iter().try_for_each(|it| mirror.put(&it.decode()?, it.opening))
+        let leaves = decode_leaves(host, unpacker, id, piece, content)?;
+        leaves.into_iter().try_for_each(|it| mirror.append_leaf(&it.decode()?, it.salted_body))
     };
     add().map_err(|error| match error.code() {
         Code::IntegrityViolation => Error::corrupt(&path, 0, error.detail()),
@@ -345,6 +371,6 @@ fn add_piece(
 }
 
 /// The error of a fetch that has a part of a segment, of which a newer backup has only the reference.
-fn archived_meanwhile() -> Error {
+fn archived_during_restore_error() -> Error {
     Error::new(Code::Conflict, "a segment has moved to the archive during the restore; try again")
 }

@@ -17,11 +17,11 @@
 //! not used any more. `blockdb_storage::backup` does this. `docs/internals/format/buckets.md` has the bytes.
 
 pub(crate) mod catalog;
+pub(crate) mod coordinator;
 mod fetch;
+pub(crate) mod group_upload;
 pub(crate) mod objects;
-mod outdated;
-pub(crate) mod part;
-pub(crate) mod run;
+mod previous_pieces;
 mod salvage;
 mod scrub;
 
@@ -32,20 +32,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::archive::Place;
+use crate::archive::ArchiveStore;
 use crate::backup::BackupReport;
-use crate::backup::keep::Keep;
+use crate::backup::retention::BackupRetention;
 use crate::disk::encryption::WrappedKey;
 use crate::error::Result;
 use objects::StoredObject;
 
 /// The object store of a direct backup. All methods block. `unavailable` means that they may succeed later.
-pub trait Bucket: Debug {
+pub trait BackupBucket: Debug {
     /// The address with which other nodes open it.
     fn address(&self) -> &str;
 
     /// The head of the newest backup. Fails with `not_found` if the bucket has no backup.
-    fn head(&self) -> Result<Head>;
+    fn head(&self) -> Result<BackupHead>;
 
     /// The content of each of these objects. `None` for one that does not exist.
     fn get(&self, names: &[&str]) -> Result<Vec<Option<Bytes>>>;
@@ -54,7 +54,7 @@ pub trait Bucket: Debug {
     fn put(&self, objects: Vec<(String, Bytes)>) -> Result<()>;
 
     /// Lets the service copy the object `from` of the archive in `source` to `to`. Returns false if it cannot.
-    fn copy(&self, _source: &Place, _from: &str, _to: &str) -> Result<bool> {
+    fn copy(&self, _source: &ArchiveStore, _from: &str, _to: &str) -> Result<bool> {
         Ok(false)
     }
 
@@ -64,35 +64,35 @@ pub trait Bucket: Debug {
 
 /// The beginning of a backup, from which a reader finds all objects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Head {
+pub struct BackupHead {
     pub(super) catalog: StoredObject,
     /// `None` if the objects are not encrypted.
     key: Option<WrappedKey>,
 }
 
 /// One attempt to make the next backup.
-pub struct Attempt<'a> {
+pub struct BackupAttempt<'a> {
     /// Where to store it.
-    pub bucket: &'a dyn Bucket,
+    pub bucket: &'a dyn BackupBucket,
     /// The beginning of the names of new objects.
     pub prefix: &'a str,
     /// The objects in the bucket, with their lengths. The caller leaves out damaged ones, so that they are sent again.
-    pub held: &'a HashMap<String, u64>,
+    pub existing_objects: &'a HashMap<String, u64>,
     /// The last backup, or the progress of an interrupted attempt that has left out the same groups.
-    pub base: Option<&'a Head>,
+    pub base: Option<&'a BackupHead>,
     /// The earlier states to keep.
-    pub keep: &'a Keep,
+    pub retention: &'a BackupRetention,
     /// The groups to leave out.
-    pub without: &'a [u32],
+    pub skipped_groups: &'a [u32],
     /// Stores a head from which the next attempt can continue. It is not a backup.
-    pub note_progress: &'a dyn Fn(Head) -> Result<()>,
+    pub save_progress: &'a dyn Fn(BackupHead) -> Result<()>,
 }
 
 /// A backup whose objects are stored.
 #[derive(Clone, Debug)]
-pub struct Sent {
+pub struct UploadedBackup {
     /// Its head.
-    pub head: Head,
+    pub head: BackupHead,
     /// All its objects, with their lengths.
     pub objects: BTreeMap<String, u64>,
     /// Whether some of them are copies of objects of the archive, which earlier versions cannot read.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::{Bucket, Head};
+use super::{BackupBucket, BackupHead};
 use crate::disk::compression::Compression;
 use crate::disk::encryption::BackupKey;
 use crate::disk::fields::{Field, fields};
@@ -31,20 +31,20 @@ fields!(StoredObject { name, bytes });
 
 /// Makes the objects of one attempt.
 #[derive(Clone, Debug)]
-pub struct Packer {
+pub struct ObjectPacker {
     /// The beginning of their names.
     pub prefix: String,
     pub key: Option<BackupKey>,
 }
 
-fields!(Packer { prefix, key });
+fields!(ObjectPacker { prefix, key });
 
 /// The SHA-256 of `bytes` in hexadecimal digits.
-pub fn digest(bytes: &[u8]) -> String {
+pub fn sha256_hex(bytes: &[u8]) -> String {
     hex(&Sha256::digest(bytes)[..])
 }
 
-impl Packer {
+impl ObjectPacker {
     /// Returns the object for `value`, and its content.
     pub fn pack(&self, random: &dyn Random, value: &impl Field) -> (StoredObject, Bytes) {
         let mut raw = Vec::new();
@@ -57,47 +57,50 @@ impl Packer {
             Some(key) => key.encrypt(random, packed),
             None => packed,
         };
-        let name = format!("{}/{}", self.prefix, digest(&content));
+        let name = format!("{}/{}", self.prefix, sha256_hex(&content));
         (StoredObject { name, bytes: content.len() as u64 }, content.into())
     }
 }
 
 /// Reads the objects of one backup.
 #[derive(Debug)]
-pub struct Unpacker<'a> {
-    bucket: &'a dyn Bucket,
+pub struct ObjectUnpacker<'a> {
+    bucket: &'a dyn BackupBucket,
     /// The newest backup when the reading began. `None` if its objects cannot be deleted meanwhile, or if this fails
     /// anyway.
-    newest: Option<&'a Head>,
+    newest_head: Option<&'a BackupHead>,
     pub key: Option<BackupKey>,
 }
 
-impl<'a> Unpacker<'a> {
+impl<'a> ObjectUnpacker<'a> {
     /// Opens the key of the backup `head`. If it `is_newest`, a missing object is only a fault while no other one has
     /// replaced it.
     pub fn new(
         host: &Host,
-        bucket: &'a dyn Bucket,
-        head: &'a Head,
+        bucket: &'a dyn BackupBucket,
+        head: &'a BackupHead,
         is_newest: bool,
     ) -> Result<Self> {
-        let newest = is_newest.then_some(head);
-        let Some(wrapped) = &head.key else { return Ok(Unpacker { bucket, newest, key: None }) };
-        let opened = host.vfs.encryption().map(|it| it.open_backup_key(wrapped)).transpose()?;
-        let key = opened.flatten().ok_or_else(|| {
+        let newest_head = is_newest.then_some(head);
+        let Some(wrapped_key) = &head.key else {
+            return Ok(ObjectUnpacker { bucket, newest_head, key: None });
+        };
+        let unwrapped_key =
+            host.vfs.encryption().map(|it| it.open_backup_key(wrapped_key)).transpose()?;
+        let key = unwrapped_key.flatten().ok_or_else(|| {
             Error::invalid(format!(
                 "the backup in {} is encrypted with the master key {}, which is missing here; set the environment variable \
                  BLOCKDB_MASTER_KEY to a file with this key, or add it before the current one in the file of keys",
                 bucket.address(),
-                wrapped.master
+                wrapped_key.master
             ))
         })?;
-        Ok(Unpacker { bucket, newest, key: Some(key) })
+        Ok(ObjectUnpacker { bucket, newest_head, key: Some(key) })
     }
 
     /// Reads objects with this key, which no other backup deletes meanwhile.
-    pub fn with_key(bucket: &'a dyn Bucket, key: Option<BackupKey>) -> Self {
-        Unpacker { bucket, newest: None, key }
+    pub fn with_key(bucket: &'a dyn BackupBucket, key: Option<BackupKey>) -> Self {
+        ObjectUnpacker { bucket, newest_head: None, key }
     }
 
     /// Returns the value of one object.
@@ -109,9 +112,9 @@ impl<'a> Unpacker<'a> {
     /// Returns the value of an object whose content was received.
     pub fn unpack<T: Field>(&self, object: &StoredObject, content: Option<Bytes>) -> Result<T> {
         let path = self.path(object);
-        let damaged = |what: &str| Error::corrupt(&path, 0, what);
+        let damaged = |detail: &str| Error::corrupt(&path, 0, detail);
         let content =
-            self.check(object, object.name.rsplit('/').next().unwrap_or_default(), content)?;
+            self.check_hash(object, object.name.rsplit('/').next().unwrap_or_default(), content)?;
         let packed = match &self.key {
             Some(key) => key.decrypt(&content).ok_or_else(|| damaged("it has another key"))?,
             None => content.into(),
@@ -127,18 +130,18 @@ impl<'a> Unpacker<'a> {
     }
 
     /// Returns the received `content` of an object, if it has the hash `sha256`.
-    pub fn check(
+    pub fn check_hash(
         &self,
         object: &StoredObject,
         sha256: &str,
         content: Option<Bytes>,
     ) -> Result<Bytes> {
         match content {
-            Some(content) if digest(&content) == sha256 => Ok(content),
+            Some(content) if sha256_hex(&content) == sha256 => Ok(content),
             Some(_) => {
                 Err(Error::corrupt(&self.path(object), 0, "the content differs from its hash"))
             }
-            None => Err(self.missing(&self.path(object))),
+            None => Err(self.missing_error(&self.path(object))),
         }
     }
 
@@ -147,9 +150,9 @@ impl<'a> Unpacker<'a> {
         format!("{}/{}", self.bucket.address(), object.name).into()
     }
 
-    fn missing(&self, path: &Path) -> Error {
+    fn missing_error(&self, path: &Path) -> Error {
         // A backup deletes objects after its head is stored.
-        match self.newest.map(|read| Ok(self.bucket.head()? != *read)) {
+        match self.newest_head.map(|known_head| Ok(self.bucket.head()? != *known_head)) {
             None | Some(Ok(false)) => Error::corrupt(path, 0, "the object is missing"),
             Some(Ok(true)) => Error::new(
                 Code::Unavailable,

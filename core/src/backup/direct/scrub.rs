@@ -3,86 +3,93 @@
 
 use std::collections::BTreeMap;
 
-use super::catalog::{Catalog, Piece, SentState};
-use super::objects::{StoredObject, Unpacker};
-use super::outdated::leaves_of;
-use super::{Bucket, Head};
-use crate::backup::scrub::{BackupState, ScrubCursor, ScrubSlice, Scrubbed, Scrubber};
+use super::catalog::{BackupCatalog, LogPiece, StateObject};
+use super::objects::{ObjectUnpacker, StoredObject};
+use super::previous_pieces::decode_leaves;
+use super::{BackupBucket, BackupHead};
+use crate::backup::scrub::{BackupState, ScrubCursor, ScrubOutcome, ScrubSlice, Scrubber};
 use crate::collection::CollectionId;
 use crate::error::{Code, Result};
-use crate::ledger::Reference;
+use crate::ledger::SegmentReference;
 
 /// An object that the catalog names.
-enum Listed<'a> {
+enum CatalogObject<'a> {
     State(&'a StoredObject),
-    Piece(CollectionId, &'a Piece),
+    Piece(CollectionId, &'a LogPiece),
 }
 
-impl<'a> Listed<'a> {
+impl<'a> CatalogObject<'a> {
     fn object(&self) -> &'a StoredObject {
         match self {
-            Listed::State(object) => object,
-            Listed::Piece(_, piece) => &piece.object,
+            CatalogObject::State(object) => object,
+            CatalogObject::Piece(_, piece) => &piece.object,
         }
     }
 }
 
 impl Scrubber {
     /// Reads a slice of the direct backup `head`. It ends early if a newer backup has deleted one of its objects.
-    pub fn direct(&self, bucket: &dyn Bucket, head: &Head, slice: &ScrubSlice) -> Result<Scrubbed> {
-        let mut scrubbed = Scrubbed::default();
-        scrubbed.report.master_key = head.key.as_ref().map(|key| key.master.clone());
-        scrubbed.next = Some(slice.from.clone());
-        match self.read_objects(bucket, head, slice, &mut scrubbed) {
+    pub fn scrub_direct(
+        &self,
+        bucket: &dyn BackupBucket,
+        head: &BackupHead,
+        slice: &ScrubSlice,
+    ) -> Result<ScrubOutcome> {
+        let mut outcome = ScrubOutcome::default();
+        outcome.report.master_key = head.key.as_ref().map(|key| key.master.clone());
+        outcome.next = Some(slice.start.clone());
+        match self.read_objects(bucket, head, slice, &mut outcome) {
             Ok(()) => {}
             Err(error) if error.code() == Code::Unavailable && bucket.head()? != *head => {}
             Err(error) => {
-                scrubbed.note_damage(&head.catalog.name, error)?;
-                scrubbed.next = None;
+                outcome.record_damage(&head.catalog.name, error)?;
+                outcome.next = None;
             }
         }
-        Ok(scrubbed)
+        Ok(outcome)
     }
 
     /// Returns `corrupt` only if the catalog or its key is damaged.
     fn read_objects(
         &self,
-        bucket: &dyn Bucket,
-        head: &Head,
+        bucket: &dyn BackupBucket,
+        head: &BackupHead,
         slice: &ScrubSlice,
-        scrubbed: &mut Scrubbed,
+        outcome: &mut ScrubOutcome,
     ) -> Result<()> {
-        let unpacker = Unpacker::new(&self.host, bucket, head, true)?;
-        let catalog: Catalog = unpacker.read(&head.catalog)?;
+        let unpacker = ObjectUnpacker::new(&self.host, bucket, head, true)?;
+        let catalog: BackupCatalog = unpacker.read(&head.catalog)?;
         let mut objects = BTreeMap::new();
         for (time_us, state) in &catalog.states {
-            scrubbed.report.states.push(BackupState::new(*time_us, state.is_partial));
-            objects.insert(&state.object.name, Listed::State(&state.object));
+            outcome.report.states.push(BackupState::new(*time_us, state.is_partial));
+            objects.insert(&state.object.name, CatalogObject::State(&state.object));
         }
         for (id, log) in &catalog.logs {
-            objects.extend(log.pieces.values().map(|it| (&it.object.name, Listed::Piece(*id, it))));
+            objects.extend(
+                log.pieces.values().map(|it| (&it.object.name, CatalogObject::Piece(*id, it))),
+            );
         }
 
         let mut budget = slice.budget(catalog.objects().map(|object| object.bytes));
-        for (name, listed) in objects.into_iter().filter(|(name, _)| **name >= slice.from.name) {
-            scrubbed.next = Some(ScrubCursor { name: name.clone(), block: 0 });
+        for (name, entry) in objects.into_iter().filter(|(name, _)| **name >= slice.start.name) {
+            outcome.next = Some(ScrubCursor { name: name.clone(), block: 0 });
             if budget == 0 {
                 return Ok(());
             }
-            budget = budget.saturating_sub(ScrubSlice::cost(listed.object().bytes));
-            let read = match listed {
-                Listed::State(object) => unpacker.read::<SentState>(object).map(drop),
-                Listed::Piece(_, piece) if piece.is_reference() => {
-                    unpacker.read::<Reference>(&piece.object).map(drop)
+            budget = budget.saturating_sub(ScrubSlice::cost(entry.object().bytes));
+            let read_result = match entry {
+                CatalogObject::State(object) => unpacker.read::<StateObject>(object).map(drop),
+                CatalogObject::Piece(_, piece) if piece.is_reference() => {
+                    unpacker.read::<SegmentReference>(&piece.object).map(drop)
                 }
-                Listed::Piece(id, piece) => {
+                CatalogObject::Piece(id, piece) => {
                     let content = bucket.get(&[name])?.pop().flatten();
-                    leaves_of(&self.host, &unpacker, id, piece, content).map(drop)
+                    decode_leaves(&self.host, &unpacker, id, piece, content).map(drop)
                 }
             };
-            read.or_else(|error| scrubbed.note_damage(name, error))?;
+            read_result.or_else(|error| outcome.record_damage(name, error))?;
         }
-        scrubbed.next = None;
+        outcome.next = None;
         Ok(())
     }
 }

@@ -3,31 +3,33 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::losses::Losses;
-use super::one::{OneLedger, Restored, count_records, explain_outage};
-use super::revocations::Revocations;
-use super::{RestoreReport, RestoredCollection, Scope, StoredState, descriptors, erasures_from};
-use crate::archive::Identity;
-use crate::backup::copy::{Copy, take_folder};
-use crate::backup::{partial, spread};
+use super::losses::RestoreLosses;
+use super::revocations::LaterRevocations;
+use super::single_ledger::{LedgerRestore, RestoredLedger, count_records, explain_outage};
+use super::{
+    RestoreReport, RestoreScope, RestoreSource, RestoredCollection, erasures_from, read_descriptors,
+};
+use crate::archive::ArchiveIdentity;
+use crate::backup::ledger_copy::{LedgerCopies, prepare_folder};
+use crate::backup::{partial, sharded_restore};
 use crate::collection::name::is_reserved;
-use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME, Status};
-use crate::database::folder_lock::{is_url, refuse_no_folder};
+use crate::collection::{CollectionId, CollectionStatus, Descriptor, SYSTEM_NAME};
+use crate::database::folder_lock::{check_folder_name, is_url};
 use crate::database::proofs::keyring::KeySource;
 use crate::database::recovery::{FOLDERS, make_folders, take_lock};
 use crate::database::restored::retention::LaterRetention;
 use crate::database::restored::unfinished;
 use crate::database::{Database, Options};
 use crate::document::Timestamp;
-use crate::erasure::file::ErasureFile;
+use crate::erasure::erasure_file::ErasureFile;
 use crate::error::{Error, Result};
 use crate::ledger::Ledger;
 use crate::proof::Positions;
-use crate::shard::commit::acts::Act;
+use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::environment::repair_scope::RepairScope;
-use crate::shard::restart_point::{Copied, RestartPoint};
+use crate::shard::restart_point::{CopyState, RestartPoint};
 use crate::shard::state::collection_not_found;
-use crate::shard::state::directory::Directory;
+use crate::shard::state::directory::ShardDirectory;
 use crate::sorting::ColdSort;
 use crate::text::hex;
 
@@ -35,226 +37,271 @@ impl Options {
     /// Restores the part `scope` of a state.
     pub(in crate::backup) fn restore_source(
         &self,
-        source: StoredState<'_>,
+        source: RestoreSource<'_>,
         dir: &Path,
         blocks: &[(&str, u64)],
-        scope: &Scope,
+        scope: &RestoreScope,
     ) -> Result<RestoreReport> {
         // Open the backup, its archive and the file of erasures.
-        let StoredState { dir: backup, database_id, whole, mut promised, elsewhere, shortened } =
-            source;
-        let file = self.erasures.as_deref().map(|text| ErasureFile::for_restore(text, database_id));
-        let file = file.transpose()?;
+        let RestoreSource {
+            dir: backup,
+            database_id,
+            latest,
+            target: mut to_restore,
+            in_other_groups,
+            truncated_logs,
+        } = source;
+        let erasure_file =
+            self.erasure_file.as_deref().map(|text| ErasureFile::for_restore(text, database_id));
+        let erasure_file = erasure_file.transpose()?;
         let segment_bytes = self.tuning.ledger_segment_bytes;
-        let archive = self.archive_of(dir)?;
-        let source = Copy::new(&self.host, backup, segment_bytes).with_archive(&archive);
-        let stored = |id: &CollectionId| {
-            source.ledger(*id, whole.collections.get(id).copied().unwrap_or_default())
+        let archive = self.open_archive(dir)?;
+        let source = LedgerCopies::new(&self.host, backup, segment_bytes).with_archive(&archive);
+        let stored_ledger = |id: &CollectionId| {
+            source.ledger(*id, latest.collections.get(id).copied().unwrap_or_default())
         };
         let is_lost = |error: &Error| self.is_loss(error);
         // The ledgers that can have archived segments, and what the archive lacks of them by now.
-        let mut followed = BTreeMap::new();
-        for id in promised.collections.keys() {
-            let ledger = stored(id);
+        let mut archived_ledgers = BTreeMap::new();
+        for id in to_restore.collections.keys() {
+            let ledger = stored_ledger(id);
             if ledger.position().segment > 1 {
-                let lacking = ledger.follow_archive(&is_lost).map_err(explain_outage)?;
-                followed.insert(*id, (ledger, lacking));
+                let archive_losses = ledger.refresh_archive(&is_lost).map_err(explain_outage)?;
+                archived_ledgers.insert(*id, (ledger, archive_losses));
             }
         }
         let ledger = |id: &CollectionId| {
-            followed.get(id).map_or_else(|| stored(id), |(ledger, _)| ledger.for_reading())
+            archived_ledgers
+                .get(id)
+                .map_or_else(|| stored_ledger(id), |(ledger, _)| ledger.read_handle())
         };
         // Read the catalog twice: as of the restored state, and as of the newest state of the
         // backup.
         let system_end = |point: &RestartPoint| {
             point.collections.get(&database_id).map_or(0, |system| system.end_seq)
         };
-        let system_seq = system_end(&promised);
-        let mut losses = Losses::default();
-        let mut newest = descriptors(&ledger(&database_id), u64::MAX)?;
-        let mut descriptors = match system_seq == system_end(&whole) {
-            true => newest.clone(),
-            false => descriptors(&ledger(&database_id), system_seq)?,
+        let system_seq = system_end(&to_restore);
+        let mut losses = RestoreLosses::default();
+        let mut latest_descriptors = read_descriptors(&ledger(&database_id), u64::MAX)?;
+        let mut descriptors = match system_seq == system_end(&latest) {
+            true => latest_descriptors.clone(),
+            false => read_descriptors(&ledger(&database_id), system_seq)?,
         };
-        whole.describe(&mut newest);
-        promised.describe(&mut descriptors);
+        latest.merge_foreign_descriptors(&mut latest_descriptors);
+        to_restore.merge_foreign_descriptors(&mut descriptors);
         let is_purged = |descriptors: &BTreeMap<CollectionId, Descriptor>, id: &CollectionId| {
-            descriptors.get(id).is_some_and(|each| each.status == Status::Purged)
+            descriptors.get(id).is_some_and(|each| each.status == CollectionStatus::Purged)
         };
-        let ends = ends(&descriptors, blocks, ledger)?;
+        let ends = requested_ends(&descriptors, blocks, ledger)?;
         let revocations = match scope {
-            Scope::Group { .. } => Revocations::default(),
-            Scope::Whole | Scope::Root(_) => Revocations::after(&ledger(&database_id), system_seq)?,
+            RestoreScope::Group { .. } => LaterRevocations::default(),
+            RestoreScope::SingleGroup | RestoreScope::RootGroup(_) => {
+                LaterRevocations::read_after(&ledger(&database_id), system_seq)?
+            }
         };
 
         // Lock and prepare the target folder. Its first restart point marks the restore as
         // unfinished.
         let vfs = &*self.host.vfs;
-        let mut next = RestartPoint { copied: Some(Copied::Unfinished), ..RestartPoint::default() };
-        let (lock, system_id, incarnation, mut abandoned) = match scope {
-            Scope::Group { incarnation } => {
+        let mut restart_point =
+            RestartPoint { copy_state: Some(CopyState::Restoring), ..RestartPoint::default() };
+        let (lock, system_id, generation, mut abandoned) = match scope {
+            RestoreScope::Group { generation } => {
                 // The caller has emptied the folder, and its keys are those of the node.
                 let lock = take_lock(vfs, dir, true)?;
                 make_folders(vfs, dir, &FOLDERS)?;
-                next.part_of = self.parent.as_ref().map(|parent| parent.part(self.group));
-                promised.collections.remove(&database_id);
-                (lock, CollectionId::random(&*self.host.random), *incarnation, Vec::new())
+                restart_point.parent =
+                    self.parent.as_ref().map(|parent| parent.group_identity(self.group));
+                to_restore.collections.remove(&database_id);
+                (lock, CollectionId::random(&*self.host.random), *generation, Vec::new())
             }
-            Scope::Whole | Scope::Root(_) => {
-                check_name(dir)?;
-                let (lock, ()) = take_folder(vfs, dir, |found| check_new(found, dir))?;
+            RestoreScope::SingleGroup | RestoreScope::RootGroup(_) => {
+                check_target_path(dir)?;
+                let (lock, ()) = prepare_folder(vfs, dir, |found| check_target_is_new(found, dir))?;
                 if let Some(encryption) = vfs.encryption() {
-                    encryption.begin(dir, false)?;
+                    encryption.enable_encryption(dir, false)?;
                 }
                 let absent = descriptors.values();
-                let absent = absent.filter(|it| !promised.collections.contains_key(&it.id));
-                let abandoned = spread::abandoned(absent, matches!(scope, Scope::Whole));
-                (lock, database_id, self.next_incarnation(&newest), abandoned)
+                let absent = absent.filter(|it| !to_restore.collections.contains_key(&it.id));
+                let abandoned = sharded_restore::abandoned_collections(
+                    absent,
+                    matches!(scope, RestoreScope::SingleGroup),
+                );
+                (lock, database_id, self.next_generation(&latest_descriptors), abandoned)
             }
         };
         if self.parent.is_none() {
             let database = database_id.to_string();
-            let lineage = incarnation;
-            archive.set_identity(Identity {
+            let lineage = generation;
+            archive.set_identity(ArchiveIdentity {
                 database,
                 lineage,
-                incarnation,
-                ..Identity::default()
+                generation,
+                ..ArchiveIdentity::default()
             });
         }
-        let target = Copy::new(&self.host, dir, segment_bytes).with_archive(&archive);
-        target.store(&next, system_id)?;
+        let target = LedgerCopies::new(&self.host, dir, segment_bytes).with_archive(&archive);
+        target.store_restart_point(&restart_point, system_id)?;
 
         // Copy one ledger after the other, and collect their ends in the new restart point.
-        let time = Timestamp::from_micros(promised.last_time_us).to_string();
-        let lacks = promised.partial.as_ref().map(partial::lacking);
-        let mut report = RestoreReport { time, lacks, ..RestoreReport::default() };
-        let mut requested = Vec::new();
-        report.can_have_objects = !followed.is_empty();
-        let mut unsigned = Vec::new();
-        for (id, promised) in &promised.collections {
-            let from = ledger(id);
+        let time = Timestamp::from_micros(to_restore.last_time_us).to_string();
+        let missing_parts = to_restore.partial.as_ref().map(partial::describe_missing);
+        let mut report = RestoreReport { time, lacks: missing_parts, ..RestoreReport::default() };
+        let mut erasure_plans = Vec::new();
+        report.can_have_objects = !archived_ledgers.is_empty();
+        let mut without_checkpoint = Vec::new();
+        for (id, to_restore) in &to_restore.collections {
+            let source_ledger = ledger(id);
             // The log of a purged collection does not grow, and its last checkpoint stays valid.
-            let is_dropped = descriptors.get(id).is_some_and(|each| each.status == Status::Dropped);
-            let is_purged_by_file =
-                is_dropped && file.as_ref().is_some_and(|file| file.has_purge_of(*id, &from));
-            let lacking = followed.get(id).map(|(_, it)| it.clone()).unwrap_or_default();
+            let is_dropped =
+                descriptors.get(id).is_some_and(|each| each.status == CollectionStatus::Dropped);
+            let is_purged_by_file = is_dropped
+                && erasure_file
+                    .as_ref()
+                    .is_some_and(|erasure_file| erasure_file.has_purge_of(*id, &source_ledger));
+            let archive_losses =
+                archived_ledgers.get(id).map(|(_, it)| it.clone()).unwrap_or_default();
             // The copy of a monitor can keep documents that the newest state has removed.
-            let kept = source.kept(*id)?;
-            let is_purged_since = (is_purged(&newest, id) && kept.is_none() || is_purged_by_file)
+            let retained = source.load_retained(*id)?;
+            let is_purged_since = (is_purged(&latest_descriptors, id) && retained.is_none()
+                || is_purged_by_file)
                 && !is_purged(&descriptors, id);
             let end_seq = match is_purged_since {
-                true => from.position().end_seq,
-                false => ends.get(id).copied().unwrap_or(promised.end_seq),
+                true => source_ledger.position().end_seq,
+                false => ends.get(id).copied().unwrap_or(to_restore.end_seq),
             };
             let descriptor = descriptors.get(id).filter(|_| *id != database_id);
             // Apply the file of erasures to this collection.
-            let mut listed = Positions::default();
-            if let Some(file) = &file {
+            let mut to_erase = Positions::default();
+            if let Some(erasure_file) = &erasure_file {
                 let applied = report.erasures.get_or_insert_default();
                 if is_purged_by_file {
-                    applied.records += from.position().records;
+                    applied.records += source_ledger.position().records;
                 } else if let Some(descriptor) = descriptor.filter(|_| !is_purged_since) {
-                    let mut due = file.due(descriptor, (&from, &is_lost), end_seq, applied)?;
-                    listed = std::mem::take(&mut due.now);
-                    requested.push((*id, due));
+                    let mut plan = erasure_file.plan_for_restore(
+                        descriptor,
+                        (&source_ledger, &is_lost),
+                        end_seq,
+                        applied,
+                    )?;
+                    to_erase = std::mem::take(&mut plan.immediate);
+                    erasure_plans.push((*id, plan));
                     // Documents of hidden records are not copied.
-                    from.hide(&listed);
+                    source_ledger.hide(&to_erase);
                 }
             }
             // Copy the blocks up to `end_seq`, and note the documents that are missing.
             let status = match is_purged_since {
-                true => Some(Status::Purged),
+                true => Some(CollectionStatus::Purged),
                 false => descriptor.map(|each| each.status),
             };
-            let one = OneLedger {
+            let ledger_restore = LedgerRestore {
                 target: &target,
                 archive: &archive,
                 id: *id,
                 name: descriptor.map_or(SYSTEM_NAME, |it| &it.name),
-                from: &from,
+                source: &source_ledger,
                 end_seq,
                 // Each opening reads all of the system collection.
                 now_us: descriptor.map(|_| self.host.clock.wall_us()),
-                is_lost: (descriptor.is_some() && matches!(scope, Scope::Whole))
+                is_lost: (descriptor.is_some() && matches!(scope, RestoreScope::SingleGroup))
                     .then_some(&is_lost),
-                shortened: shortened.get(id),
-                is_purged: status == Some(Status::Purged),
-                has_purged_objects: lacking.is_purged,
+                truncation_cause: truncated_logs.get(id),
+                is_purged: status == Some(CollectionStatus::Purged),
+                has_purged_objects: archive_losses.is_purged,
             };
-            let Restored { end: copied_end, holes, cut, mut unexplained } =
-                one.copy(&mut losses)?;
-            from.release();
-            unexplained.remove(&listed);
-            listed.add(&unexplained);
-            file.iter().for_each(|file| unexplained.remove(&file.erased_from(*id)));
-            if let Some(descriptor) = descriptor.filter(|_| matches!(scope, Scope::Whole)) {
-                losses.note_erased(&descriptor.name, unexplained.iter().count() as u64);
+            let RestoredLedger {
+                end: copied_end,
+                holes,
+                erased_in_truncated,
+                mut without_erasure_leaf,
+            } = ledger_restore.copy(&mut losses)?;
+            source_ledger.release_memory();
+            without_erasure_leaf.remove(&to_erase);
+            to_erase.add(&without_erasure_leaf);
+            erasure_file.iter().for_each(|erasure_file| {
+                without_erasure_leaf.remove(&erasure_file.erased_from(*id))
+            });
+            if let Some(descriptor) =
+                descriptor.filter(|_| matches!(scope, RestoreScope::SingleGroup))
+            {
+                losses.add_erased(&descriptor.name, without_erasure_leaf.iter().count() as u64);
             }
             // A log that ends within a block gets a header of its own, in the place of a later leaf.
             let end_seq = copied_end.end_seq.min(end_seq);
-            report.is_earlier |= copied_end.head != from.position().head;
-            if end_seq < promised.end_seq && cut.is_some() {
+            report.is_earlier |= copied_end.head_hash != source_ledger.position().head_hash;
+            if end_seq < to_restore.end_seq && erased_in_truncated.is_some() {
                 // Its last checkpoint is for more leaves.
-                unsigned.push(*id);
+                without_checkpoint.push(*id);
             }
             if let Some(descriptor) = descriptor.filter(|_| end_seq == 0) {
-                abandoned.push(Descriptor { status: Status::Moved, ..descriptor.clone() });
-                requested.retain(|(other, _)| other != id);
+                abandoned
+                    .push(Descriptor { status: CollectionStatus::Moved, ..descriptor.clone() });
+                erasure_plans.retain(|(other, _)| other != id);
                 continue;
             }
             // The backup may have been interrupted before it erased the documents of purged
             // collections.
             let end = match status {
-                Some(Status::Purged) => target.purge(*id, copied_end)?,
+                Some(CollectionStatus::Purged) => target.purge(*id, copied_end)?,
                 _ => copied_end,
             };
-            next.collections.insert(*id, end);
+            restart_point.collections.insert(*id, end);
             // Record the erasures that the first opening has to repeat or to log.
             if is_purged_since {
-                next.removed.insert(*id, 0);
-                next.lost_erasures.insert(*id, Positions::all());
-            } else if whole.removed.contains_key(id) {
+                restart_point.removed_seqs.insert(*id, 0);
+                restart_point.lost_erasures.insert(*id, Positions::all());
+            } else if latest.removed_seqs.contains_key(id) {
                 // A file of the backup may have been put back from before an erasure, so all removals are repeated.
-                next.removed.insert(*id, 0);
-                let mut lost = if cut.is_some() {
+                restart_point.removed_seqs.insert(*id, 0);
+                let mut later_erased = if erased_in_truncated.is_some() {
                     Positions::default()
                 } else {
-                    erasures_after(&from, end_seq)?
+                    erasures_after(&source_ledger, end_seq)?
                 };
-                kept.iter().for_each(|kept| lost.remove(kept));
-                if !lost.is_empty() {
-                    next.lost_erasures.insert(*id, lost);
+                retained.iter().for_each(|retained| later_erased.remove(retained));
+                if !later_erased.is_empty() {
+                    restart_point.lost_erasures.insert(*id, later_erased);
                 }
             }
-            if from.archived_end()? > 0 && status != Some(Status::Purged) {
+            if source_ledger.archived_end()? > 0 && status != Some(CollectionStatus::Purged) {
                 // The objects may have documents that the log has erased, and lack some that it has not.
-                next.removed.insert(*id, 0);
-                let mut since = lacking.missing_since.within(0, end_seq);
-                file.iter().for_each(|file| since.remove(&file.erased_from(*id)));
-                since.remove(&holes);
-                if let Some(descriptor) = descriptor.filter(|_| matches!(scope, Scope::Whole)) {
-                    losses.note_erased(
+                restart_point.removed_seqs.insert(*id, 0);
+                let mut erased_since = archive_losses.newly_missing.within(0, end_seq);
+                erasure_file
+                    .iter()
+                    .for_each(|erasure_file| erased_since.remove(&erasure_file.erased_from(*id)));
+                erased_since.remove(&holes);
+                if let Some(descriptor) =
+                    descriptor.filter(|_| matches!(scope, RestoreScope::SingleGroup))
+                {
+                    losses.add_erased(
                         &descriptor.name,
-                        count_records(&target.ledger(*id, end), &since)?,
+                        count_records(&target.ledger(*id, end), &erased_since)?,
                     );
                 }
-                listed.add(&lacking.missing.within(0, end_seq));
+                to_erase.add(&archive_losses.missing.within(0, end_seq));
             }
-            listed.add(&cut.filter(|_| status != Some(Status::Purged)).unwrap_or_default());
-            listed.remove(&holes);
-            if !listed.is_empty() {
-                next.removed.entry(*id).or_insert(0);
-                next.lost_erasures.entry(*id).or_default().add(&listed);
+            to_erase.add(
+                &erased_in_truncated
+                    .filter(|_| status != Some(CollectionStatus::Purged))
+                    .unwrap_or_default(),
+            );
+            to_erase.remove(&holes);
+            if !to_erase.is_empty() {
+                restart_point.removed_seqs.entry(*id).or_insert(0);
+                restart_point.lost_erasures.entry(*id).or_default().add(&to_erase);
             }
             // Add the collection to the report.
-            if let Some(descriptor) = descriptor.filter(|_| status == Some(Status::Live)) {
+            if let Some(descriptor) = descriptor.filter(|_| status == Some(CollectionStatus::Live))
+            {
                 let name = &descriptor.name;
-                let later = from.position().records.saturating_sub(copied_end.records);
-                if later > 0 && !is_reserved(name) {
-                    report
-                        .since
-                        .push(format!("later records of {name:?} that are left out: {later}"));
+                let later_records =
+                    source_ledger.position().records.saturating_sub(copied_end.records);
+                if later_records > 0 && !is_reserved(name) {
+                    report.since.push(format!(
+                        "later records of {name:?} that are left out: {later_records}"
+                    ));
                 }
                 report.collections.push(RestoredCollection {
                     name: descriptor.name.clone(),
@@ -267,78 +314,96 @@ impl Options {
         }
         report.collections.cold_sort_by(|a, b| a.name.cmp(&b.name));
         // Keep the checkpoints that are still valid for the restored logs.
-        for (id, signed) in whole.signed.iter().filter(|(id, _)| !unsigned.contains(*id)) {
+        for (id, signed) in latest.signed.iter().filter(|(id, _)| !without_checkpoint.contains(*id))
+        {
             // Of the others, the log continues under a new origin.
-            if promised.signed.contains_key(id)
-                || next.lost_erasures.get(id).is_some_and(Positions::is_all)
+            if to_restore.signed.contains_key(id)
+                || restart_point.lost_erasures.get(id).is_some_and(Positions::is_all)
             {
-                target.take_note(*id, &source.folder(*id))?;
-                next.signed.insert(*id, *signed);
+                target.copy_checkpoint(*id, &source.folder(*id))?;
+                restart_point.signed.insert(*id, *signed);
             }
         }
         // Computed from the restored blocks, because blocks that a wrong clock dated in the future
         // may have been left out.
-        next.last_time_us =
-            next.collections.values().map(|end| end.last_time_us).max().unwrap_or_default();
-        next.clock = promised.clock;
-        next.described = promised.described;
-        next.described.retain(|it| abandoned.iter().all(|other| other.id != it.id));
-        next.described.extend(abandoned.iter().cloned());
+        restart_point.last_time_us = restart_point
+            .collections
+            .values()
+            .map(|end| end.last_time_us)
+            .max()
+            .unwrap_or_default();
+        restart_point.clock = to_restore.clock;
+        restart_point.foreign_descriptors = to_restore.foreign_descriptors;
+        restart_point
+            .foreign_descriptors
+            .retain(|it| abandoned.iter().all(|other| other.id != it.id));
+        restart_point.foreign_descriptors.extend(abandoned.iter().cloned());
         // Mark the copy as complete, and release the folder.
-        next.copied = Some(Copied::Whole { incarnation });
-        target.store(&next, system_id)?;
+        restart_point.copy_state = Some(CopyState::Restored { log_generation: generation });
+        target.store_restart_point(&restart_point, system_id)?;
         drop((lock, target));
 
         // Open the restored database, and commit the changes that need a running engine.
         let repair = losses.has_holes().then_some(RepairScope::All);
         // A revoked key must sign nothing, and the database does not know its replacement yet. The new folder has no
         // keys.
-        let keys = if revocations.has_keys { KeySource::Folder } else { self.keys.clone() };
+        let keys = if revocations.has_revoked_key { KeySource::Folder } else { self.keys.clone() };
         let options = Options {
             create: false,
             read_only: false,
             repair,
             keys,
-            later_retention: LaterRetention::between(&descriptors, &newest),
+            later_retention: LaterRetention::between(&descriptors, &latest_descriptors),
             ..self.clone()
         };
         let database = Database::open(dir, &options)?;
-        revocations.repeat(&database)?;
-        database.shard.opening.take_repaired().iter().for_each(|it| losses.note_unreadable(it));
+        revocations.reapply(&database)?;
+        database.shard.recovery.take_repaired().iter().for_each(|it| losses.add_unreadable(it));
         for descriptor in &abandoned {
-            Act::begin(&database.shard)?.record(descriptor, None)?;
+            AdminOp::begin(&database.shard)?.commit_descriptor(descriptor, None)?;
         }
-        if let Scope::Root(awaited) = scope {
-            let live = elsewhere.iter().filter(|it| it.descriptor.status == Status::Live);
-            spread::note_logs(&database, live.filter(|it| !is_purged(&newest, &it.descriptor.id)))?;
-            let before = Directory::of_ledger(&ledger(&database_id), system_seq)?;
-            let lacks = promised.partial.map(|partial| partial.groups).unwrap_or_default();
-            spread::await_groups(&database, &before, &lacks, awaited, self.erasures.as_deref())?;
+        if let RestoreScope::RootGroup(pending_restore) = scope {
+            let live =
+                in_other_groups.iter().filter(|it| it.descriptor.status == CollectionStatus::Live);
+            sharded_restore::record_log_starts(
+                &database,
+                live.filter(|it| !is_purged(&latest_descriptors, &it.descriptor.id)),
+            )?;
+            let old_directory = ShardDirectory::from_ledger(&ledger(&database_id), system_seq)?;
+            let missing_parts =
+                to_restore.partial.map(|partial| partial.groups).unwrap_or_default();
+            sharded_restore::register_pending_groups(
+                &database,
+                &old_directory,
+                &missing_parts,
+                pending_restore,
+                self.erasure_file.as_deref(),
+            )?;
         }
-        if let (Some(file), Some(applied)) = (&file, &mut report.erasures) {
-            for (id, due) in &requested {
-                database.eraser().postpone_listed(*id, due, applied)?;
+        if let (Some(erasure_file), Some(applied)) = (&erasure_file, &mut report.erasures) {
+            for (id, plan) in &erasure_plans {
+                database.eraser().postpone_listed(*id, plan, applied)?;
             }
-            let blocks = next.collections.iter().map(|(id, end)| (*id, end.blocks));
-            let others = elsewhere.iter().map(|it| (it.descriptor.id, u64::MAX));
-            file.note_later(&blocks.chain(others).collect(), applied);
+            let blocks = restart_point.collections.iter().map(|(id, end)| (*id, end.blocks));
+            let others = in_other_groups.iter().map(|it| (it.descriptor.id, u64::MAX));
+            erasure_file.warn_about_newer_records(&blocks.chain(others).collect(), applied);
         }
         // With holes, an erasure can be unreadable, and the result is an error.
         if !losses.has_holes() {
             report.count_readable(&database)?;
         }
         // Complete the report with the changes since the restored state, and with all losses.
-        if matches!(scope, Scope::Whole) {
-            report.note_collections(&descriptors, &newest);
+        if matches!(scope, RestoreScope::SingleGroup) {
+            report.add_collection_changes(&descriptors, &latest_descriptors);
         }
-        report.since.extend(options.later_retention.notes(&database.shard));
+        report.since.extend(options.later_retention.report_lines(&database.shard));
         report.since.cold_sort();
-        report.since.extend(revocations.notes);
+        report.since.extend(revocations.report_lines);
         database.close()?;
-        let lacks =
+        let missing_parts =
             report.lacks.take().into_iter().chain(losses.finish(dir, self.accepts_partial)?);
         Ok(RestoreReport {
-            lacks: lacks.reduce(|groups, documents| format!("{groups}, and {documents}")),
+            lacks: missing_parts.reduce(|groups, documents| format!("{groups}, and {documents}")),
             ..report
         })
     }
@@ -346,29 +411,34 @@ impl Options {
     /// A log generation that no log of this database has had, here or in copies that continued after
     /// the backup. Other copies add one per dropped collection, while the clock in milliseconds
     /// grows much faster.
-    fn next_incarnation(&self, descriptors: &BTreeMap<CollectionId, Descriptor>) -> u64 {
-        let newest = descriptors.values().map(Descriptor::incarnation).max().unwrap_or(1);
+    fn next_generation(&self, descriptors: &BTreeMap<CollectionId, Descriptor>) -> u64 {
+        let newest = descriptors.values().map(Descriptor::log_generation).max().unwrap_or(1);
         let now_ms = self.host.clock.wall_us() / 1000;
         u64::try_from(now_ms).unwrap_or(0).max(newest.saturating_add(1))
     }
 }
 
 /// Refuses a name for the new database that is not that of a folder.
-pub(super) fn check_name(dir: &Path) -> Result<()> {
+pub(super) fn check_target_path(dir: &Path) -> Result<()> {
     if is_url(dir) {
         return Err(Error::invalid(format!(
             "{dir:?} is not a folder; restore into a new folder, and start a server with this folder"
         )));
     }
-    refuse_no_folder(dir)
+    check_folder_name(dir)
 }
 
 /// Accepts an empty folder and one with a partial copy.
-pub(super) fn check_new(found: Option<(CollectionId, RestartPoint)>, dir: &Path) -> Result<()> {
-    match found {
+pub(super) fn check_target_is_new(
+    existing: Option<(CollectionId, RestartPoint)>,
+    dir: &Path,
+) -> Result<()> {
+    match existing {
         None => Ok(()),
-        Some((_, point)) if point.copied == Some(Copied::Unfinished) => Ok(()),
-        Some((_, RestartPoint { copied: Some(Copied::Whole { .. }), .. })) => Err(unfinished(dir)),
+        Some((_, point)) if point.copy_state == Some(CopyState::Restoring) => Ok(()),
+        Some((_, RestartPoint { copy_state: Some(CopyState::Restored { .. }), .. })) => {
+            Err(unfinished(dir))
+        }
         Some(_) => Err(Error::invalid(format!(
             "there is a database in {} already; restore the backup into a new folder",
             dir.display()
@@ -383,7 +453,7 @@ fn erasures_after(ledger: &Ledger, end_seq: u64) -> Result<Positions> {
 }
 
 /// The ends of the ledgers of the collections in `blocks`.
-fn ends(
+fn requested_ends(
     descriptors: &BTreeMap<CollectionId, Descriptor>,
     blocks: &[(&str, u64)],
     ledger: impl Fn(&CollectionId) -> Ledger,
@@ -396,12 +466,12 @@ fn ends(
                  describes all other collections",
             ));
         }
-        let mut live = descriptors.iter().filter(|(_, each)| each.status == Status::Live);
+        let mut live = descriptors.iter().filter(|(_, each)| each.status == CollectionStatus::Live);
         let found = live.find(|(_, each)| each.name == *name);
         let (id, _) = found.ok_or_else(|| collection_not_found(name))?;
-        let from = ledger(id);
-        let Some((header, _)) = from.header(*block)? else {
-            let blocks = from.position().blocks;
+        let source_ledger = ledger(id);
+        let Some((header, _)) = source_ledger.header(*block)? else {
+            let blocks = source_ledger.position().blocks;
             return Err(Error::invalid(format!(
                 "block {block} of {name} does not exist: the backup has {blocks} blocks of it, \
                  numbered from 0"

@@ -12,22 +12,22 @@ const RANGES_MAX: usize = 8;
 
 /// The losses of one restore.
 #[derive(Debug, Default)]
-pub(super) struct Losses {
+pub(super) struct RestoreLosses {
     /// The first damage.
-    cause: Option<Error>,
+    first_error: Option<Error>,
     /// What is missing because of damage.
-    damaged: Vec<String>,
+    damage_descriptions: Vec<String>,
     /// Whether a collection has lost records between intact ones.
     has_holes: bool,
     /// The documents that were erased after the state of the backup.
-    erased: Vec<String>,
+    erasure_descriptions: Vec<String>,
 }
 
-impl Losses {
+impl RestoreLosses {
     /// Records the damage of a collection that is restored with holes.
-    pub fn note_holes(&mut self, cause: Error) {
+    pub fn add_holes(&mut self, cause: Error) {
         self.has_holes = true;
-        self.cause.get_or_insert(cause);
+        self.first_error.get_or_insert(cause);
     }
 
     /// Whether the first opening has to accept unreadable leaves.
@@ -36,23 +36,23 @@ impl Losses {
     }
 
     /// Records the leaves that the first opening could not read.
-    pub fn note_unreadable(&mut self, repaired: &RepairedCollection) {
-        let lost = Positions::from_runs(
+    pub fn add_unreadable(&mut self, repaired: &RepairedCollection) {
+        let lost_seqs = Positions::from_runs(
             repaired
                 .lost
                 .iter()
                 .filter(|it| it.leaves > 0)
                 .map(|it| (it.first_seq, it.first_seq + it.leaves - 1)),
         );
-        let mut ranges: Vec<String> = lost
+        let mut ranges: Vec<String> = lost_seqs
             .runs()
             .iter()
             .take(RANGES_MAX)
             .map(|(first, last)| format!("{first} to {last}"))
             .collect();
-        ranges.extend((lost.runs().len() > RANGES_MAX).then(|| "others".to_owned()));
+        ranges.extend((lost_seqs.runs().len() > RANGES_MAX).then(|| "others".to_owned()));
         if !ranges.is_empty() {
-            self.damaged.push(format!(
+            self.damage_descriptions.push(format!(
                 "the records of {:?} with the sequence numbers {}",
                 repaired.name,
                 ranges.join(", ")
@@ -61,41 +61,44 @@ impl Losses {
     }
 
     /// Records that the collection `name` ends with `end_seq`, because of `cause`.
-    pub fn note_end(&mut self, name: &str, end_seq: u64, cause: Error) {
-        self.cause.get_or_insert(cause);
-        self.damaged.push(match end_seq {
+    pub fn add_truncation(&mut self, name: &str, end_seq: u64, cause: Error) {
+        self.first_error.get_or_insert(cause);
+        self.damage_descriptions.push(match end_seq {
             0 => format!("the collection {name:?}"),
             _ => format!("all records of {name:?} from the sequence number {end_seq} on"),
         });
     }
 
     /// Records that the documents of `records` records were erased after the state of the backup.
-    pub fn note_erased(&mut self, name: &str, records: u64) {
+    pub fn add_erased(&mut self, name: &str, records: u64) {
         if records > 0 {
-            self.erased.push(format!("the documents of {records} records of {name:?}"));
+            self.erasure_descriptions
+                .push(format!("the documents of {records} records of {name:?}"));
         }
     }
 
     /// Returns the error for the restore into `dir`, if something is missing. With `accepts_erased`, erased documents
     /// are only returned.
     pub fn finish(self, dir: &Path, accepts_erased: bool) -> Result<Option<String>> {
-        let erased = (!self.erased.is_empty()).then(|| {
+        let erased = (!self.erasure_descriptions.is_empty()).then(|| {
             format!(
                 "{}, which were erased after the backup or have expired",
-                self.erased.join(" and ")
+                self.erasure_descriptions.join(" and ")
             )
         });
-        if self.cause.is_none() && (accepts_erased || erased.is_none()) {
+        if self.first_error.is_none() && (accepts_erased || erased.is_none()) {
             return Ok(erased);
         }
-        let lacks: Vec<String> = self.damaged.into_iter().chain(erased).collect();
-        let restored = format!("the database in {} was restored and can be used", dir.display());
-        let summary = format!("{restored}, but it lacks {}", lacks.join("; "));
-        Err(match self.cause {
+        let missing_parts: Vec<String> =
+            self.damage_descriptions.into_iter().chain(erased).collect();
+        let success_text =
+            format!("the database in {} was restored and can be used", dir.display());
+        let summary = format!("{success_text}, but it lacks {}", missing_parts.join("; "));
+        Err(match self.first_error {
             None => Error::new(Code::PreconditionFailed, summary).note("--partial accepts this"),
             // The opening can correct a single byte.
-            Some(cause) if lacks.is_empty() => cause.note(format!(
-                "{restored}, and all its records could be read. Check it with `blockdb verify`, and back up to a new destination"
+            Some(cause) if missing_parts.is_empty() => cause.note(format!(
+                "{success_text}, and all its records could be read. Check it with `blockdb verify`, and back up to a new destination"
             )),
             Some(cause) if self.has_holes => cause.note(summary).note(
                 "a key whose last revision is lost shows an earlier one. A database with such holes cannot be backed up, so use `export \

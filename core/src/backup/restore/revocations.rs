@@ -9,8 +9,8 @@ use crate::database::Database;
 use crate::database::proofs::keyring::{KeyPair, RECORD_PREFIX, record_key};
 use crate::document::{Document, Timestamp};
 use crate::error::Result;
-use crate::ledger::{Ledger, Slot};
-use crate::shard::commit::acts::Act;
+use crate::ledger::{BodySlot, Ledger};
+use crate::shard::commit::admin_op::AdminOp;
 
 /// The key of the record in which a server stores the protections that the database requires.
 pub const PROTECTIONS_KEY: &str = "protections";
@@ -29,32 +29,32 @@ struct TokenRights {
 }
 
 /// The newest revisions of records, by their keys.
-type Records = BTreeMap<String, Document>;
+type SystemRecords = BTreeMap<String, Document>;
 
 /// The revocations after a state, with the tokens and keys that have replaced the revoked ones.
 #[derive(Debug, Default)]
-pub(super) struct Revocations {
+pub(super) struct LaterRevocations {
     /// The records to repeat in the restored database, in this order.
     records: Vec<(String, Document)>,
     /// Sentences for the report.
-    pub notes: Vec<String>,
+    pub report_lines: Vec<String>,
     /// Whether a signing key is among them.
-    pub has_keys: bool,
+    pub has_revoked_key: bool,
 }
 
-impl Revocations {
+impl LaterRevocations {
     /// Reads those that follow the first `end_seq` leaves of the `system` collection.
-    pub fn after(system: &Ledger, end_seq: u64) -> Result<Revocations> {
-        let mut found = Revocations::default();
+    pub fn read_after(system: &Ledger, end_seq: u64) -> Result<LaterRevocations> {
+        let mut revocations = LaterRevocations::default();
         if end_seq >= system.position().end_seq {
-            return Ok(found);
+            return Ok(revocations);
         }
-        let mut restored = Records::new();
-        let mut later = Records::new();
+        let mut restored_records = SystemRecords::new();
+        let mut later_records = SystemRecords::new();
         let mut revoked_tokens = Vec::new();
         for leaf in system.iter(0, true) {
             let leaf = leaf?;
-            let (Some(key), Slot::Live { body, .. }) = (&leaf.key, leaf.slot) else { continue };
+            let (Some(key), BodySlot::Live { body, .. }) = (&leaf.key, leaf.slot) else { continue };
             let key = String::from_utf8_lossy(key).into_owned();
             if ![TOKEN_PREFIX, RECORD_PREFIX, PROTECTIONS_KEY]
                 .iter()
@@ -64,26 +64,27 @@ impl Revocations {
             }
             let document = Document::from_canonical(body)?;
             if leaf.seq < end_seq {
-                restored.insert(key, document);
+                restored_records.insert(key, document);
                 continue;
             }
-            if key.starts_with(TOKEN_PREFIX) && restored.contains_key(&key) {
+            if key.starts_with(TOKEN_PREFIX) && restored_records.contains_key(&key) {
                 let token: TokenRights = document.deserialize()?;
                 revoked_tokens.extend(token.revoked_at.is_some().then_some(token));
             }
-            later.insert(key, document);
+            later_records.insert(key, document);
         }
-        found.add_tokens(&revoked_tokens, &later)?;
-        found.add_keys(&restored, &later)?;
+        revocations.add_tokens(&revoked_tokens, &later_records)?;
+        revocations.add_keys(&restored_records, &later_records)?;
         // Witnesses and destinations are outside of the database, so their newest addresses apply.
-        found.records.extend(later.remove_entry(PROTECTIONS_KEY));
-        Ok(found)
+        revocations.records.extend(later_records.remove_entry(PROTECTIONS_KEY));
+        Ok(revocations)
     }
 
     /// A later token replaces a `revoked` one if it has its name, or exactly its rights. Other later tokens are left
     /// out, because they may belong to the accident that the restore undoes.
-    fn add_tokens(&mut self, revoked: &[TokenRights], later: &Records) -> Result<()> {
-        for (key, document) in later.iter().filter(|(key, _)| key.starts_with(TOKEN_PREFIX)) {
+    fn add_tokens(&mut self, revoked: &[TokenRights], later_records: &SystemRecords) -> Result<()> {
+        for (key, document) in later_records.iter().filter(|(key, _)| key.starts_with(TOKEN_PREFIX))
+        {
             let token: TokenRights = document.deserialize()?;
             let name = &token.name;
             let was_revoked = revoked.iter().any(|other| other.name == *name);
@@ -102,7 +103,7 @@ impl Revocations {
                 ),
                 (None, false, None) => "was created since, and is not valid here".to_owned(),
             };
-            self.notes.push(format!("the token {name:?} {outcome}"));
+            self.report_lines.push(format!("the token {name:?} {outcome}"));
             if was_revoked || replaced.is_some() {
                 self.records.push((key.clone(), document.clone()));
             }
@@ -111,25 +112,30 @@ impl Revocations {
     }
 
     /// A revocation is signed by a later key, and each key by the one before it. So all later keys come with it.
-    fn add_keys(&mut self, restored: &Records, later: &Records) -> Result<()> {
+    fn add_keys(
+        &mut self,
+        restored_records: &SystemRecords,
+        later_records: &SystemRecords,
+    ) -> Result<()> {
         // A state from before the first key gets keys of its own.
-        if !restored.contains_key(&record_key(1)) {
+        if !restored_records.contains_key(&record_key(1)) {
             return Ok(());
         }
         let mut pairs = BTreeMap::new();
-        for (_, document) in later.iter().filter(|(key, _)| key.starts_with(RECORD_PREFIX)) {
+        for (_, document) in later_records.iter().filter(|(key, _)| key.starts_with(RECORD_PREFIX))
+        {
             let pair = KeyPair::from_document(document)?;
             pairs.insert(pair.number, (pair, document));
         }
-        self.has_keys = pairs.values().any(|(pair, _)| pair.revocation.is_some());
+        self.has_revoked_key = pairs.values().any(|(pair, _)| pair.revocation.is_some());
         for (number, (pair, document)) in pairs {
-            let outcome = match (&pair.revocation, self.has_keys) {
+            let outcome = match (&pair.revocation, self.has_revoked_key) {
                 (Some(_), _) => "was revoked since, and stays revoked",
                 (None, true) => "was created since, and replaces the revoked one here too",
                 (None, false) => "was created since, and is not used here",
             };
-            self.notes.push(format!("the signing key {:08x} {outcome}", pair.log.id()));
-            if self.has_keys {
+            self.report_lines.push(format!("the signing key {:08x} {outcome}", pair.log.id()));
+            if self.has_revoked_key {
                 self.records.push((record_key(number), document.clone()));
             }
         }
@@ -137,9 +143,9 @@ impl Revocations {
     }
 
     /// Logs them in the restored `database`.
-    pub fn repeat(&self, database: &Database) -> Result<()> {
+    pub fn reapply(&self, database: &Database) -> Result<()> {
         for (key, document) in &self.records {
-            Act::begin(&database.shard)?.record_system(key, document)?;
+            AdminOp::begin(&database.shard)?.commit_system_record(key, document)?;
         }
         Ok(())
     }

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use super::marks::DamageMark;
+use super::damage_marks::DamageMark;
 use super::metadata::{BackupMetadata, NewestState};
-use super::{ScrubCursor, ScrubSlice, Scrubbed, Scrubber, VerifiedBackup, fault_of};
-use crate::backup::copy::Copy;
+use super::{ScrubCursor, ScrubOutcome, ScrubSlice, Scrubber, VerifiedBackup, damage_to_fault};
+use crate::backup::ledger_copy::LedgerCopies;
 use crate::collection::CollectionId;
 use crate::database::fault::Fault;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::cancel::CancelFlag;
-use crate::ledger::{self, FaultKind, LedgerPosition, StoredLeaf, VerifyScope};
+use crate::ledger::{self, LedgerFaultKind, LedgerPosition, StoredLeaf, VerifyScope};
 use crate::limits::LEDGER_SEGMENT_BYTES;
 
 /// About the stored size of a leaf without its body.
@@ -21,8 +21,8 @@ const LEAF_BYTES: u64 = 48;
 /// How often a part with faults is read while backups change it.
 const READS_MAX: usize = 16;
 /// The interval at which the lock of a running backup is polled, and the number of polls in an hour.
-const LOCK_PAUSE: Duration = Duration::from_millis(100);
-const LOCK_LOOKS_MAX: u32 = 36_000;
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const LOCK_POLLS_MAX: u32 = 36_000;
 
 /// The blocks of one ledger that a call reads.
 #[derive(Clone, Copy, Debug)]
@@ -47,52 +47,52 @@ pub(super) struct ScrubbedLedger {
 impl Scrubber {
     /// Reads a slice of the backup in the folder `dir`, and marks its damage. The errors are those of
     /// `Options::verify_backup`, and `locked` if a running backup keeps it from confirming a fault.
-    pub fn folder(&self, dir: &Path, slice: &ScrubSlice) -> Result<Scrubbed> {
+    pub fn scrub_folder(&self, dir: &Path, slice: &ScrubSlice) -> Result<ScrubOutcome> {
         let vfs = &*self.host.vfs;
         let read = || {
-            let found = BackupMetadata::read(vfs, dir)?;
-            if slice.from.name.is_empty() {
-                found.with_notes(&self.ledgers(dir))
+            let findings = BackupMetadata::read(vfs, dir)?;
+            if slice.start.name.is_empty() {
+                findings.verify_checkpoints(&self.ledgers(dir))
             } else {
-                Ok(found)
+                Ok(findings)
             }
         };
-        let metadata = self.confirmed(dir, read()?, |it| it.report.faults.is_empty(), read)?;
-        let mut scrubbed = Scrubbed { report: metadata.report, ..Scrubbed::default() };
-        if !scrubbed.report.faults.is_empty() {
-            self.mark(dir, DamageMark::Metadata, &mut scrubbed.report);
+        let metadata = self.confirm_faults(dir, read()?, |it| it.report.faults.is_empty(), read)?;
+        let mut outcome = ScrubOutcome { report: metadata.report, ..ScrubOutcome::default() };
+        if !outcome.report.faults.is_empty() {
+            self.mark_damage(dir, DamageMark::Metadata, &mut outcome.report);
         }
-        let Some(NewestState { point, .. }) = metadata.newest else { return Ok(scrubbed) };
+        let Some(NewestState { restart_point, .. }) = metadata.newest else { return Ok(outcome) };
 
-        let ends = point.collections.values();
+        let ends = restart_point.collections.values();
         let mut bytes_max = slice.budget(ends.map(|end| end.body_bytes + end.end_seq * LEAF_BYTES));
-        for (id, end) in point.collections {
+        for (id, end) in restart_point.collections {
             let name = id.to_string();
-            if name < slice.from.name {
+            if name < slice.start.name {
                 continue;
             }
             if bytes_max == 0 {
-                scrubbed.next = Some(ScrubCursor { name, block: 0 });
+                outcome.next = Some(ScrubCursor { name, block: 0 });
                 break;
             }
-            let from_block = if name == slice.from.name { slice.from.block } else { 0 };
-            let found =
-                self.confirmed_ledger(dir, LedgerSlice { id, end, from_block, bytes_max })?;
-            bytes_max = bytes_max.saturating_sub(ScrubSlice::cost(found.bytes));
-            if !found.faults.is_empty() {
+            let from_block = if name == slice.start.name { slice.start.block } else { 0 };
+            let findings =
+                self.scrub_and_confirm_ledger(dir, LedgerSlice { id, end, from_block, bytes_max })?;
+            bytes_max = bytes_max.saturating_sub(ScrubSlice::cost(findings.bytes));
+            if !findings.faults.is_empty() {
                 // The repair reads the rest of this ledger.
-                scrubbed.report.faults.extend(found.faults);
-                self.mark(dir, DamageMark::Ledger(id), &mut scrubbed.report);
-            } else if let Some(block) = found.next_block {
-                scrubbed.next = Some(ScrubCursor { name, block });
+                outcome.report.faults.extend(findings.faults);
+                self.mark_damage(dir, DamageMark::Ledger(id), &mut outcome.report);
+            } else if let Some(block) = findings.next_block {
+                outcome.next = Some(ScrubCursor { name, block });
                 break;
             }
         }
-        Ok(scrubbed)
+        Ok(outcome)
     }
 
     /// Reads only the keys and the states in `dir`, which are copies of those of a backup in a bucket.
-    pub fn states(&self, dir: &Path) -> Result<VerifiedBackup> {
+    pub fn scrub_states(&self, dir: &Path) -> Result<VerifiedBackup> {
         Ok(BackupMetadata::read(&*self.host.vfs, dir)?.report)
     }
 
@@ -101,72 +101,74 @@ impl Scrubber {
         Ok(!DamageMark::list(&*self.host.vfs, dir)?.is_empty())
     }
 
-    fn mark(&self, dir: &Path, mark: DamageMark, report: &mut VerifiedBackup) {
+    fn mark_damage(&self, dir: &Path, mark: DamageMark, report: &mut VerifiedBackup) {
         if let Err(error) = mark.add(&*self.host.vfs, dir) {
             report.not_marked = Some(error.detail_with_place());
         }
     }
 
     /// The ledgers in `dir`, without any open file or cached byte.
-    fn ledgers(&self, dir: &Path) -> Copy {
-        Copy::new(&self.host, dir, LEDGER_SEGMENT_BYTES).with_archive(&self.archive)
+    fn ledgers(&self, dir: &Path) -> LedgerCopies {
+        LedgerCopies::new(&self.host, dir, LEDGER_SEGMENT_BYTES).with_archive(&self.archive)
     }
 
-    fn confirmed_ledger(&self, dir: &Path, slice: LedgerSlice) -> Result<ScrubbedLedger> {
-        let again = || {
+    fn scrub_and_confirm_ledger(&self, dir: &Path, slice: LedgerSlice) -> Result<ScrubbedLedger> {
+        let reread = || {
             let newest = BackupMetadata::read(&*self.host.vfs, dir)?.newest;
-            let end = newest.and_then(|newest| newest.point.collections.get(&slice.id).copied());
-            self.ledger(dir, LedgerSlice { end: end.unwrap_or_default(), ..slice })
+            let end =
+                newest.and_then(|newest| newest.restart_point.collections.get(&slice.id).copied());
+            self.scrub_ledger(dir, LedgerSlice { end: end.unwrap_or_default(), ..slice })
         };
-        self.confirmed(dir, self.ledger(dir, slice)?, |it| it.faults.is_empty(), again)
+        self.confirm_faults(dir, self.scrub_ledger(dir, slice)?, |it| it.faults.is_empty(), reread)
     }
 
     /// Reads blocks once, with their tiles.
-    pub(super) fn ledger(&self, dir: &Path, slice: LedgerSlice) -> Result<ScrubbedLedger> {
+    pub(super) fn scrub_ledger(&self, dir: &Path, slice: LedgerSlice) -> Result<ScrubbedLedger> {
         let LedgerSlice { id, end, from_block, bytes_max } = slice;
-        let mut found = ScrubbedLedger { end, ..ScrubbedLedger::default() };
+        let mut findings = ScrubbedLedger { end, ..ScrubbedLedger::default() };
         if from_block >= end.blocks {
-            return Ok(found);
+            return Ok(findings);
         }
-        let copy = self.ledgers(dir);
-        let ledger = copy.ledger(id, end);
+        let ledgers = self.ledgers(dir);
+        let ledger = ledgers.ledger(id, end);
         let cancel = CancelFlag::default();
-        let mut count = |leaves: &[StoredLeaf]| {
-            found.bytes += leaves.iter().map(|leaf| LEAF_BYTES + leaf.body_len).sum::<u64>();
-            if found.bytes >= bytes_max {
-                cancel.request();
+        let mut count_bytes = |leaves: &[StoredLeaf]| {
+            findings.bytes += leaves.iter().map(|leaf| LEAF_BYTES + leaf.body_len).sum::<u64>();
+            if findings.bytes >= bytes_max {
+                cancel.cancel();
             }
             Ok(())
         };
         let mut faults = BTreeMap::new();
-        let mut note = |fault: ledger::Fault| {
+        let mut on_fault = |fault: ledger::LedgerFault| {
             // A restore reads no bytes after the end. An object of the archive matters only if its leaves are lost.
-            let is_own = fault.kind == FaultKind::Damaged && fault.path.starts_with(dir);
-            if is_own || fault.kind == FaultKind::Missing {
-                let ledger::Fault { path, offset, block, seq, what, .. } = fault;
-                let fault = Fault { offset: Some(offset), block, seq, ..Fault::new(&path, what) };
+            let is_in_backup =
+                fault.kind == LedgerFaultKind::Damaged && fault.path.starts_with(dir);
+            if is_in_backup || fault.kind == LedgerFaultKind::Missing {
+                let ledger::LedgerFault { path, offset, block, seq, detail, .. } = fault;
+                let fault = Fault { offset: Some(offset), block, seq, ..Fault::new(&path, detail) };
                 faults.entry(path).or_insert(fault);
             }
         };
         let scope =
-            VerifyScope { from_block, cancel: &cancel, ..VerifyScope::whole(&self.workers) };
+            VerifyScope { from_block, cancel: &cancel, ..VerifyScope::all_blocks(&self.workers) };
         // The archive may have erased documents since this backup.
-        ledger.note_purge();
-        match ledger::verify(&ledger, &scope, &mut count, &mut note, &|_| {}) {
-            Ok(summary) => found.next_block = summary.next_block,
-            Err(error) => found.faults.push(fault_of(&copy.folder(id), error)?),
+        ledger.mark_purged();
+        match ledger::verify(&ledger, &scope, &mut count_bytes, &mut on_fault, &|_| {}) {
+            Ok(summary) => findings.next_block = summary.next_block,
+            Err(error) => findings.faults.push(damage_to_fault(&ledgers.folder(id), error)?),
         }
-        found.faults.extend(faults.into_values());
-        Ok(found)
+        findings.faults.extend(faults.into_values());
+        Ok(findings)
     }
 
     /// Calls `reread` until the part is intact, or has the same faults twice.
-    fn confirmed<T: PartialEq>(
+    fn confirm_faults<T: PartialEq>(
         &self,
         dir: &Path,
         first: T,
         is_intact: fn(&T) -> bool,
-        again: impl Fn() -> Result<T>,
+        reread: impl Fn() -> Result<T>,
     ) -> Result<T> {
         if is_intact(&first) {
             return Ok(first);
@@ -174,25 +176,25 @@ impl Scrubber {
         let mut last = first;
         for _ in 0..READS_MAX {
             self.await_unlocked(dir)?;
-            let next = again()?;
+            let next = reread()?;
             if is_intact(&next) || next == last && !self.is_locked(dir)? {
                 return Ok(next);
             }
             last = next;
         }
-        Err(in_use(dir))
+        Err(in_use_error(dir))
     }
 
     #[allow(clippy::disallowed_methods, reason = "the holder of the lock runs by the real clock")]
     fn await_unlocked(&self, dir: &Path) -> Result<()> {
-        for _ in 0..LOCK_LOOKS_MAX {
+        for _ in 0..LOCK_POLLS_MAX {
             match self.is_locked(dir)? {
                 false => return Ok(()),
-                true if self.waits => std::thread::sleep(LOCK_PAUSE),
+                true if self.waits_for_backup => std::thread::sleep(LOCK_POLL_INTERVAL),
                 true => break,
             }
         }
-        Err(in_use(dir))
+        Err(in_use_error(dir))
     }
 
     fn is_locked(&self, dir: &Path) -> Result<bool> {
@@ -201,7 +203,7 @@ impl Scrubber {
     }
 }
 
-fn in_use(dir: &Path) -> Error {
+fn in_use_error(dir: &Path) -> Error {
     let dir = dir.display();
     Error::new(
         Code::Locked,

@@ -4,21 +4,21 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::{BackupState, VerifiedBackup, fault_of};
-use crate::backup::copy::Copy;
+use super::{BackupState, VerifiedBackup, damage_to_fault};
+use crate::backup::ledger_copy::LedgerCopies;
 use crate::backup::restore::{explain_encrypted, load_backup};
-use crate::backup::states::{self, COMPLETE, PARTIAL};
+use crate::backup::states::{self, COMPLETE_PREFIX, PARTIAL_PREFIX};
 use crate::collection::CollectionId;
 use crate::database::fault::Fault;
 use crate::database::proofs::keyring::{KeyPair, RECORD_PREFIX};
-use crate::database::recovery::SHARD;
+use crate::database::recovery::SHARD_NUMBER;
 use crate::disk::Vfs;
 use crate::disk::damage::unless_corrupt;
-use crate::disk::encryption::key_files::KeyFiles;
-use crate::disk::found::read_found;
+use crate::disk::encryption::key_file_repair::KeyFileStatus;
+use crate::disk::if_exists::read_if_exists;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::ledger::{Ledger, Slot};
+use crate::ledger::{BodySlot, Ledger};
 use crate::limits::NOTE_BYTES_MAX;
 use crate::proof::{Checkpoint, Note, VerifierKey};
 use crate::shard::restart_point::RestartPoint;
@@ -27,7 +27,7 @@ use crate::shard::restart_point::RestartPoint;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct NewestState {
     pub database_id: CollectionId,
-    pub point: RestartPoint,
+    pub restart_point: RestartPoint,
 }
 
 /// The findings in the small files.
@@ -39,55 +39,56 @@ pub(super) struct BackupMetadata {
     pub is_restart_damaged: bool,
     pub damaged_states: Vec<PathBuf>,
     /// The collections whose last checkpoints are damaged.
-    pub damaged_notes: Vec<CollectionId>,
+    pub damaged_checkpoints: Vec<CollectionId>,
 }
 
 impl BackupMetadata {
     /// Reads the keys, the restart point and the states of the backup in `dir`.
     pub fn read(vfs: &dyn Vfs, dir: &Path) -> Result<BackupMetadata> {
-        let mut found = BackupMetadata::default();
-        let keys = KeyFiles::read(vfs, dir, &RestartPoint::path(dir, SHARD))?;
-        let what = "the file with the keys of the backup is damaged or missing";
-        found.report.faults.extend(keys.damaged.iter().map(|path| Fault::new(path, what)));
-        found.report.master_key = keys.master();
+        let mut metadata = BackupMetadata::default();
+        let keys = KeyFileStatus::read(vfs, dir, &RestartPoint::path(dir, SHARD_NUMBER))?;
+        let detail = "the file with the keys of the backup is damaged or missing";
+        metadata.report.faults.extend(keys.damaged.iter().map(|path| Fault::new(path, detail)));
+        metadata.report.master_key = keys.master_id();
         if !keys.are_lost() {
-            found.read_states(vfs, dir).map_err(|error| explain_encrypted(vfs, dir, error))?;
+            metadata.read_states(vfs, dir).map_err(|error| explain_encrypted(vfs, dir, error))?;
         }
-        Ok(found)
+        Ok(metadata)
     }
 
     fn read_states(&mut self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
         let mut paths = BTreeMap::new();
-        for prefix in [COMPLETE, PARTIAL] {
-            let times = states::stored(vfs, dir, prefix)?.into_iter();
-            paths.extend(times.map(|time_us| (time_us, states::path(dir, prefix, time_us))));
+        for prefix in [COMPLETE_PREFIX, PARTIAL_PREFIX] {
+            let times = states::stored_times(vfs, dir, prefix)?.into_iter();
+            paths.extend(times.map(|time_us| (time_us, states::state_path(dir, prefix, time_us))));
         }
         let mut readable = BTreeMap::new();
-        let mut take = |(database_id, point): (CollectionId, RestartPoint)| {
-            let state = BackupState::new(point.last_time_us, point.partial.is_some());
-            readable.insert(point.last_time_us, state);
-            self.newest = Some(NewestState { database_id, point });
+        let mut add_state = |(database_id, restart_point): (CollectionId, RestartPoint)| {
+            let state =
+                BackupState::new(restart_point.last_time_us, restart_point.partial.is_some());
+            readable.insert(restart_point.last_time_us, state);
+            self.newest = Some(NewestState { database_id, restart_point });
         };
         for path in paths.values() {
-            match RestartPoint::read(vfs, path, SHARD) {
-                Ok(Some(state)) => take(state),
+            match RestartPoint::read(vfs, path, SHARD_NUMBER) {
+                Ok(Some(state)) => add_state(state),
                 // A running backup has removed it.
                 Ok(None) => {}
                 Err(error) => {
-                    self.report.faults.push(fault_of(path, error)?);
+                    self.report.faults.push(damage_to_fault(path, error)?);
                     self.damaged_states.push(path.clone());
                 }
             }
         }
 
-        let path = RestartPoint::path(dir, SHARD);
+        let path = RestartPoint::path(dir, SHARD_NUMBER);
         match load_backup(vfs, dir) {
-            Ok(state) => take(state),
+            Ok(state) => add_state(state),
             Err(error) => {
                 self.is_restart_damaged = true;
                 self.report.faults.push(match error.code() {
                     Code::NotFound if !paths.is_empty() => Fault::new(path, "the file is missing"),
-                    _ => fault_of(&path, error)?,
+                    _ => damage_to_fault(&path, error)?,
                 });
             }
         }
@@ -97,18 +98,18 @@ impl BackupMetadata {
 
     /// Also verifies the checkpoints of dropped collections. Their files have no checksums, so their signatures
     /// decide.
-    pub fn with_notes(mut self, copy: &Copy) -> Result<BackupMetadata> {
-        let newest = self.newest.as_ref().filter(|newest| !newest.point.signed.is_empty());
-        let Some(NewestState { database_id, point }) = newest else { return Ok(self) };
-        let end = point.collections.get(database_id).copied().unwrap_or_default();
+    pub fn verify_checkpoints(mut self, ledgers: &LedgerCopies) -> Result<BackupMetadata> {
+        let newest = self.newest.as_ref().filter(|newest| !newest.restart_point.signed.is_empty());
+        let Some(NewestState { database_id, restart_point }) = newest else { return Ok(self) };
+        let end = restart_point.collections.get(database_id).copied().unwrap_or_default();
         // The scrub of this ledger reports its damage.
-        let keys = unless_corrupt(verifier_keys(&copy.ledger(*database_id, end)))?;
+        let keys = unless_corrupt(verifier_keys(&ledgers.ledger(*database_id, end)))?;
         let Some(keys) = keys else { return Ok(self) };
-        for id in point.signed.keys() {
-            let path = copy.note_path(*id);
-            if let Err(error) = check_note(&*copy.vfs, &path, &keys) {
-                self.report.faults.push(fault_of(&path, error)?);
-                self.damaged_notes.push(*id);
+        for id in restart_point.signed.keys() {
+            let path = ledgers.checkpoint_path(*id);
+            if let Err(error) = verify_checkpoint(&*ledgers.vfs, &path, &keys) {
+                self.report.faults.push(damage_to_fault(&path, error)?);
+                self.damaged_checkpoints.push(*id);
             }
         }
         Ok(self)
@@ -120,7 +121,7 @@ fn verifier_keys(system: &Ledger) -> Result<Vec<VerifierKey>> {
     let mut keys = BTreeMap::new();
     for leaf in system.iter(0, true) {
         let leaf = leaf?;
-        if let (Some(key), Slot::Live { body, .. }) = (&leaf.key, leaf.slot)
+        if let (Some(key), BodySlot::Live { body, .. }) = (&leaf.key, leaf.slot)
             && key.starts_with(RECORD_PREFIX.as_bytes())
         {
             let pair = KeyPair::from_document(&Document::from_canonical(body)?)?;
@@ -130,10 +131,11 @@ fn verifier_keys(system: &Ledger) -> Result<Vec<VerifierKey>> {
     Ok(keys.into_values().collect())
 }
 
-fn check_note(vfs: &dyn Vfs, path: &Path, keys: &[VerifierKey]) -> Result<()> {
+fn verify_checkpoint(vfs: &dyn Vfs, path: &Path, keys: &[VerifierKey]) -> Result<()> {
     // A node without the signing key has no such file to copy, and a restore does not need it.
-    let Some(bytes) = read_found(vfs, path, NOTE_BYTES_MAX)? else { return Ok(()) };
-    let damaged = |why: &str| Error::corrupt(path, 0, format!("the checkpoint is damaged: {why}"));
+    let Some(bytes) = read_if_exists(vfs, path, NOTE_BYTES_MAX)? else { return Ok(()) };
+    let damaged =
+        |reason: &str| Error::corrupt(path, 0, format!("the checkpoint is damaged: {reason}"));
     let signers = Note::parse(&String::from_utf8_lossy(&bytes)).and_then(|note| {
         let origin = Checkpoint::parse_text(note.text())?.origin;
         note.signers(&keys.iter().map(|key| key.for_origin(&origin)).collect::<Result<Vec<_>>>()?)

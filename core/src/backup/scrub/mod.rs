@@ -8,8 +8,8 @@
 //! again before it replaces anything. This folder has the code for backup folders, and `direct/scrub.rs` that for
 //! direct backups.
 
+mod damage_marks;
 mod folder;
-mod marks;
 mod metadata;
 mod repair;
 
@@ -28,9 +28,9 @@ use crate::host::Host;
 use crate::host::parallel::Workers;
 
 /// Opening a file or an object takes about as long as reading this many bytes.
-const OPENING_BYTES: u64 = 256 << 10;
+const OPEN_COST_BYTES: u64 = 256 << 10;
 /// The number of `EIO` on Unix, with which a disk reports a bad sector.
-const BAD_SECTOR: i32 = 5;
+const EIO: i32 = 5;
 
 /// The result of the verification of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +77,7 @@ pub struct ScrubCursor {
 #[derive(Clone, Debug)]
 pub struct ScrubSlice {
     /// Where it begins.
-    pub from: ScrubCursor,
+    pub start: ScrubCursor,
     /// It has about this length.
     pub bytes_min: u64,
     /// It is longer if the pass would have more slices than this.
@@ -86,8 +86,8 @@ pub struct ScrubSlice {
 
 impl ScrubSlice {
     /// A whole pass.
-    pub fn whole() -> Self {
-        ScrubSlice { from: ScrubCursor::default(), bytes_min: u64::MAX, slices_max: 1 }
+    pub fn full_pass() -> Self {
+        ScrubSlice { start: ScrubCursor::default(), bytes_min: u64::MAX, slices_max: 1 }
     }
 
     /// The amount to read of a backup whose parts have these lengths, in bytes.
@@ -98,27 +98,27 @@ impl ScrubSlice {
 
     /// The share of the budget that a file or an object of this length takes.
     pub fn cost(bytes: u64) -> u64 {
-        bytes.max(OPENING_BYTES)
+        bytes.max(OPEN_COST_BYTES)
     }
 }
 
 /// The result of one slice.
 #[derive(Clone, Debug, Default)]
-pub struct Scrubbed {
+pub struct ScrubOutcome {
     /// The findings.
     pub report: VerifiedBackup,
     /// The names of the damaged objects of a bucket, which the caller marks.
-    pub damaged: Vec<String>,
+    pub damaged_objects: Vec<String>,
     /// Where the pass continues. `None` at its end.
     pub next: Option<ScrubCursor>,
 }
 
-impl Scrubbed {
+impl ScrubOutcome {
     /// Records that the object `name` is damaged. Returns `error` if it has another cause.
-    pub fn note_damage(&mut self, name: &str, error: Error) -> Result<()> {
-        let fault = fault_of(Path::new(name), error)?;
+    pub fn record_damage(&mut self, name: &str, error: Error) -> Result<()> {
+        let fault = damage_to_fault(Path::new(name), error)?;
         self.report.faults.push(fault);
-        self.damaged.push(name.to_owned());
+        self.damaged_objects.push(name.to_owned());
         Ok(())
     }
 }
@@ -131,16 +131,16 @@ pub struct Scrubber {
     archive: Arc<Archive>,
     workers: Workers,
     /// Whether it waits for the end of a running backup to confirm a fault. Otherwise it fails with `locked`.
-    waits: bool,
+    waits_for_backup: bool,
 }
 
 impl Scrubber {
     /// A scrubber for the backup at `location` that uses all processors. `options` have the master key.
-    pub fn new(options: &Options, place: &Path) -> Result<Scrubber> {
+    pub fn new(options: &Options, location: &Path) -> Result<Scrubber> {
         // The references of a backup name their archive, so no settings are needed.
-        let archive = options.clone().archive(Default::default()).archive_of(place)?;
-        let workers = Workers::of(&options.host);
-        Ok(Scrubber { host: options.host.clone(), archive, workers, waits: true })
+        let archive = options.clone().archive(Default::default()).open_archive(location)?;
+        let workers = Workers::for_host(&options.host);
+        Ok(Scrubber { host: options.host.clone(), archive, workers, waits_for_backup: true })
     }
 }
 
@@ -149,7 +149,12 @@ impl BackupManager<'_> {
     pub fn scrubber(&self) -> Scrubber {
         let env = &self.shard.env;
         let archive = env.archive.clone();
-        Scrubber { host: env.host.clone(), archive, workers: Workers::one(), waits: false }
+        Scrubber {
+            host: env.host.clone(),
+            archive,
+            workers: Workers::single(),
+            waits_for_backup: false,
+        }
     }
 }
 
@@ -175,16 +180,16 @@ impl Options {
     /// ```
     pub fn verify_backup(&self, dir: impl AsRef<Path>) -> Result<VerifiedBackup> {
         let dir = dir.as_ref();
-        let report = Scrubber::new(self, dir)?.folder(dir, &ScrubSlice::whole())?.report;
+        let report = Scrubber::new(self, dir)?.scrub_folder(dir, &ScrubSlice::full_pass())?.report;
         Ok(VerifiedBackup { place: dir.display().to_string(), ..report })
     }
 }
 
 /// Converts damage into a fault, which names `path` unless the error has a file. Returns any other error.
-fn fault_of(path: &Path, error: Error) -> Result<Fault> {
+fn damage_to_fault(path: &Path, error: Error) -> Result<Fault> {
     let source = std::error::Error::source(&error);
-    let number = source.and_then(|it| it.downcast_ref::<std::io::Error>()?.raw_os_error());
-    let is_bad_sector = cfg!(unix) && number == Some(BAD_SECTOR);
+    let errno = source.and_then(|it| it.downcast_ref::<std::io::Error>()?.raw_os_error());
+    let is_bad_sector = cfg!(unix) && errno == Some(EIO);
     if error.code() != Code::Corrupt && !is_bad_sector {
         return Err(error);
     }

@@ -13,17 +13,17 @@ use blockdb_proto::v1;
 
 use crate::api::engine::Records;
 use crate::api::find::FindQuery;
-use crate::api::place::{LogBound, Span};
+use crate::api::position::{LogBound, Span};
 use crate::api::record::Record;
 use crate::client::stream::RecordStream;
-use crate::client::transport::{Repeat, Transport, calling, is_passing};
+use crate::client::transport::{ClientTransport, RetryPolicy, calling, is_transient};
 use crate::client::wire;
 use crate::error::{Error, Reason, Result};
 use crate::host::suspension;
 use crate::shard::read::KeyRange;
 
 /// The records that a caller has not received yet.
-pub enum Remainder {
+pub enum RemainingRead {
     /// The keys of a scan.
     Scan { range: KeyRange, limit: Option<u64>, as_of: LogBound },
     /// The results of a query that are not in `returned`. Without a sort, the next execution can have another order. So the
@@ -33,19 +33,19 @@ pub enum Remainder {
     Changes(Span),
 }
 
-impl Remainder {
+impl RemainingRead {
     /// All results of `query`.
-    pub fn of_query(query: &FindQuery) -> Self {
-        Remainder::Find { query: query.clone(), returned: SeqSet::default() }
+    pub fn for_query(query: &FindQuery) -> Self {
+        RemainingRead::Find { query: query.clone(), returned: SeqSet::default() }
     }
 
     /// Reads the records from the collection `name`.
-    pub fn read(self, transport: &Arc<Transport>, name: &str) -> Result<Records> {
+    pub fn read(self, transport: &Arc<ClientTransport>, name: &str) -> Result<Records> {
         let stream = self.request(transport, name)?;
         if stream.is_complete() {
             return Ok(Box::new(stream));
         }
-        Ok(Box::new(Resuming {
+        Ok(Box::new(ResumingStream {
             transport: transport.clone(),
             name: name.to_owned(),
             remainder: self,
@@ -54,10 +54,10 @@ impl Remainder {
         }))
     }
 
-    fn request(&self, transport: &Arc<Transport>, name: &str) -> Result<RecordStream> {
-        let to = transport.reader_of(name);
+    fn request(&self, transport: &Arc<ClientTransport>, name: &str) -> Result<RecordStream> {
+        let destination = transport.reader_of(name);
         match self {
-            Remainder::Scan { range, limit, as_of } => {
+            RemainingRead::Scan { range, limit, as_of } => {
                 let (lower, upper) = wire::range(range);
                 let request = v1::ScanRequest {
                     collection: name.to_owned(),
@@ -68,40 +68,58 @@ impl Remainder {
                     transaction: None,
                     as_of: wire::place(*as_of),
                 };
-                RecordStream::begin(transport, Repeat::Safe, to, None, calling!(scan, request))
+                RecordStream::begin(
+                    transport,
+                    RetryPolicy::Idempotent,
+                    destination,
+                    None,
+                    calling!(scan, request),
+                )
             }
-            Remainder::Find { query, .. } => {
-                let ask = calling!(find, wire::query(name, query, None)?);
-                let stream = RecordStream::begin(transport, Repeat::Safe, to, query.limit, ask)?;
+            RemainingRead::Find { query, .. } => {
+                let send = calling!(find, wire::query(name, query, None)?);
+                let stream = RecordStream::begin(
+                    transport,
+                    RetryPolicy::Idempotent,
+                    destination,
+                    query.limit,
+                    send,
+                )?;
                 stream.check_skipped(query.skip)?;
-                Ok(stream.tallying(query.tally.clone(), query.limit))
+                Ok(stream.with_warnings(query.warnings.clone(), query.limit))
             }
-            Remainder::Changes(span) => {
+            RemainingRead::Changes(span) => {
                 let request = v1::ChangesRequest {
                     collection: name.to_owned(),
                     after: wire::place(span.after),
                     until: wire::place(span.until),
                 };
-                RecordStream::begin(transport, Repeat::Safe, to, None, calling!(changes, request))
+                RecordStream::begin(
+                    transport,
+                    RetryPolicy::Idempotent,
+                    destination,
+                    None,
+                    calling!(changes, request),
+                )
             }
         }
     }
 
     /// Removes `record` from the remainder. Returns false if it does not belong to it.
-    fn take(&mut self, record: &Record) -> bool {
+    fn advance(&mut self, record: &Record) -> bool {
         match self {
-            Remainder::Scan { range, limit, .. } => {
+            RemainingRead::Scan { range, limit, .. } => {
                 let start = if range.reverse { &mut range.upper } else { &mut range.lower };
                 *start = Bound::Excluded(record.key.as_bytes().to_vec());
                 *limit = limit.map(|limit| limit.saturating_sub(1));
                 true
             }
-            Remainder::Find { query, returned } => {
+            RemainingRead::Find { query, returned } => {
                 // Another order or an erasure can put further records within the limit.
                 let is_full = query.limit.is_some_and(|limit| returned.len >= limit);
                 !is_full && returned.insert(record.seq)
             }
-            Remainder::Changes(span) => {
+            RemainingRead::Changes(span) => {
                 span.after = LogBound::from(record);
                 true
             }
@@ -109,11 +127,11 @@ impl Remainder {
     }
 
     /// Lets the next request read the same state as the first one.
-    fn pin(&mut self, snapshot: LogBound) {
+    fn pin_snapshot(&mut self, snapshot: LogBound) {
         match self {
-            Remainder::Scan { as_of, .. } => *as_of = snapshot,
-            Remainder::Find { query, .. } => query.as_of = snapshot,
-            Remainder::Changes(span) => span.until = snapshot,
+            RemainingRead::Scan { as_of, .. } => *as_of = snapshot,
+            RemainingRead::Find { query, .. } => query.as_of = snapshot,
+            RemainingRead::Changes(span) => span.until = snapshot,
         }
     }
 }
@@ -139,25 +157,27 @@ impl SeqSet {
 }
 
 /// Iterates over the records of one or more streams.
-struct Resuming {
-    transport: Arc<Transport>,
+struct ResumingStream {
+    transport: Arc<ClientTransport>,
     name: String,
-    remainder: Remainder,
+    remainder: RemainingRead,
     /// `None` after an error.
     stream: Option<RecordStream>,
     /// Whether the current stream has returned a new record. Otherwise the next one would probably fail too.
     has_advanced: bool,
 }
 
-impl Resuming {
+impl ResumingStream {
     /// Replaces the stream that has ended with `error`. Returns this error if another stream cannot help.
     fn resume(&mut self, error: Error) -> Result<()> {
-        let ended = self.stream.take();
-        let can_pass = is_passing(&error) && error.reason() != Some(Reason::ArchiveUnavailable);
-        let Some(ended) = ended.filter(|_| can_pass && self.has_advanced) else {
+        let failed_stream = self.stream.take();
+        let is_retryable =
+            is_transient(&error) && error.reason() != Some(Reason::ArchiveUnavailable);
+        let Some(failed_stream) = failed_stream.filter(|_| is_retryable && self.has_advanced)
+        else {
             return Err(error);
         };
-        self.remainder.pin(ended.snapshot()?.ok_or(error)?);
+        self.remainder.pin_snapshot(failed_stream.snapshot()?.ok_or(error)?);
         // The caller may have taken records in this call, so it must not run again because of a wait.
         let stream = suspension::blocking(|| self.remainder.request(&self.transport, &self.name))?;
         self.stream = Some(stream);
@@ -166,13 +186,13 @@ impl Resuming {
     }
 }
 
-impl Iterator for Resuming {
+impl Iterator for ResumingStream {
     type Item = Result<Record>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             match self.stream.as_mut()?.next()? {
-                Ok(record) if self.remainder.take(&record) => {
+                Ok(record) if self.remainder.advance(&record) => {
                     self.has_advanced = true;
                     return Some(Ok(record));
                 }

@@ -2,7 +2,7 @@
 //! client's I/O thread. While calls follow one another, their callers do it themselves, because waking that thread and
 //! being woken by it would take longer than a call to a near server.
 //!
-//! The I/O thread is then parked. It continues when an operation [needs](RuntimeDriver::keep_running) it, or soon
+//! The I/O thread is then parked. It continues when an operation [needs](RuntimeDriver::supervise) it, or soon
 //! after the last call. So an idle client still responds to pings, and notices that a server closes a connection.
 //!
 //! An event loop must not wait for the response. It only [sends](RuntimeDriver::send) its request, and wakes the I/O
@@ -18,35 +18,35 @@ use tokio::sync::Notify;
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::timeout;
 
-use super::Act;
-use crate::client::waiting::step;
-use crate::disk::descriptors::check_intact;
+use super::BoxedFuture;
+use crate::client::completion::poll_once;
+use crate::disk::closed_fds::check_intact;
 use crate::error::{Code, Error, Result};
-use crate::host::Threads;
+use crate::host::ThreadSpawner;
 use crate::host::sync::{Condvar, Mutex, MutexGuard};
-use crate::host::threads::{RealThreads, not_started};
-use crate::transaction::locks::Running;
+use crate::host::threads::{RealThreads, spawn_error};
+use crate::transaction::locks::EnclosingTransactions;
 
-const NAME: &str = "blockdb-client";
+const THREAD_NAME: &str = "blockdb-client";
 /// A caller runs the runtime after this many calls in a row have begun alone. Among concurrent calls, one often does.
-const LONE_CALLS_MIN: u64 = 3;
+const SEQUENTIAL_CALLS_MIN: u64 = 3;
 /// The I/O thread continues if no call has begun for this time.
-const REST: Duration = Duration::from_millis(20);
+const PARK_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The runtime of a client, and its own thread. Dropping this ends both.
 #[derive(Debug)]
-pub struct Driver(Arc<Drivers>);
+pub struct RuntimeDriver(Arc<DriverInner>);
 
 #[derive(Debug)]
-struct Drivers {
+struct DriverInner {
     /// `drop` takes it and shuts it down without waiting, because waiting panics on a thread that runs async code.
     runtime: Option<Runtime>,
     /// Shared between the callers and the I/O thread, which waits on `unparked` with this mutex.
     state: Mutex<DriverState>,
     /// Asks the I/O thread to leave the runtime.
-    leaves: Notify,
+    park_requested: Notify,
     /// Wakes the parked I/O thread.
-    returns: Condvar,
+    unparked: Condvar,
 }
 
 /// Decides which thread runs the runtime. The mutex `DriverInner::state` guards it.
@@ -55,41 +55,42 @@ struct DriverState {
     /// The number of [`RuntimeGuard`]s.
     operations: usize,
     /// Calls in a row that have begun without another operation.
-    lone_calls: u64,
+    sequential_calls: u64,
     /// Whether the client's thread was asked to leave the runtime to the callers.
-    is_resting: bool,
+    is_parked: bool,
     /// Whether a caller has taken the runtime since the I/O thread last looked.
-    was_taken: bool,
+    was_used_by_caller: bool,
     /// Set when the `RuntimeDriver` is dropped, so that the client's thread exits.
-    has_ended: bool,
+    is_shut_down: bool,
 }
 
 /// An operation in progress. Until this is dropped, some thread runs the runtime.
 #[derive(Debug)]
-pub struct Need(Arc<Drivers>);
+pub struct RuntimeGuard(Arc<DriverInner>);
 
 /// An operation that continues as a task of the runtime. Dropping this cancels it.
 #[derive(Debug)]
-pub struct Started {
+pub struct SpawnedCall {
     task: JoinHandle<()>,
-    _need: Need,
+    _runtime_guard: RuntimeGuard,
 }
 
-impl Driver {
+impl RuntimeDriver {
     /// Starts the runtime and the thread.
-    pub fn start() -> Result<Driver> {
-        let runtime = check_intact()
-            .and_then(|()| Builder::new_current_thread().enable_all().thread_name(NAME).build());
+    pub fn start() -> Result<RuntimeDriver> {
+        let runtime = check_intact().and_then(|()| {
+            Builder::new_current_thread().enable_all().thread_name(THREAD_NAME).build()
+        });
         let runtime = Some(runtime.map_err(|error| {
             Error::new(Code::Unavailable, format!("cannot start the connection's thread: {error}"))
         })?);
         let state = Default::default();
-        let leaves = Notify::new();
-        let returns = Condvar::default();
-        let drivers = Arc::new(Drivers { runtime, state, leaves, returns });
-        let own = drivers.clone();
-        let started = RealThreads.start(NAME, Box::new(move || own.run()));
-        started.map(|_| Driver(drivers)).map_err(|cause| not_started(NAME, &cause))
+        let park_requested = Notify::new();
+        let unparked = Condvar::default();
+        let inner = Arc::new(DriverInner { runtime, state, park_requested, unparked });
+        let thread_inner = inner.clone();
+        let started = RealThreads.start(THREAD_NAME, Box::new(move || thread_inner.run()));
+        started.map(|_| RuntimeDriver(inner)).map_err(|cause| spawn_error(THREAD_NAME, &cause))
     }
 
     /// The runtime. Its timers and tasks may stand still for a moment unless a [`RuntimeGuard`] exists.
@@ -98,60 +99,60 @@ impl Driver {
     }
 
     /// Begins an operation whose caller does not run the runtime.
-    pub fn need(&self) -> Need {
+    pub fn keep_running(&self) -> RuntimeGuard {
         let mut state = self.0.state.lock();
         state.operations += 1;
-        if take(&mut state.is_resting) {
-            self.0.returns.notify_one();
+        if take(&mut state.is_parked) {
+            self.0.unparked.notify_one();
         }
-        Need(self.0.clone())
+        RuntimeGuard(self.0.clone())
     }
 
     /// Whether the last calls were made one after another.
-    pub fn has_lone_calls(&self) -> bool {
-        self.0.state.lock().lone_calls >= LONE_CALLS_MIN
+    pub fn is_sequential(&self) -> bool {
+        self.0.state.lock().sequential_calls >= SEQUENTIAL_CALLS_MIN
     }
 
     /// Runs a call and the runtime on this thread, for about `time` at most, unless there are other operations. Returns
     /// whether the call has ended.
-    pub fn drive(&self, call: &mut Act<()>, time: Duration) -> bool {
+    pub fn drive(&self, call: &mut BoxedFuture<()>, time: Duration) -> bool {
         let mut state = self.0.state.lock();
         if !state.begin_call() {
             return false;
         }
-        self.0.send_to_rest(&mut state);
+        self.0.park(&mut state);
         self.run_here(state, async { timeout(time, call).await.is_ok() })
     }
 
     /// Begins a call without waiting for its response. If it is the only call and the I/O thread is parked, this
     /// thread writes the request. Returns `None` if the call has ended.
-    pub fn send(&self, call: Act<()>) -> Option<Started> {
+    pub fn send(&self, call: BoxedFuture<()>) -> Option<SpawnedCall> {
         let mut state = self.0.state.lock();
-        if !state.begin_call() || !state.is_resting {
+        if !state.begin_call() || !state.is_parked {
             drop(state);
-            return self.hand_over(call);
+            return self.spawn_call(call);
         }
         let task = self.run_here(state, async {
-            let task = spawn_after_step(self.handle(), call)?;
+            let task = poll_then_spawn(self.handle(), call)?;
             // This ends when no task is ready any more, so the connection has written the request.
             yield_now().await;
             Some(task)
         });
-        task.map(|task| Started { task, _need: self.need() })
+        task.map(|task| SpawnedCall { task, _runtime_guard: self.keep_running() })
     }
 
     /// Lets the I/O thread run a call. Returns `None` if the call has ended.
-    pub fn hand_over(&self, call: Act<()>) -> Option<Started> {
-        let _need = self.need();
+    pub fn spawn_call(&self, call: BoxedFuture<()>) -> Option<SpawnedCall> {
+        let _runtime_guard = self.keep_running();
         let _context = self.handle().enter();
-        spawn_after_step(self.handle(), call).map(|task| Started { task, _need })
+        poll_then_spawn(self.handle(), call).map(|task| SpawnedCall { task, _runtime_guard })
     }
 
     /// Parks the I/O thread after a sequential call, so that [`Self::send`] finds the runtime free.
-    pub fn rest(&self) {
+    pub fn park_if_idle(&self) {
         let mut state = self.0.state.lock();
-        if state.operations == 0 && state.lone_calls >= LONE_CALLS_MIN {
-            self.0.send_to_rest(&mut state);
+        if state.operations == 0 && state.sequential_calls >= SEQUENTIAL_CALLS_MIN {
+            self.0.park(&mut state);
         }
     }
 
@@ -163,7 +164,7 @@ impl Driver {
     ) -> T {
         state.operations = 1;
         drop(state);
-        let _need = Need(self.0.clone());
+        let _runtime_guard = RuntimeGuard(self.0.clone());
         let checked = async {
             // A request must not be sent over a connection that the server has closed since the last call. The first pause
             // collects the events of the sockets, and the second one lets the connections handle them.
@@ -172,74 +173,74 @@ impl Driver {
             work.await
         };
         // Tasks of other callers can run here too. They are outside of the transactions of this thread.
-        Running::default().within(|| self.0.runtime().block_on(checked))
+        EnclosingTransactions::default().within(|| self.0.runtime().block_on(checked))
     }
 }
 
 /// Takes the first step of a call on this thread, so that its request enters its queue before the runtime continues. Returns
 /// the task for the rest, unless the call has ended.
-fn spawn_after_step(runtime: &Handle, mut call: Act<()>) -> Option<JoinHandle<()>> {
-    step(&mut call, Waker::noop()).is_none().then(|| runtime.spawn(call))
+fn poll_then_spawn(runtime: &Handle, mut call: BoxedFuture<()>) -> Option<JoinHandle<()>> {
+    poll_once(&mut call, Waker::noop()).is_none().then(|| runtime.spawn(call))
 }
 
 impl DriverState {
     /// Counts a call. Returns whether its caller may run the runtime.
     fn begin_call(&mut self) -> bool {
-        self.lone_calls = if self.operations == 0 { self.lone_calls + 1 } else { 0 };
-        self.lone_calls >= LONE_CALLS_MIN && Handle::try_current().is_err()
+        self.sequential_calls = if self.operations == 0 { self.sequential_calls + 1 } else { 0 };
+        self.sequential_calls >= SEQUENTIAL_CALLS_MIN && Handle::try_current().is_err()
     }
 }
 
-impl Drivers {
+impl DriverInner {
     fn runtime(&self) -> &Runtime {
         self.runtime.as_ref().expect("only drop takes the runtime")
     }
 
     /// Asks the I/O thread to leave the runtime, or keeps it parked for longer.
-    fn send_to_rest(&self, state: &mut DriverState) {
-        state.was_taken = true;
-        if !replace(&mut state.is_resting, true) {
-            self.leaves.notify_one();
+    fn park(&self, state: &mut DriverState) {
+        state.was_used_by_caller = true;
+        if !replace(&mut state.is_parked, true) {
+            self.park_requested.notify_one();
         }
     }
 
     /// The main loop of the I/O thread. While a caller runs the runtime, `block_on` waits to take it over.
     fn run(&self) {
         loop {
-            self.runtime().block_on(self.leaves.notified());
+            self.runtime().block_on(self.park_requested.notified());
             let mut state = self.state.lock();
-            while state.is_resting && take(&mut state.was_taken) {
-                self.returns.wait_for(&mut state, REST);
+            while state.is_parked && take(&mut state.was_used_by_caller) {
+                self.unparked.wait_for(&mut state, PARK_TIMEOUT);
             }
-            state.is_resting = false;
-            if state.has_ended {
+            state.is_parked = false;
+            if state.is_shut_down {
                 return;
             }
         }
     }
 }
 
-impl Drop for Need {
+impl Drop for RuntimeGuard {
     fn drop(&mut self) {
         self.0.state.lock().operations -= 1;
     }
 }
 
-impl Drop for Started {
+impl Drop for SpawnedCall {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Drop for Driver {
+impl Drop for RuntimeDriver {
     fn drop(&mut self) {
-        self.0.state.lock().has_ended = true;
-        drop(self.need());
-        self.0.leaves.notify_one();
+        self.0.state.lock().is_shut_down = true;
+        drop(self.keep_running());
+        self.0.park_requested.notify_one();
     }
 }
 
-impl Drop for Drivers {
+impl Drop for DriverInner {
     fn drop(&mut self) {
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }

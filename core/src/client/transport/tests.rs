@@ -12,73 +12,73 @@ use blockdb_test_support::wait;
 use tokio::io::AsyncWrite;
 use tokio::time::timeout;
 
-use super::Act;
-use super::driver::Driver;
-use super::gathered::{Gathered, HELD_BYTES_MAX};
-use crate::transaction::locks::Running;
+use super::BoxedFuture;
+use super::driver::RuntimeDriver;
+use super::write_coalescing::{BUFFER_BYTES_MAX, CoalescingStream};
+use crate::transaction::locks::EnclosingTransactions;
 
-fn nothing() -> Act<()> {
+fn noop_call() -> BoxedFuture<()> {
     Box::pin(async {})
 }
 
 /// A driver after several calls in a row.
-fn driven() -> Driver {
-    let driver = Driver::start().unwrap();
-    assert!((0..3).any(|_| driver.drive(&mut nothing(), wait::TIMEOUT)));
+fn sequential_driver() -> RuntimeDriver {
+    let driver = RuntimeDriver::start().unwrap();
+    assert!((0..3).any(|_| driver.drive(&mut noop_call(), wait::TIMEOUT)));
     driver
 }
 
 /// Makes a call that starts a task. Returns the thread of this task, and its transactions.
-fn run_task(driver: &Driver) -> (ThreadId, Vec<String>) {
-    let (give, take) = channel();
-    let mut call: Act<()> = Box::pin(async move {
-        let task = tokio::spawn(async { (current().id(), Running::remote()) });
-        give.send(task.await.unwrap()).unwrap();
+fn run_task(driver: &RuntimeDriver) -> (ThreadId, Vec<String>) {
+    let (result_sender, result_receiver) = channel();
+    let mut call: BoxedFuture<()> = Box::pin(async move {
+        let task = tokio::spawn(async { (current().id(), EnclosingTransactions::remote()) });
+        result_sender.send(task.await.unwrap()).unwrap();
     });
     assert!(driver.drive(&mut call, wait::TIMEOUT));
-    take.recv().unwrap()
+    result_receiver.recv().unwrap()
 }
 
 #[test]
 fn a_lone_caller_runs_the_tasks_itself_but_outside_of_its_transactions() {
-    let driver = driven();
-    Running::enter_remote("t-1");
+    let driver = sequential_driver();
+    EnclosingTransactions::enter_remote("t-1");
     // The I/O thread can still have the runtime.
     let mut runs = (0..10_000).map(|_| run_task(&driver));
     let (_, transactions) = runs.find(|(thread, _)| *thread == current().id()).unwrap();
     assert!(transactions.is_empty());
-    assert_eq!(Running::remote(), ["t-1"]);
-    Running::leave_remote("t-1");
+    assert_eq!(EnclosingTransactions::remote(), ["t-1"]);
+    EnclosingTransactions::leave_remote("t-1");
 }
 
 #[test]
 fn a_caller_does_not_run_the_runtime_while_another_operation_needs_it() {
-    let driver = driven();
-    let need = driver.need();
-    assert!(!driver.drive(&mut nothing(), wait::TIMEOUT) && !driver.has_lone_calls());
-    drop(need);
-    assert!((0..3).any(|_| driver.drive(&mut nothing(), wait::TIMEOUT)));
-    let mut endless: Act<()> = Box::pin(std::future::pending());
+    let driver = sequential_driver();
+    let guard = driver.keep_running();
+    assert!(!driver.drive(&mut noop_call(), wait::TIMEOUT) && !driver.is_sequential());
+    drop(guard);
+    assert!((0..3).any(|_| driver.drive(&mut noop_call(), wait::TIMEOUT)));
+    let mut endless: BoxedFuture<()> = Box::pin(std::future::pending());
     assert!(!driver.drive(&mut endless, Duration::from_millis(1)));
 }
 
 #[test]
-fn an_event_loop_sends_a_lone_call_itself_and_the_own_thread_ends_it() {
-    let driver = driven();
+fn an_event_loop_sends_a_lone_call_itself_and_the_io_thread_ends_it() {
+    let driver = sequential_driver();
     // Returns the thread that has run the task which represents the connection.
     let sender = || {
         let (respond, response) = tokio::sync::oneshot::channel();
-        let (give, take) = channel();
+        let (result_sender, result_receiver) = channel();
         let started = driver.send(Box::pin(async move {
             let sender = tokio::spawn(async { current().id() });
             response.await.unwrap();
-            give.send((sender.await.unwrap(), current().id())).unwrap();
+            result_sender.send((sender.await.unwrap(), current().id())).unwrap();
         }));
         respond.send(()).unwrap();
-        let (sender, receiver) = take.recv_timeout(wait::TIMEOUT).unwrap();
+        let (sender, receiver) = result_receiver.recv_timeout(wait::TIMEOUT).unwrap();
         assert_ne!(receiver, current().id());
         drop(started);
-        driver.rest();
+        driver.park_if_idle();
         sender
     };
     // The I/O thread can still have the runtime.
@@ -86,30 +86,30 @@ fn an_event_loop_sends_a_lone_call_itself_and_the_own_thread_ends_it() {
 }
 
 #[test]
-fn the_own_thread_continues_after_the_last_call_and_ends_with_its_client() {
-    let driver = driven();
-    let (give, take) = channel();
+fn the_io_thread_continues_after_the_last_call_and_ends_with_its_client() {
+    let driver = sequential_driver();
+    let (result_sender, result_receiver) = channel();
     driver.handle().spawn(async move {
         // Only a thread that runs the runtime can fire this timer.
         timeout(Duration::from_millis(1), std::future::pending::<()>()).await.unwrap_err();
-        give.send(()).unwrap();
+        result_sender.send(()).unwrap();
         std::future::pending::<()>().await;
-        drop(give);
+        drop(result_sender);
     });
-    take.recv_timeout(wait::TIMEOUT).unwrap();
-    assert!(driver.drive(&mut nothing(), wait::TIMEOUT));
+    result_receiver.recv_timeout(wait::TIMEOUT).unwrap();
+    assert!(driver.drive(&mut noop_call(), wait::TIMEOUT));
     drop(driver);
     assert_eq!(
-        take.recv_timeout(wait::TIMEOUT),
+        result_receiver.recv_timeout(wait::TIMEOUT),
         Err(std::sync::mpsc::RecvTimeoutError::Disconnected)
     );
 }
 
 /// A socket that records its writes, and accepts at most 10,000 bytes in each.
 #[derive(Clone, Default)]
-struct Recorded(Arc<Mutex<Vec<Vec<u8>>>>);
+struct RecordingSocket(Arc<Mutex<Vec<Vec<u8>>>>);
 
-impl AsyncWrite for Recorded {
+impl AsyncWrite for RecordingSocket {
     fn poll_write(
         self: Pin<&mut Self>,
         _: &mut Context<'_>,
@@ -129,7 +129,7 @@ impl AsyncWrite for Recorded {
     }
 }
 
-fn write_all(stream: &mut Gathered<Recorded, ()>, mut bytes: &[u8]) {
+fn write_all(stream: &mut CoalescingStream<RecordingSocket, ()>, mut bytes: &[u8]) {
     while !bytes.is_empty() {
         let written =
             Pin::new(&mut *stream).poll_write(&mut Context::from_waker(Waker::noop()), bytes);
@@ -140,9 +140,9 @@ fn write_all(stream: &mut Gathered<Recorded, ()>, mut bytes: &[u8]) {
 
 #[test]
 fn the_frames_of_a_call_are_written_together() {
-    let socket = Recorded::default();
+    let socket = RecordingSocket::default();
     let mut context = Context::from_waker(Waker::noop());
-    let mut stream = Gathered::new(socket.clone(), Arc::new(()));
+    let mut stream = CoalescingStream::new(socket.clone(), Arc::new(()));
     for frame in ["header ", "message ", "end"] {
         write_all(&mut stream, frame.as_bytes());
         assert!(Pin::new(&mut stream).poll_flush(&mut context).is_pending());
@@ -153,10 +153,10 @@ fn the_frames_of_a_call_are_written_together() {
 
 #[test]
 fn long_and_short_pieces_keep_their_order() {
-    let socket = Recorded::default();
+    let socket = RecordingSocket::default();
     let mut context = Context::from_waker(Waker::noop());
-    let mut stream = Gathered::new(socket.clone(), Arc::new(()));
-    let lengths = [10, HELD_BYTES_MAX - 10, 1, 50_000, 3, HELD_BYTES_MAX + 1, 700_000, 5];
+    let mut stream = CoalescingStream::new(socket.clone(), Arc::new(()));
+    let lengths = [10, BUFFER_BYTES_MAX - 10, 1, 50_000, 3, BUFFER_BYTES_MAX + 1, 700_000, 5];
     let pieces: Vec<Vec<u8>> =
         (1u8..).zip(lengths).map(|(byte, count)| vec![byte; count]).collect();
     pieces.iter().for_each(|piece| write_all(&mut stream, piece));

@@ -8,15 +8,15 @@ use std::sync::{Arc, mpsc};
 use blockdb_test_support::wait;
 
 use crate::disk::encryption::MasterKey;
-use crate::disk::simulated::{Op, SimDisk};
+use crate::disk::simulated::{DiskOp, SimDisk};
 use crate::host::Host;
 use crate::host::simulated::{LimitedThreads, SimClock};
 use crate::host::sync::Mutex;
 use crate::host::sync::thread::JoinHandle;
-use crate::host::threads::{RealThreads, Threads};
+use crate::host::threads::{RealThreads, ThreadSpawner};
 use crate::{Code, CollectionOptions, Db, Durability, Options, doc};
 
-const SEALER: &str = super::Thread::Sealer.name();
+const SEALER: &str = super::WorkerKind::Sealer.name();
 
 #[test]
 fn a_database_whose_worker_cannot_start_is_not_opened_and_loses_nothing() {
@@ -48,22 +48,22 @@ fn a_database_whose_worker_cannot_start_is_not_opened_and_loses_nothing() {
 
 /// Refuses the thread that encrypts files, and counts the others while they run.
 #[derive(Debug, Default)]
-struct NoEncryption {
+struct NoEncryptionThread {
     running: Arc<AtomicUsize>,
 }
 
-impl Threads for NoEncryption {
+impl ThreadSpawner for NoEncryptionThread {
     fn start(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
         if name == "blockdb-encrypt" {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         let running = self.running.clone();
         running.fetch_add(1, SeqCst);
-        let counted = move || {
+        let counting_body = move || {
             body();
             running.fetch_sub(1, SeqCst);
         };
-        RealThreads.start(name, Box::new(counted))
+        RealThreads.start(name, Box::new(counting_body))
     }
 }
 
@@ -71,7 +71,7 @@ impl Threads for NoEncryption {
 fn an_opening_that_cannot_encrypt_the_files_leaves_no_threads() {
     let dir = tempfile::tempdir().unwrap();
     Db::open(dir.path()).unwrap().close().unwrap();
-    let threads = Arc::new(NoEncryption::default());
+    let threads = Arc::new(NoEncryptionThread::default());
     let host = Host { threads: threads.clone(), ..Host::real() };
     let key = MasterKey::new(&MasterKey::generate());
     let options = Options::new().host(host).master_key(key).encrypts(true);
@@ -86,7 +86,7 @@ struct BusySealer {
     writes: Mutex<mpsc::Receiver<()>>,
 }
 
-impl Threads for BusySealer {
+impl ThreadSpawner for BusySealer {
     fn start(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
         let thread = RealThreads.start(name, body)?;
         if name == SEALER {
@@ -117,13 +117,13 @@ fn a_database_is_open_before_the_blocks_of_replayed_records_are_written() {
     let is_open = Mutex::new(is_open);
     let in_time = Arc::new(AtomicBool::new(false));
     let has_begun = AtomicBool::new(false);
-    let noted = in_time.clone();
-    disk.observe(Some(Arc::new(move |_: &SimDisk, op: &Op| {
+    let observer_in_time = in_time.clone();
+    disk.set_observer(Some(Arc::new(move |_: &SimDisk, op: &DiskOp| {
         let is_block =
             std::thread::current().name() == Some(SEALER) && op.path.starts_with("/db/collections");
         if is_block && !has_begun.swap(true, SeqCst) {
             writing.send(()).unwrap();
-            noted.store(is_open.lock().recv_timeout(wait::TIMEOUT).is_ok(), SeqCst);
+            observer_in_time.store(is_open.lock().recv_timeout(wait::TIMEOUT).is_ok(), SeqCst);
         }
     })));
     let threads = Arc::new(BusySealer { writes: Mutex::new(writes) });

@@ -10,7 +10,7 @@ use crate::host::Host;
 use crate::host::simulated::SimClock;
 use crate::{Db, Options, VerifyOptions, doc};
 
-const MARK: &str = "a marked text that nobody may read";
+const SECRET_TEXT: &str = "a marked text that nobody may read";
 const NOW_US: i64 = 1_797_000_000_000_000;
 
 fn host(disk: &SimDisk, seed: u64) -> Host {
@@ -25,27 +25,29 @@ fn options(disk: &SimDisk, key: Option<&MasterKey>, seed: u64) -> Options {
     }
 }
 
-fn master() -> MasterKey {
+fn new_master_key() -> MasterKey {
     MasterKey::new(&MasterKey::generate())
 }
 
-fn marked(disk: &SimDisk) -> Vec<PathBuf> {
-    let mark = MARK.as_bytes();
+fn files_with_plaintext(disk: &SimDisk) -> Vec<PathBuf> {
+    let mark = SECRET_TEXT.as_bytes();
     let contains = |path: &PathBuf| disk.read_file(path).windows(mark.len()).any(|it| it == mark);
     disk.files().into_iter().filter(contains).collect()
 }
 
-fn write(db: &Db, keys: std::ops::Range<u32>) {
+fn insert_records(db: &Db, keys: std::ops::Range<u32>) {
     let events = db.collection("default");
     for key in keys {
-        events.insert((format!("{MARK} {key:03}"), doc! { "text": MARK, "n": key })).unwrap();
+        events
+            .insert((format!("{SECRET_TEXT} {key:03}"), doc! { "text": SECRET_TEXT, "n": key }))
+            .unwrap();
     }
 }
 
-fn check(db: &Db, count: u64) {
+fn assert_intact(db: &Db, count: u64) {
     let events = db.collection("default");
     assert_eq!(events.count().unwrap(), count);
-    assert!(events.get(&format!("{MARK} 000")).unwrap().is_some());
+    assert!(events.get(&format!("{SECRET_TEXT} 000")).unwrap().is_some());
     let report = db.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
     assert!(report.is_clean(), "{report:?}");
 }
@@ -53,33 +55,33 @@ fn check(db: &Db, count: u64) {
 #[test]
 fn a_marked_text_is_in_no_file_of_an_encrypted_database_nor_of_its_backup() {
     let disk = SimDisk::new();
-    let key = master();
+    let key = new_master_key();
     let db = options(&disk, Some(&key), 1).open("db").unwrap();
-    write(&db, 0..40);
+    insert_records(&db, 0..40);
     db.rotate("default").unwrap();
     db.run_background().unwrap();
-    write(&db, 40..50);
+    insert_records(&db, 40..50);
     db.make_restart_point().unwrap();
-    write(&db, 50..60);
+    insert_records(&db, 50..60);
     db.backup("backup").unwrap();
-    assert_eq!(marked(&disk), Vec::<PathBuf>::new());
+    assert_eq!(files_with_plaintext(&disk), Vec::<PathBuf>::new());
     let killed = disk.process_crash_image();
-    check(&options(&killed, Some(&key), 2).open("db").unwrap(), 60);
+    assert_intact(&options(&killed, Some(&key), 2).open("db").unwrap(), 60);
     db.close().unwrap();
-    assert_eq!(marked(&disk), Vec::<PathBuf>::new());
-    check(&options(&disk, Some(&key), 3).open("db").unwrap(), 60);
+    assert_eq!(files_with_plaintext(&disk), Vec::<PathBuf>::new());
+    assert_intact(&options(&disk, Some(&key), 3).open("db").unwrap(), 60);
 
     options(&disk, Some(&key), 4).restore("backup", "again", &[]).unwrap();
-    check(&options(&disk, Some(&key), 5).open("again").unwrap(), 60);
-    assert_eq!(marked(&disk), Vec::<PathBuf>::new());
+    assert_intact(&options(&disk, Some(&key), 5).open("again").unwrap(), 60);
+    assert_eq!(files_with_plaintext(&disk), Vec::<PathBuf>::new());
 }
 
 #[test]
 fn an_unfinished_file_whose_beginning_is_damaged_is_removed() {
     let disk = SimDisk::new();
-    let key = master();
+    let key = new_master_key();
     let db = options(&disk, Some(&key), 1).open("db").unwrap();
-    write(&db, 0..40);
+    insert_records(&db, 0..40);
     db.close().unwrap();
     let is_segment = |path: &PathBuf| path.ends_with("blockchain_000001.dat");
     let segment = disk.files().into_iter().find(is_segment).unwrap();
@@ -88,111 +90,115 @@ fn an_unfinished_file_whose_beginning_is_damaged_is_removed() {
     beginning[100..].fill(0);
     let unfinished = segment.with_file_name("blockchain_000002.dat");
     disk.write_file(&unfinished, beginning);
-    check(&options(&disk, Some(&key), 2).open("db").unwrap(), 40);
+    assert_intact(&options(&disk, Some(&key), 2).open("db").unwrap(), 40);
     assert!(!disk.files().contains(&unfinished));
 }
 
 #[test]
 fn a_database_without_its_master_key_is_refused_with_advice() {
     let disk = SimDisk::new();
-    let key = master();
+    let key = new_master_key();
     let db = options(&disk, Some(&key), 1).open("db").unwrap();
-    write(&db, 0..3);
+    insert_records(&db, 0..3);
     db.backup("backup").unwrap();
     db.close().unwrap();
     for read_only in [false, true] {
-        let refused = options(&disk, None, 2).read_only(read_only).open("db").unwrap_err();
-        assert_eq!(refused.code(), Code::InvalidArgument);
-        assert!(refused.detail().contains("BLOCKDB_MASTER_KEY"), "{refused}");
-        let other = options(&disk, Some(&master()), 2).read_only(read_only);
-        let refused = other.open("db").unwrap_err();
-        assert!(refused.detail().contains("wrong master key"), "{refused}");
+        let error = options(&disk, None, 2).read_only(read_only).open("db").unwrap_err();
+        assert_eq!(error.code(), Code::InvalidArgument);
+        assert!(error.detail().contains("BLOCKDB_MASTER_KEY"), "{error}");
+        let other = options(&disk, Some(&new_master_key()), 2).read_only(read_only);
+        let error = other.open("db").unwrap_err();
+        assert!(error.detail().contains("wrong master key"), "{error}");
     }
-    let refused = options(&disk, None, 3).restore("backup", "again", &[]).unwrap_err();
-    assert!(refused.detail().contains("BLOCKDB_MASTER_KEY"), "{refused}");
-    check(&options(&disk, Some(&key), 4).open("db").unwrap(), 3);
+    let error = options(&disk, None, 3).restore("backup", "again", &[]).unwrap_err();
+    assert!(error.detail().contains("BLOCKDB_MASTER_KEY"), "{error}");
+    assert_intact(&options(&disk, Some(&key), 4).open("db").unwrap(), 3);
 }
 
 #[test]
 fn a_database_is_encrypted_while_it_is_in_use_and_a_crash_at_any_step_loses_nothing() {
     let disk = SimDisk::new();
-    let key = master();
+    let key = new_master_key();
     let db = options(&disk, None, 1).open("db").unwrap();
-    write(&db, 0..20);
+    insert_records(&db, 0..20);
     db.backup("backup").unwrap();
     db.close().unwrap();
     let db = options(&disk, Some(&key), 2).open("db").unwrap();
-    write(&db, 20..30);
-    assert!(!marked(&disk).is_empty());
+    insert_records(&db, 20..30);
+    assert!(!files_with_plaintext(&disk).is_empty());
     assert!(!db.database().encryptor().status().unwrap().is_encrypted);
 
-    let again = key.clone();
-    disk.observe(Some(Arc::new(move |disk, op| {
+    let observer_key = key.clone();
+    disk.set_observer(Some(Arc::new(move |disk, op| {
         if !crate::cases::is_sampled(5, op.index) {
             return;
         }
         let image = disk.crash_image(CrashMode::HONEST[op.index as usize % 4], op.index);
-        let db = options(&image, Some(&again), 100 + op.index).open("db").unwrap();
-        check(&db, 30);
+        let db = options(&image, Some(&observer_key), 100 + op.index).open("db").unwrap();
+        assert_intact(&db, 30);
         let status = db.database().encryptor().encrypt(&mut |_| {}).unwrap();
         assert_eq!((status.is_encrypted, status.files_left), (true, 0), "{op:?}");
-        check(&db, 30);
-        let left: Vec<PathBuf> =
-            marked(&image).into_iter().filter(|path| path.starts_with("/db")).collect();
-        assert_eq!(left, Vec::<PathBuf>::new(), "{op:?}");
+        assert_intact(&db, 30);
+        let plaintext_files: Vec<PathBuf> = files_with_plaintext(&image)
+            .into_iter()
+            .filter(|path| path.starts_with("/db"))
+            .collect();
+        assert_eq!(plaintext_files, Vec::<PathBuf>::new(), "{op:?}");
     })));
     let mut calls = 0;
     db.database().encryptor().encrypt(&mut |_| calls += 1).unwrap();
-    disk.observe(None);
+    disk.set_observer(None);
     assert!(calls > 5);
-    write(&db, 30..40);
-    check(&db, 40);
+    insert_records(&db, 30..40);
+    assert_intact(&db, 40);
     // The next backup encrypts the files of the earlier one.
-    assert!(marked(&disk).iter().all(|path| path.starts_with("/backup")));
+    assert!(files_with_plaintext(&disk).iter().all(|path| path.starts_with("/backup")));
     db.backup("backup").unwrap();
-    assert_eq!(marked(&disk), Vec::<PathBuf>::new());
+    assert_eq!(files_with_plaintext(&disk), Vec::<PathBuf>::new());
 }
 
 #[test]
 fn a_backup_whose_folder_was_moved_away_and_its_successor_both_have_their_keys() {
     let disk = SimDisk::new();
-    let key = master();
+    let key = new_master_key();
     let db = options(&disk, Some(&key), 1).open("db").unwrap();
-    write(&db, 0..10);
+    insert_records(&db, 0..10);
     db.backup("backup").unwrap();
     disk.rename(Path::new("backup"), Path::new("moved")).unwrap();
     db.backup("backup").unwrap();
     for (seed, backup) in [(2, "moved"), (3, "backup")] {
         let dir = format!("from_{backup}");
         options(&disk, Some(&key), seed).restore(backup, &dir, &[]).unwrap();
-        check(&options(&disk, Some(&key), seed + 10).open(&dir).unwrap(), 10);
+        assert_intact(&options(&disk, Some(&key), seed + 10).open(&dir).unwrap(), 10);
     }
 }
 
 #[test]
 fn another_master_key_opens_the_database_and_its_next_backup() {
     let disk = SimDisk::new();
-    let [first, second] = [(); 2].map(|()| master());
+    let [first, second] = [(); 2].map(|()| new_master_key());
     let db = options(&disk, Some(&first), 1).open("db").unwrap();
-    write(&db, 0..10);
+    insert_records(&db, 0..10);
     db.backup("backup").unwrap();
     let keys = [first.clone(), second.clone()];
     let dir = Path::new("db");
-    disk.observe(Some(Arc::new(move |disk, op| {
+    disk.set_observer(Some(Arc::new(move |disk, op| {
         let image = disk.crash_image(CrashMode::M3, op.index);
         let opened = keys.iter().enumerate().map(|(number, key)| {
-            options(&image, Some(key), 100 + number as u64).open(dir).map(|db| check(&db, 10))
+            options(&image, Some(key), 100 + number as u64)
+                .open(dir)
+                .map(|db| assert_intact(&db, 10))
         });
         assert_eq!(opened.filter(Result::is_ok).count(), 1, "{op:?}");
     })));
     db.database().encryptor().rotate_master_key(second.clone()).unwrap();
-    disk.observe(None);
-    write(&db, 10..20);
+    disk.set_observer(None);
+    insert_records(&db, 10..20);
     db.backup("backup").unwrap();
     db.close().unwrap();
-    let refused = options(&disk, Some(&first), 2).open("db").unwrap_err();
-    assert!(refused.detail().contains("was replaced at 2026-"), "{refused}");
-    check(&options(&disk, Some(&second), 3).open("db").unwrap(), 20);
+    let error = options(&disk, Some(&first), 2).open("db").unwrap_err();
+    assert!(error.detail().contains("was replaced at 2026-"), "{error}");
+    assert_intact(&options(&disk, Some(&second), 3).open("db").unwrap(), 20);
     options(&disk, Some(&second), 4).restore("backup", "again", &[]).unwrap();
 }
 
@@ -200,23 +206,23 @@ fn another_master_key_opens_the_database_and_its_next_backup() {
 fn a_crash_at_any_step_of_the_first_backup_with_another_master_key_leaves_a_whole_one() {
     let disk = SimDisk::new();
     let texts = [(); 2].map(|()| MasterKey::generate());
-    let both = MasterKey::new(&format!("{} {}", *texts[0], *texts[1]));
+    let both_keys = MasterKey::new(&format!("{} {}", *texts[0], *texts[1]));
     let db = options(&disk, Some(&MasterKey::new(&texts[0])), 1).open("db").unwrap();
-    write(&db, 0..10);
+    insert_records(&db, 0..10);
     db.backup("backup").unwrap();
-    db.database().encryptor().rotate_master_key(both.clone()).unwrap();
-    write(&db, 10..20);
-    disk.observe(Some(Arc::new(move |disk, op| {
+    db.database().encryptor().rotate_master_key(both_keys.clone()).unwrap();
+    insert_records(&db, 10..20);
+    disk.set_observer(Some(Arc::new(move |disk, op| {
         if !crate::cases::is_sampled(5, op.index) {
             return;
         }
         let image = disk.process_crash_image();
-        let options = options(&image, Some(&both), 100 + op.index);
+        let options = options(&image, Some(&both_keys), 100 + op.index);
         let restored = options.restore("backup", "again", &[]);
         assert!(restored.is_ok(), "{op:?}: {restored:?}");
     })));
     db.backup("backup").unwrap();
-    disk.observe(None);
+    disk.set_observer(None);
 }
 
 #[test]
@@ -225,7 +231,7 @@ fn an_unreadable_master_key_interrupts_the_encryption_and_disables_no_writes() {
     let text = MasterKey::generate();
     let path = Path::new("key");
     let db = options(&disk, None, 1).open("db").unwrap();
-    write(&db, 0..5);
+    insert_records(&db, 0..5);
     db.close().unwrap();
     disk.write_file(path, text.as_bytes());
     let db = options(&disk, Some(&MasterKey::file(path)), 2).open("db").unwrap();
@@ -236,9 +242,9 @@ fn an_unreadable_master_key_interrupts_the_encryption_and_disables_no_writes() {
         }
     });
     assert_eq!(interrupted.unwrap_err().code(), Code::InvalidArgument);
-    write(&db, 5..10);
+    insert_records(&db, 5..10);
     disk.remove_dir(path).unwrap();
     disk.write_file(path, text.as_bytes());
     db.database().encryptor().encrypt(&mut |_| {}).unwrap();
-    check(&db, 10);
+    assert_intact(&db, 10);
 }

@@ -21,11 +21,11 @@ fn open(dir: &Path) -> Db {
     Options::new().share_resources().open(dir).unwrap()
 }
 
-fn group(db: &Db, number: u32) -> Db {
+fn open_group(db: &Db, number: u32) -> Db {
     Db::of_database(db.database().create_group(number).unwrap()).unwrap()
 }
 
-fn verified(database: &Arc<Database>) -> Vec<String> {
+fn verified_names(database: &Arc<Database>) -> Vec<String> {
     let report = database.verify(&VerifyOptions::default(), &|_, _| {}).unwrap();
     assert!(report.is_clean(), "{report:?}");
     let mut names: Vec<String> = report.collections.into_iter().map(|each| each.name).collect();
@@ -38,7 +38,7 @@ fn a_receipt_of_another_group_is_valid_under_the_key_of_the_database() {
     let dir = tempfile::tempdir().unwrap();
     let db = open(dir.path());
     db.create_collection("orders", Default::default()).unwrap().insert(("o-1", doc! {})).unwrap();
-    let third = group(&db, 3);
+    let third = open_group(&db, 3);
     let events = third.create_collection("events", Default::default()).unwrap();
     events.insert(("e-1", doc! { "n": 1 })).unwrap();
 
@@ -58,9 +58,9 @@ fn a_receipt_of_another_group_is_valid_under_the_key_of_the_database() {
 
     // The next opening needs no option.
     let db = Db::open(dir.path()).unwrap();
-    let third = group(&db, 3);
+    let third = open_group(&db, 3);
     assert_eq!(third.collection("events").count().unwrap(), 1);
-    assert_eq!(verified(db.database()), ["_system", "_system.3", "events", "orders"]);
+    assert_eq!(verified_names(db.database()), ["_system", "_system.3", "events", "orders"]);
     db.rotate_key().unwrap();
     let newest = db.verifier_key().unwrap().lines().next().unwrap().to_owned();
     let keys = VerifierKeys::parse(&newest).unwrap();
@@ -69,15 +69,15 @@ fn a_receipt_of_another_group_is_valid_under_the_key_of_the_database() {
     third.close().unwrap();
     db.close().unwrap();
     let read_only = Options::new().read_only(true).open(dir.path()).unwrap();
-    assert_eq!(verified(read_only.database()).len(), 4);
+    assert_eq!(verified_names(read_only.database()).len(), 4);
 }
 
 #[test]
 fn no_two_logs_of_a_database_have_one_origin() {
     let dir = tempfile::tempdir().unwrap();
     let db = open(dir.path());
-    let third = group(&db, 3);
-    let fourth = group(&db, 4);
+    let third = open_group(&db, 3);
+    let fourth = open_group(&db, 4);
     let origin = |db: &Db, name: &str| db.collection(name).origin().unwrap();
     let systems =
         [origin(&db, "_system"), origin(&third, "_system.3"), origin(&fourth, "_system.4")];
@@ -98,7 +98,7 @@ fn no_two_logs_of_a_database_have_one_origin() {
 fn the_folder_of_a_group_cannot_be_opened_as_a_database() {
     let dir = tempfile::tempdir().unwrap();
     let db = open(dir.path());
-    drop(group(&db, 3));
+    drop(open_group(&db, 3));
     db.close().unwrap();
     let error = Db::open(dir.path().join("groups/3")).unwrap_err();
     assert!(error.detail().contains("only group 3 of a database"), "{error}");
@@ -126,14 +126,14 @@ fn operations_that_would_leave_out_a_group_are_refused() {
     db.close().unwrap();
     let db = open(&dir.path().join("data"));
     db.backup(dir.path().join("before")).unwrap();
-    drop(group(&db, 3));
+    drop(open_group(&db, 3));
     let error = db.backup(dir.path().join("after")).unwrap_err();
     assert_eq!(error.code(), Code::Unsupported, "{error}");
     let error = db.database().group(4).unwrap_err();
     assert_eq!(error.code(), Code::NotFound, "{error}");
 }
 
-fn simulated(disk: &SimDisk, seed: u64) -> Db {
+fn open_simulated(disk: &SimDisk, seed: u64) -> Db {
     let host = Host::simulated(Arc::new(disk.clone()), SimClock::new(NOW_US), seed);
     let options = Options::new().host(host).tuning(Tuning::for_memory(4 << 20)).share_resources();
     Db::of_database(options.open_database(Path::new("/db")).unwrap()).unwrap()
@@ -142,17 +142,17 @@ fn simulated(disk: &SimDisk, seed: u64) -> Db {
 #[test]
 fn a_power_loss_while_a_group_is_created_damages_nothing() {
     let disk = SimDisk::new();
-    let db = simulated(&disk, 0);
+    let db = open_simulated(&disk, 0);
     db.create_collection("orders", Default::default()).unwrap().insert(("o-1", doc! {})).unwrap();
     let images: Arc<Mutex<Vec<SimDisk>>> = Arc::default();
-    let taken = images.clone();
-    disk.observe(Some(Arc::new(move |disk, _| {
-        let mut taken = taken.lock();
-        let seed = taken.len() as u64;
-        taken.push(disk.crash_image(CrashMode::M3, seed));
+    let captured = images.clone();
+    disk.set_observer(Some(Arc::new(move |disk, _| {
+        let mut captured = captured.lock();
+        let seed = captured.len() as u64;
+        captured.push(disk.crash_image(CrashMode::M3, seed));
     })));
-    let third = group(&db, 3);
-    disk.observe(None);
+    let third = open_group(&db, 3);
+    disk.set_observer(None);
     let events = third.create_collection("events", Default::default()).unwrap();
     events.insert(("e-1", doc! {})).unwrap();
     images.lock().push(disk.crash_image(CrashMode::M3, 0));
@@ -161,15 +161,15 @@ fn a_power_loss_while_a_group_is_created_damages_nothing() {
     assert!(images.len() > 10, "{}", images.len());
     let last = images.len() - 1;
     for (number, image) in images.iter().enumerate() {
-        let db = simulated(image, 1 + number as u64);
+        let db = open_simulated(image, 1 + number as u64);
         assert_eq!(db.collection("orders").count().unwrap(), 1, "image {number}");
-        let third = group(&db, 3);
+        let third = open_group(&db, 3);
         if number == last {
             assert_eq!(third.collection("events").count().unwrap(), 1);
         }
         let more = third.create_collection("more", Default::default()).unwrap();
         more.insert(("m-1", doc! {})).unwrap();
-        assert!(verified(db.database()).contains(&"more".to_owned()), "image {number}");
+        assert!(verified_names(db.database()).contains(&"more".to_owned()), "image {number}");
         third.close().unwrap();
         db.close().unwrap();
     }

@@ -12,15 +12,15 @@ use crate::archive::ArchiveSettings;
 use crate::collection::CollectionId;
 use crate::database::Database;
 use crate::database::hosted::snapshot::CollectionSnapshot;
-use crate::disk::damage::Damage;
+use crate::disk::damage::DamagedFile;
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
 use crate::proof::{Checkpoint, root_at};
-use crate::shard::environment::{Environment, Tuning};
-use crate::shard::erasure::unremoved::WaitingRemovals;
-use crate::shard::placement::carried::advance_to;
+use crate::shard::environment::{ShardEnv, Tuning};
+use crate::shard::erasure::pending_removals::WaitingRemovals;
+use crate::shard::placement::transfer::advance_commit_time;
 use crate::shard::restart_point::RestartPoint;
-use crate::shard::trace::Destroyed;
+use crate::shard::retention_stats::DeletionCounts;
 use crate::sorting::ColdSort;
 
 /// The state of a database at one moment.
@@ -31,7 +31,7 @@ pub struct HostedStatus {
     /// The number of its group. 0 for a single database.
     pub group: u32,
     /// The last applied log entry.
-    pub applied: u64,
+    pub applied_index: u64,
     /// The time of that entry, in microseconds since the epoch. Later commits get later times.
     pub last_time_us: i64,
     /// Whether it was opened read-only.
@@ -39,9 +39,9 @@ pub struct HostedStatus {
     /// Whether its files are in memory.
     pub is_in_memory: bool,
     /// Whether it is another group of a cluster than group 0.
-    pub is_part: bool,
+    pub is_secondary_group: bool,
     /// Whether it is a replica of group 0 that has only the system collection.
-    pub is_light: bool,
+    pub is_catalog_only: bool,
     /// Whether it is group 0 of a cluster with further groups.
     pub has_groups: bool,
 }
@@ -52,22 +52,22 @@ pub struct FolderVersion(RestartPoint);
 
 /// Counts the commits of a database. It does not keep the database open.
 #[derive(Clone, Debug)]
-pub struct CommitSignal(Arc<Environment>);
+pub struct CommitSignal(Arc<ShardEnv>);
 
 impl CommitSignal {
     /// Returns a number that changes with each commit.
-    pub fn seen(&self) -> u64 {
-        self.0.published.seen()
+    pub fn version(&self) -> u64 {
+        self.0.publish_signal.count()
     }
 
     /// Waits until the number differs from `seen`, or until `timeout` has passed.
     pub fn wait(&self, seen: u64, timeout: Duration) {
-        self.0.published.wait(seen, Some(timeout));
+        self.0.publish_signal.wait(seen, Some(timeout));
     }
 }
 
 impl Database {
-    fn env(&self) -> &Environment {
+    fn env(&self) -> &ShardEnv {
         &self.shard.env
     }
 
@@ -98,19 +98,19 @@ impl Database {
         HostedStatus {
             id: env.database_id,
             group: env.group,
-            applied: state.applied,
+            applied_index: state.applied,
             last_time_us: state.last_time_us,
             is_read_only: env.read_only,
             is_in_memory: env.is_in_memory,
-            is_part: state.is_part,
-            is_light: state.light.is_some(),
+            is_secondary_group: state.is_secondary_group,
+            is_catalog_only: state.light_catalog.is_some(),
             has_groups: state.groups().is_some(),
         }
     }
 
     /// Whether this node evaluates writes. Always true for a database that is not replicated.
-    pub fn leads(&self) -> bool {
-        self.shard.leads()
+    pub fn is_leader(&self) -> bool {
+        self.shard.is_leader()
     }
 
     /// Whether it is one of several replicas.
@@ -120,18 +120,18 @@ impl Database {
 
     /// Returns a live collection. Fails with `collection_not_found`, or with `not_leader` if another group may have it.
     pub fn collection(&self, name: &str) -> Result<CollectionSnapshot> {
-        self.shard.current().by_name(name).map(CollectionSnapshot::of)
+        self.shard.current().by_name(name).map(CollectionSnapshot::from_view)
     }
 
     /// Returns all live collections as of one moment, ordered by name.
     pub fn collections(&self) -> Vec<CollectionSnapshot> {
         let state = self.shard.snapshot();
         let views = state.names.values().filter_map(|id| state.collections.get(id));
-        views.map(CollectionSnapshot::of).collect()
+        views.map(CollectionSnapshot::from_view).collect()
     }
 
     /// Returns the number of leaves of each collection, also of dropped ones.
-    pub fn sizes(&self) -> Vec<(CollectionId, u64)> {
+    pub fn leaf_counts(&self) -> Vec<(CollectionId, u64)> {
         let state = self.shard.snapshot();
         let mut sizes: Vec<_> =
             state.collections.iter().map(|(id, it)| (*id, it.end_seq)).collect();
@@ -140,7 +140,7 @@ impl Database {
     }
 
     /// Returns the signal of its commits.
-    pub fn commits(&self) -> CommitSignal {
+    pub fn commit_signal(&self) -> CommitSignal {
         CommitSignal(self.shard.env.clone())
     }
 
@@ -156,9 +156,9 @@ impl Database {
         let has_writer = vfs
             .is_locked(&lock)
             .map_err(|error| Error::storage("look at the lock", &lock, error))?;
-        let now = RestartPoint::load(vfs, &env.dir, env.shard_number)?;
-        let now = now.map(|(_, point)| FolderVersion(point));
-        Ok((has_writer || env.beside_writer || now != before, now))
+        let current = RestartPoint::load(vfs, &env.dir, env.shard_number)?;
+        let current = current.map(|(_, point)| FolderVersion(point));
+        Ok((has_writer || env.has_external_writer || current != before, current))
     }
 
     /// Changes the size of the block cache.
@@ -184,7 +184,7 @@ impl Database {
     }
 
     /// Returns the files that were found damaged since the opening, also the repaired ones.
-    pub fn damages(&self) -> Vec<Damage> {
+    pub fn damaged_files(&self) -> Vec<DamagedFile> {
         self.env().pool.damages().list()
     }
 
@@ -209,22 +209,22 @@ impl Database {
     }
 
     /// Returns the removals of erased documents from the files that are not complete.
-    pub fn waiting_removals(&self) -> WaitingRemovals {
+    pub fn pending_removals(&self) -> WaitingRemovals {
         self.shard.waiting_removals()
     }
 
     /// Returns what has expired or was purged since the last call, by name of the collection.
-    pub fn take_destroyed(&self) -> BTreeMap<String, Destroyed> {
-        self.shard.trace.take_new()
+    pub fn take_destroyed(&self) -> BTreeMap<String, DeletionCounts> {
+        self.shard.retention_stats.take_unreported()
     }
 
     /// Signs the logs that have new blocks.
-    pub fn sign_waiting(&self) -> Result<()> {
+    pub fn sign_pending(&self) -> Result<()> {
         self.shard.signing.sign_unsigned(&self.shard, u64::MAX)
     }
 
     /// Returns how the log of the collection `name` differs from a checkpoint that was published; `None` if it contains it.
-    pub fn contradiction(&self, name: &str, published: &Checkpoint) -> Result<Option<String>> {
+    pub fn find_contradiction(&self, name: &str, published: &Checkpoint) -> Result<Option<String>> {
         let shard = &self.shard;
         let compare = || -> Result<Option<String>> {
             let collection = self.collection(name)?;
@@ -244,7 +244,7 @@ impl Database {
         }
         if shard.is_replica() {
             // A later leader may have published it. Only a node that still leads can commit this empty entry.
-            advance_to(shard, shard.snapshot().last_time_us.saturating_add(1))?;
+            advance_commit_time(shard, shard.snapshot().last_time_us.saturating_add(1))?;
         }
         shard.write_blocks()?;
         compare()

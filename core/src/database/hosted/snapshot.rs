@@ -8,9 +8,9 @@ use crate::database::Database;
 use crate::error::{Code, Error, Result};
 use crate::proof::HashSource;
 use crate::proof::tlog_tiles::{TileContent, push_entry};
-use crate::shard::entry::signed::Signed;
-use crate::shard::operations::Counted;
-use crate::shard::state::View;
+use crate::shard::entry::signed::TreeHead;
+use crate::shard::metrics::CountedOp;
+use crate::shard::state::CollectionView;
 
 /// A collection as of one log entry.
 #[derive(Debug)]
@@ -24,20 +24,20 @@ pub struct CollectionSnapshot {
     /// The number of its records, including all revisions.
     pub records: u64,
     /// The last checkpoint that was signed or is about to be signed.
-    pub signed: Option<Signed>,
+    pub signed: Option<TreeHead>,
     /// Whether a key is erased with its record, and can then be used again.
     pub has_personal_keys: bool,
-    view: View,
+    view: CollectionView,
 }
 
 impl CollectionSnapshot {
-    pub(crate) fn of(view: &View) -> Self {
+    pub(crate) fn from_view(view: &CollectionView) -> Self {
         CollectionSnapshot {
             id: view.collection.id,
             descriptor: view.descriptor.clone(),
             end_seq: view.end_seq,
             records: view.records,
-            signed: view.signed,
+            signed: view.signed_head,
             has_personal_keys: view.collection.has_personal_keys,
             view: view.clone(),
         }
@@ -59,9 +59,9 @@ impl CollectionSnapshot {
     }
 
     /// Returns the number of gets, scans and queries until now.
-    pub fn reads(&self) -> u64 {
-        let calls = [Counted::Get, Counted::Scan, Counted::Find];
-        calls.iter().map(|call| self.view.collection.operations.of(*call).count).sum()
+    pub fn read_count(&self) -> u64 {
+        let calls = [CountedOp::Get, CountedOp::Scan, CountedOp::Find];
+        calls.iter().map(|call| self.view.collection.operations.stats(*call).count).sum()
     }
 
     /// Whether all its leaves are in closed blocks by now.
@@ -90,14 +90,14 @@ impl CollectionSnapshot {
         }
         let mut bundle = Vec::new();
         let mut leaf_bytes = Vec::new();
-        let mut found = 0;
+        let mut leaf_count = 0;
         for leaf in ledger.iter(first, true).take(count as usize) {
             leaf_bytes.clear();
             leaf?.encode(ledger.collection(), &mut leaf_bytes)?;
             push_entry(&mut bundle, &leaf_bytes)?;
-            found += 1;
+            leaf_count += 1;
         }
-        match found == count {
+        match leaf_count == count {
             true => Ok(bundle),
             false => Err(Error::new(Code::Corrupt, "the ledger is shorter than the signed log")),
         }

@@ -24,7 +24,7 @@ use crate::proof::tile::{TILE_HEIGHT, TILE_WIDTH, tile_level_hashes};
 use crate::proof::tlog_tiles::{TileContent, TilePath, encode_tile, push_entry};
 use crate::proof::{Checkpoint, Frontier, Hash, Note, root_at};
 
-use self::folder::Folder;
+use self::folder::ExportFolder;
 
 /// Tile levels of a log with a 64-bit size.
 const LEVELS: usize = (u64::BITS / TILE_HEIGHT as u32) as usize;
@@ -69,18 +69,18 @@ pub fn export_tlog(
     dir: &Path,
     progress: &dyn Fn(u64, u64),
 ) -> Result<TlogExport> {
-    let source = ExportedLog { ledger, tiles: ledger.tiles(), checkpoint: read_checkpoint(note)? };
+    let source = ExportedLog { ledger, tiles: ledger.tiles(), checkpoint: parse_checkpoint(note)? };
     source.check_arguments(size, root)?;
-    source.check_held(vfs, dir)?;
+    source.check_existing_checkpoint(vfs, dir)?;
     source.check_root(size, root, || {
         format!("the {size} leaves of the ledger do not have the root of the checkpoint")
     })?;
 
-    let mut folder = Folder::take(vfs, dir)?;
+    let mut folder = ExportFolder::lock(vfs, dir)?;
     // Check again under the lock, because another export may have changed the folder.
-    source.check_held(vfs, dir)?;
+    source.check_existing_checkpoint(vfs, dir)?;
     let mut export = TlogExport { size, ..TlogExport::default() };
-    let mut put = |file: TilePath, bytes: &[u8]| {
+    let mut write_file = |file: TilePath, bytes: &[u8]| {
         match (folder.put(file, bytes)?, file.content) {
             (false, _) => export.files_kept += 1,
             (true, TileContent::Hashes { .. }) => export.tiles += 1,
@@ -88,8 +88,9 @@ pub fn export_tlog(
         }
         Ok(())
     };
-    let found = source.walk(size, &mut put, &|leaves| progress(leaves, size))?;
-    if found != *root {
+    let exported_root =
+        source.generate_files(size, &mut write_file, &|leaves| progress(leaves, size))?;
+    if exported_root != *root {
         let detail = format!("the {size} exported leaves do not have the root of the checkpoint");
         return Err(Error::new(Code::IntegrityViolation, detail));
     }
@@ -101,7 +102,7 @@ pub fn export_tlog(
 
 /// Parses a signed checkpoint. The signature is not verified here; the database made the note, and
 /// readers verify it with their keys.
-fn read_checkpoint(note: &str) -> Result<Checkpoint> {
+fn parse_checkpoint(note: &str) -> Result<Checkpoint> {
     Checkpoint::parse_text(Note::parse(note)?.text())
 }
 
@@ -127,28 +128,29 @@ impl ExportedLog<'_> {
     }
 
     /// Refuses the folder unless its checkpoint is an earlier one of this log, or the same.
-    fn check_held(&self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+    fn check_existing_checkpoint(&self, vfs: &dyn Vfs, dir: &Path) -> Result<()> {
         let Some(note) = folder::read_checkpoint(vfs, dir)? else { return Ok(()) };
-        let place = dir.display();
-        let held = read_checkpoint(&note).map_err(|error| error.note(format!("in {place}")))?;
+        let location = dir.display();
+        let existing =
+            parse_checkpoint(&note).map_err(|error| error.note(format!("in {location}")))?;
         let origin = &self.checkpoint.origin;
         let size = self.checkpoint.size;
-        if held.origin != *origin {
-            let detail = format!("{place} holds the log {:?}, not {origin:?}", held.origin);
+        if existing.origin != *origin {
+            let detail = format!("{location} holds the log {:?}, not {origin:?}", existing.origin);
             return Err(Error::invalid(detail));
         }
-        if held.size > size {
+        if existing.size > size {
             let detail = format!(
-                "{place} holds a checkpoint of {} leaves, which is more than these {size}: \
+                "{location} holds a checkpoint of {} leaves, which is more than these {size}: \
                  either this one is old or the database was rolled back",
-                held.size
+                existing.size
             );
             return Err(Error::new(Code::IntegrityViolation, detail));
         }
-        self.check_root(held.size, &held.root, || {
+        self.check_root(existing.size, &existing.root, || {
             format!(
-                "{place} holds a checkpoint of {} leaves with a root that is not of this log: a fork",
-                held.size
+                "{location} holds a checkpoint of {} leaves with a root that is not of this log: a fork",
+                existing.size
             )
         })
     }
@@ -158,7 +160,7 @@ impl ExportedLog<'_> {
     /// checkpoint.
     fn check_root(&self, size: u64, root: &Hash, refusal: impl Fn() -> String) -> Result<()> {
         if root_at(&self.tiles, size)? == *root
-            || self.walk(size, &mut |_, _| Ok(()), &|_| ())? == *root
+            || self.generate_files(size, &mut |_, _| Ok(()), &|_| ())? == *root
         {
             return Ok(());
         }
@@ -168,10 +170,10 @@ impl ExportedLog<'_> {
     /// Creates all files of a log of `size` leaves. The hashes are compared with the ledger's tiles,
     /// and each file is passed to `write_file`. Returns the root. Memory use is limited to one bundle and one
     /// tile per level.
-    fn walk(
+    fn generate_files(
         &self,
         size: u64,
-        put: &mut dyn FnMut(TilePath, &[u8]) -> Result<()>,
+        write_file: &mut dyn FnMut(TilePath, &[u8]) -> Result<()>,
         progress: &dyn Fn(u64),
     ) -> Result<Hash> {
         let collection = self.ledger.collection();
@@ -184,8 +186,8 @@ impl ExportedLog<'_> {
         while tree.size() < size {
             supervision::check()?;
             // Read at most to the end of the bundle, so that no tile gets too many hashes.
-            let due = (TILE_WIDTH - tree.size() % TILE_WIDTH).min(size - tree.size());
-            let batch = leaves.next_batch(due as usize)?;
+            let batch_size = (TILE_WIDTH - tree.size() % TILE_WIDTH).min(size - tree.size());
+            let batch = leaves.next_batch(batch_size as usize)?;
             if batch.is_empty() {
                 let detail = format!("the ledger ends before leaf {}", tree.size());
                 return Err(Error::new(Code::Internal, detail));
@@ -200,11 +202,11 @@ impl ExportedLog<'_> {
                 if hashes.len() as u64 != TILE_WIDTH && (end != size || hashes.is_empty()) {
                     continue;
                 }
-                self.finish_tile(level as u8, hashes, end, put)?;
+                self.finish_tile(level as u8, hashes, end, write_file)?;
                 hashes.clear();
             }
             if end.is_multiple_of(TILE_WIDTH) || end == size {
-                put(file_at_end(TileContent::Entries, end), &bundle)?;
+                write_file(file_at_end(TileContent::Entries, end), &bundle)?;
                 bundle.clear();
                 progress(end);
             }
@@ -219,11 +221,11 @@ impl ExportedLog<'_> {
         level: u8,
         hashes: &[Hash],
         end: u64,
-        put: &mut dyn FnMut(TilePath, &[u8]) -> Result<()>,
+        write_file: &mut dyn FnMut(TilePath, &[u8]) -> Result<()>,
     ) -> Result<()> {
         let file = file_at_end(TileContent::Hashes { level }, tile_level_hashes(end, level));
         self.tiles.check_tile(level, file.index * TILE_WIDTH, hashes)?;
-        put(file, &encode_tile(hashes))
+        write_file(file, &encode_tile(hashes))
     }
 }
 

@@ -25,26 +25,26 @@ use crate::disk::Vfs;
 use crate::document::Document;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::host::Clock;
-use crate::ledger::Slot;
+use crate::ledger::BodySlot;
 use crate::limits::VERIFIER_KEYS_MAX;
 use crate::proof::keys::sign_statement;
 use crate::proof::{Checkpoint, Note, Signer, VerifiedCheckpoint, VerifierKey, VerifierKeys};
 use crate::shard::Shard;
-use crate::shard::commit::acts::Act;
+use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::read::KeyRange;
 use crate::shard::signing::CheckpointSigner;
 use crate::sorting::ColdSort;
 
 pub(crate) use pair::RECORD_PREFIX;
-use revocation::revocations;
-use source::{Secrets, behind_command, given, made, read_pair};
+use revocation::sign_revocations;
+use source::{SecretKeys, command_signers, load_or_create_secrets, provided_secrets, read_pair};
 
 pub(crate) use files::{key_folder, key_paths, read_key};
 pub use manager::KeyManager;
 pub(in crate::database) use manager::SharedKeyring;
 pub use pair::KeyPair;
 pub(crate) use pair::record_key;
-pub(crate) use revocation::REVOCATION;
+pub(crate) use revocation::REVOCATION_HEADER;
 pub use revocation::verifier_lines;
 pub use source::KeySource;
 
@@ -61,10 +61,10 @@ pub struct Keyring {
     /// Oldest first.
     pairs: Vec<KeyPair>,
     /// The available secrets, by the number of their pair.
-    secrets: Vec<(u32, Secrets)>,
+    secrets: Vec<(u32, SecretKeys)>,
     clock: Arc<dyn Clock>,
     /// The result of [`Keyring::derived_secret`]. A signer can be slow.
-    secret: OnceLock<DerivedSecret>,
+    derived_secret: OnceLock<DerivedSecret>,
 }
 
 /// Bytes that must not appear in a log.
@@ -77,22 +77,22 @@ impl std::fmt::Debug for DerivedSecret {
 }
 
 impl Keyring {
-    fn of(
+    fn new(
         name: String,
         pairs: Vec<KeyPair>,
-        secrets: Vec<(u32, Secrets)>,
+        secrets: Vec<(u32, SecretKeys)>,
         clock: &Arc<dyn Clock>,
     ) -> Self {
-        Keyring { name, pairs, secrets, clock: clock.clone(), secret: OnceLock::new() }
+        Keyring { name, pairs, secrets, clock: clock.clone(), derived_secret: OnceLock::new() }
     }
 
     /// The keys recorded in the system collection; empty if the database has none yet.
-    pub fn recorded(shard: &Shard) -> Result<Vec<KeyPair>> {
+    pub fn read_pairs(shard: &Shard) -> Result<Vec<KeyPair>> {
         let state = shard.snapshot();
-        let view = &state.collections[&state.system];
+        let view = &state.collections[&state.system_id];
         let mut pairs = Vec::new();
         for leaf in view.scan(&KeyRange::prefix(RECORD_PREFIX.as_bytes())) {
-            if let Slot::Live { body, .. } = leaf?.slot {
+            if let BodySlot::Live { body, .. } = leaf?.slot {
                 pairs.push(KeyPair::from_document(&Document::from_canonical(body)?)?);
             }
         }
@@ -103,52 +103,53 @@ impl Keyring {
     /// The keys of an opened database. Creates and records them if the database has none.
     pub fn open(shard: &Shard, name: Option<&str>, source: &KeySource) -> Result<Keyring> {
         let host = &shard.env.host;
-        let mut pairs = Keyring::recorded(shard)?;
+        let mut pairs = Keyring::read_pairs(shard)?;
         let name = match (pairs.first(), name) {
             (Some(pair), None) => pair.log.name().to_owned(),
             (Some(pair), Some(name)) if pair.log.name() == full_name(name, shard) => {
                 full_name(name, shard)
             }
             (Some(pair), Some(name)) => {
-                let own = pair.log.name();
+                let stored_name = pair.log.name();
                 return Err(Error::invalid(format!(
-                    "the log name of this database is {own:?}; it cannot be changed to {name:?}"
+                    "the log name of this database is {stored_name:?}; it cannot be changed to {name:?}"
                 )));
             }
             (None, name) => full_name(name.unwrap_or(LOG_NAME_DEFAULT), shard),
         };
         if pairs.is_empty() {
-            let secrets = made(host, &shard.env.dir, &name, 1, source)?;
-            let pair = KeyPair::of(1, &secrets, host.clock.wall_us());
-            record(&Act::begin(shard)?, &pair)?;
+            let secrets = load_or_create_secrets(host, &shard.env.dir, &name, 1, source)?;
+            let pair = KeyPair::from_secrets(1, &secrets, host.clock.wall_us());
+            record_pair(&AdminOp::begin(shard)?, &pair)?;
             pairs.push(pair);
         }
-        let mut keyring = Keyring::of(name, pairs, Vec::new(), &host.clock);
-        keyring.find_secrets(&*host.vfs, &shard.env.dir, source)?;
+        let mut keyring = Keyring::new(name, pairs, Vec::new(), &host.clock);
+        keyring.load_secrets(&*host.vfs, &shard.env.dir, source)?;
         Ok(keyring)
     }
 
     /// Loads the available secrets from the source and from the key folder. Refuses a source whose
     /// key does not belong to the database, because an attacker may have replaced it.
-    fn find_secrets(&mut self, vfs: &dyn Vfs, dir: &Path, source: &KeySource) -> Result<()> {
-        let brought = given(vfs, source, &self.name)?;
+    fn load_secrets(&mut self, vfs: &dyn Vfs, dir: &Path, source: &KeySource) -> Result<()> {
+        let provided = provided_secrets(vfs, source, &self.name)?;
         for pair in self.pairs.iter().filter(|pair| pair.revocation.is_none()) {
-            let found = match &brought {
+            let pair_secrets = match &provided {
                 Some(secrets) if secrets.log.verifier() == pair.log => Some(secrets.clone()),
                 _ => read_pair(vfs, dir, pair)?,
             };
             let is_newest = pair.number == self.newest().number;
-            let found = found.or_else(|| behind_command(source, pair).filter(|_| is_newest));
-            let Some(found) = found else { continue };
-            check_own(&found, &pair.log)?;
-            self.secrets.push((pair.number, found));
+            let pair_secrets =
+                pair_secrets.or_else(|| command_signers(source, pair).filter(|_| is_newest));
+            let Some(pair_secrets) = pair_secrets else { continue };
+            check_key_matches(&pair_secrets, &pair.log)?;
+            self.secrets.push((pair.number, pair_secrets));
         }
         // The source may hold an older key as long as the newest one is in the folder.
-        let Some(brought) = brought else { return Ok(()) };
-        let log = brought.log.verifier();
+        let Some(provided) = provided else { return Ok(()) };
+        let log = provided.log.verifier();
         match self.can_sign() && self.pairs.iter().any(|pair| pair.log == log) {
             true => Ok(()),
-            false => check_own(&brought, &self.newest().log),
+            false => check_key_matches(&provided, &self.newest().log),
         }
     }
 
@@ -157,7 +158,7 @@ impl Keyring {
     }
 
     /// The secrets of the newest pair, if they are available.
-    fn newest_secrets(&self) -> Option<&Secrets> {
+    fn newest_secrets(&self) -> Option<&SecretKeys> {
         self.secrets.iter().find(|(number, _)| *number == self.newest().number).map(|it| &it.1)
     }
 
@@ -178,14 +179,14 @@ impl Keyring {
 
     /// See [`KeyManager::derived_secret`]. It is a signature that is never published. Ed25519 is deterministic (RFC
     /// 8032 section 8.2).
-    fn secret(&self) -> Result<Option<Vec<u8>>> {
-        if let Some(known) = self.secret.get() {
-            return Ok(Some(known.0.clone()));
+    fn derived_secret(&self) -> Result<Option<Vec<u8>>> {
+        if let Some(cached) = self.derived_secret.get() {
+            return Ok(Some(cached.0.clone()));
         }
         let Some(secrets) = self.newest_secrets() else { return Ok(None) };
         let note = sign_statement("blockdb/secret/v1\n", &[&*secrets.log])?;
         let bytes = note.signatures().iter().flat_map(|it| it.signature.clone()).collect();
-        Ok(Some(self.secret.get_or_init(|| DerivedSecret(bytes)).0.clone()))
+        Ok(Some(self.derived_secret.get_or_init(|| DerivedSecret(bytes)).0.clone()))
     }
 
     /// The signer of COSE receipts.
@@ -198,7 +199,7 @@ impl Keyring {
     pub fn rotate(
         &self,
         shard: &Shard,
-        act: &Act<'_>,
+        admin_op: &AdminOp<'_>,
         source: &KeySource,
         overlap: Duration,
     ) -> Result<Keyring> {
@@ -207,7 +208,7 @@ impl Keyring {
                 "if it is lost, `blockdb key rotate --lost` lets an earlier key sign the new one",
             )
         })?;
-        self.add_pair(shard, act, source, overlap, current)
+        self.add_pair(shard, admin_op, source, overlap, current)
     }
 
     /// Creates a new pair after the secret of the newest one was lost. The newest available key signs the rotation
@@ -215,58 +216,63 @@ impl Keyring {
     pub fn replace_lost(
         &self,
         shard: &Shard,
-        act: &Act<'_>,
+        admin_op: &AdminOp<'_>,
         source: &KeySource,
     ) -> Result<Keyring> {
         if self.can_sign() {
             return Err(Error::invalid("the current signing key is not lost; leave out --lost"));
         }
-        let (_, earlier) = self.secrets.last().ok_or_else(|| {
+        let (_, earlier_secrets) = self.secrets.last().ok_or_else(|| {
             Error::invalid(
                 "no earlier signing key is available, or all are revoked; put one back into global_metadata/keys. Without \
                  any, export the records into a new database",
             )
         })?;
-        self.add_pair(shard, act, source, Duration::ZERO, earlier)
+        self.add_pair(shard, admin_op, source, Duration::ZERO, earlier_secrets)
     }
 
     fn add_pair(
         &self,
         shard: &Shard,
-        act: &Act<'_>,
+        admin_op: &AdminOp<'_>,
         source: &KeySource,
         overlap: Duration,
-        old_secrets: &Secrets,
+        old_secrets: &SecretKeys,
     ) -> Result<Keyring> {
         let host = &shard.env.host;
         let old = self.newest();
         let number = old.number + 1;
-        let secrets = made(host, &shard.env.dir, &self.name, number, source)?;
+        let secrets = load_or_create_secrets(host, &shard.env.dir, &self.name, number, source)?;
         if [&old.log, &old_secrets.log.verifier()].contains(&&secrets.log.verifier()) {
             return Err(Error::invalid("the new signing key is the old one"));
         }
         let now_us = host.clock.wall_us();
-        let mut pair = KeyPair::of(number, &secrets, now_us);
+        let mut pair = KeyPair::from_secrets(number, &secrets, now_us);
         pair.overlap_until_us = now_us.saturating_add(overlap.as_micros() as i64);
         let statement = pair.rotation_text();
         pair.rotation =
             Some(sign_statement(&statement, &[&*old_secrets.log, &*secrets.log])?.to_string());
-        record(act, &pair)?;
+        record_pair(admin_op, &pair)?;
         let mut pairs = self.pairs.clone();
         pairs.push(pair);
-        let mut all = self.secrets.clone();
-        all.push((number, secrets));
-        Ok(Keyring::of(self.name.clone(), pairs, all, &self.clock))
+        let mut all_secrets = self.secrets.clone();
+        all_secrets.push((number, secrets));
+        Ok(Keyring::new(self.name.clone(), pairs, all_secrets, &self.clock))
     }
 
     /// Revokes an older pair. `sizes` lists, by origin, the last size of each log for which its
     /// signatures stay valid. The newest pair cannot be revoked; it must be rotated first.
-    pub fn revoke(&self, act: &Act<'_>, id: u32, sizes: &[(String, u64)]) -> Result<Keyring> {
-        let at = self.pairs.iter().position(|pair| pair.log.id() == id);
-        let Some(at) = at else {
+    pub fn revoke(
+        &self,
+        admin_op: &AdminOp<'_>,
+        id: u32,
+        sizes: &[(String, u64)],
+    ) -> Result<Keyring> {
+        let index = self.pairs.iter().position(|pair| pair.log.id() == id);
+        let Some(index) = index else {
             return Err(Error::new(Code::NotFound, format!("no signing key has the id {id:08x}")));
         };
-        if at + 1 == self.pairs.len() {
+        if index + 1 == self.pairs.len() {
             return Err(Error::invalid("the newest key is rotated first, then revoked"));
         }
         let secrets = self.newest_secrets().ok_or_else(|| {
@@ -274,9 +280,9 @@ impl Keyring {
         })?;
         let mut pairs = self.pairs.clone();
         // A second revocation would contradict the first one.
-        if pairs[at].revocation.is_none() {
-            let notes = revocations(&pairs[at].log, sizes, &*secrets.log)?;
-            let pair = &mut pairs[at];
+        if pairs[index].revocation.is_none() {
+            let notes = sign_revocations(&pairs[index].log, sizes, &*secrets.log)?;
+            let pair = &mut pairs[index];
             let mut notes = notes.into_iter();
             pair.revocation = notes.next();
             pair.more_revocations = notes.collect();
@@ -287,11 +293,11 @@ impl Keyring {
                 lines,
                 VERIFIER_KEYS_MAX,
             )?;
-            record(act, &pairs[at])?;
+            record_pair(admin_op, &pairs[index])?;
         }
-        let secrets = self.secrets.iter().filter(|(number, _)| *number != pairs[at].number);
+        let secrets = self.secrets.iter().filter(|(number, _)| *number != pairs[index].number);
         let secrets = secrets.cloned().collect();
-        Ok(Keyring::of(self.name.clone(), pairs, secrets, &self.clock))
+        Ok(Keyring::new(self.name.clone(), pairs, secrets, &self.clock))
     }
 }
 
@@ -302,11 +308,12 @@ impl CheckpointSigner for Keyring {
 
     fn sign(&self, checkpoint: &Checkpoint) -> Result<Note> {
         let newest = self.newest();
-        let before = newest.number.checked_sub(1);
+        let previous_number = newest.number.checked_sub(1);
         let overlaps = self.clock.wall_us() < newest.overlap_until_us;
-        let due = |number: u32| number == newest.number || (overlaps && Some(number) == before);
-        let due = self.secrets.iter().rev().filter(|(number, _)| due(*number));
-        let signers: Vec<&dyn Signer> = due.map(|(_, secrets)| &*secrets.log).collect();
+        let active =
+            |number: u32| number == newest.number || (overlaps && Some(number) == previous_number);
+        let active = self.secrets.iter().rev().filter(|(number, _)| active(*number));
+        let signers: Vec<&dyn Signer> = active.map(|(_, secrets)| &*secrets.log).collect();
         checkpoint.sign(&signers)
     }
 
@@ -317,12 +324,12 @@ impl CheckpointSigner for Keyring {
     }
 }
 
-fn check_own(secrets: &Secrets, own: &VerifierKey) -> Result<()> {
-    let found = secrets.log.verifier();
-    match found == *own {
+fn check_key_matches(secrets: &SecretKeys, expected: &VerifierKey) -> Result<()> {
+    let actual = secrets.log.verifier();
+    match actual == *expected {
         true => Ok(()),
         false => Err(Error::invalid(format!(
-            "the signing key given is {found}, the database signs with {own}"
+            "the signing key given is {actual}, the database signs with {expected}"
         ))),
     }
 }
@@ -332,6 +339,6 @@ fn full_name(name: &str, shard: &Shard) -> String {
 }
 
 /// Records a new pair, or the revocation of an existing one.
-fn record(act: &Act<'_>, pair: &KeyPair) -> Result<()> {
-    act.record_system(&record_key(pair.number), &pair.to_document()?)
+fn record_pair(admin_op: &AdminOp<'_>, pair: &KeyPair) -> Result<()> {
+    admin_op.commit_system_record(&record_key(pair.number), &pair.to_document()?)
 }

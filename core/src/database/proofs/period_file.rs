@@ -6,19 +6,19 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::period_range::{PeriodTimes, opened};
-use super::{Proven, Prover};
+use super::period_range::{PeriodTimes, leaf_with_body};
+use super::{LeafInclusion, Prover};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
-use crate::ledger::{Slot, StoredLeaf, encode_leaves};
+use crate::ledger::{BodySlot, StoredLeaf, encode_leaves};
 use crate::limits::PERIOD_BYTES_MAX;
-use crate::proof::answer::{Form, Head, LogFacts, Question};
+use crate::proof::answer::{Form, Head, LogFacts, ProvenQuery};
 use crate::proof::batch::LeafBatch;
 use crate::proof::multi::multi_path;
 use crate::proof::period::stream::{RUN_LEAVES_MAX, RunLeaf, write_earlier, write_run};
 use crate::proof::{LeafKind, range_proof};
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
 /// Where a period file continues.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -46,32 +46,39 @@ impl Prover<'_> {
         &self,
         name: &str,
         filter: &Document,
-        last: bool,
+        uses_last_checkpoint: bool,
     ) -> Result<(Head, PeriodCursor)> {
-        self.scope.check_open()?;
-        let asked = PeriodTimes::of(filter)?;
-        let (view, note) = self.signed_after(name, *asked.times.end(), None, last)?;
-        let signed = view.clone().before(note.signed.size.min(view.end_seq));
-        let range = asked.range(&signed)?;
-        let coverage_seq = asked.coverage_seq(&signed)?;
+        self.handle.check_open()?;
+        let period_times = PeriodTimes::from_filter(filter)?;
+        let (view, note) = self.checkpoint_for_period(
+            name,
+            *period_times.times.end(),
+            None,
+            uses_last_checkpoint,
+        )?;
+        let signed_view = view.clone().as_of_seq(note.tree_head.size.min(view.end_seq));
+        let range = period_times.range(&signed_view)?;
+        let coverage_seq = period_times.coverage_seq(&signed_view)?;
         let first_seq = coverage_seq
-            .filter(|_| asked.is_of_source)
+            .filter(|_| period_times.is_source_time)
             .map_or(range.start, |seq| seq.min(range.start));
         let mut cursor = PeriodCursor {
             origin: self.keys.origin(&view)?,
-            size: signed.end_seq,
+            size: signed_view.end_seq,
             first_seq,
             end_seq: range.end,
             coverage_seq,
             next_seq: first_seq,
         };
         let last_seq =
-            explaining(&view, &cursor)?.last().copied().unwrap_or(0).max(cursor.end_seq - 1);
-        let proven = Proven::new(view.clone(), view.collection.read(last_seq)?, note)?;
-        let note = self.with_replacement(self.below_cosigned(self.checked(proven)?)?)?.note;
-        cursor.size = note.signed.size;
+            supporting_seqs(&view, &cursor)?.last().copied().unwrap_or(0).max(cursor.end_seq - 1);
+        let inclusion = LeafInclusion::new(view.clone(), view.collection.read(last_seq)?, note)?;
+        let note = self
+            .with_log_history(self.prefer_cosigned(self.verify_inclusion(inclusion)?)?)?
+            .checkpoint;
+        cursor.size = note.tree_head.size;
         let head = Head {
-            question: Question { filter: filter.clone(), form: Form::History, as_of_seq: None },
+            question: ProvenQuery { filter: filter.clone(), form: Form::History, as_of_seq: None },
             map: 0,
             checkpoint: note.text.clone(),
             leaves: Vec::new(),
@@ -89,22 +96,25 @@ impl Prover<'_> {
         cursor: &mut PeriodCursor,
         stop_seq: Option<u64>,
     ) -> Result<Vec<u8>> {
-        self.scope.check_open()?;
-        let asked = PeriodTimes::of(filter)?;
+        self.handle.check_open()?;
+        let period_times = PeriodTimes::from_filter(filter)?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let ledger = &view.collection.ledger;
         if cursor.origin != self.keys.origin(&view)?
             || cursor.size > ledger.tiles().size()
             || cursor.end_seq > cursor.size
         {
-            return Err(changed("the collection has got another log"));
+            return Err(concurrent_change_error("the collection has got another log"));
         }
-        let explaining = explaining(&view, cursor)?;
+        let supporting = supporting_seqs(&view, cursor)?;
         let PeriodCursor { first_seq, coverage_seq, .. } = *cursor;
-        let is_opened = |leaf: &StoredLeaf| match leaf.kind {
-            LeafKind::Record | LeafKind::Erasure if asked.is_of_source => leaf.seq > first_seq,
+        let includes_body = |leaf: &StoredLeaf| match leaf.kind {
+            LeafKind::Record | LeafKind::Erasure if period_times.is_source_time => {
+                leaf.seq > first_seq
+            }
             LeafKind::Record | LeafKind::Erasure => {
-                asked.times.contains(&leaf.time_us) || explaining.binary_search(&leaf.seq).is_ok()
+                period_times.times.contains(&leaf.time_us)
+                    || supporting.binary_search(&leaf.seq).is_ok()
             }
             LeafKind::Settings => {
                 Some(leaf.seq) == coverage_seq
@@ -116,16 +126,28 @@ impl Prover<'_> {
         if cursor.next_seq < cursor.end_seq {
             let stop_seq = stop_seq.unwrap_or(u64::MAX).clamp(cursor.next_seq + 1, cursor.end_seq);
             let mut run = read_run(&view, cursor.next_seq, stop_seq)?;
-            if asked.is_of_source {
-                append_earlier(&view, &asked, &mut run, cursor.size, &mut frames)?;
+            if period_times.is_source_time {
+                append_previous_revisions(
+                    &view,
+                    &period_times,
+                    &mut run,
+                    cursor.size,
+                    &mut frames,
+                )?;
             }
-            refuse_later_erasure(&view, &run, &asked, cursor.size)?;
-            append(&view, &run, cursor.size, &is_opened, &mut frames)?;
+            refuse_later_erasure(&view, &run, &period_times, cursor.size)?;
+            append_run(&view, &run, cursor.size, &includes_body, &mut frames)?;
             cursor.next_seq += run.len() as u64;
             return Ok(frames);
         }
-        for &seq in &explaining[explaining.partition_point(|seq| *seq < cursor.next_seq)..] {
-            append(&view, &read_run(&view, seq, seq + 1)?, cursor.size, &is_opened, &mut frames)?;
+        for &seq in &supporting[supporting.partition_point(|seq| *seq < cursor.next_seq)..] {
+            append_run(
+                &view,
+                &read_run(&view, seq, seq + 1)?,
+                cursor.size,
+                &includes_body,
+                &mut frames,
+            )?;
             cursor.next_seq = seq + 1;
             if frames.len() >= PERIOD_BYTES_MAX {
                 break;
@@ -137,14 +159,14 @@ impl Prover<'_> {
 
 /// Appends the frame with the revisions that the changes in `run` replace. It shortens `run` if they are too large for
 /// one frame.
-fn append_earlier(
-    view: &View,
-    asked: &PeriodTimes,
+fn append_previous_revisions(
+    view: &CollectionView,
+    period_times: &PeriodTimes,
     run: &mut Vec<StoredLeaf>,
     size: u64,
     frames: &mut Vec<u8>,
 ) -> Result<()> {
-    let mut earlier = BTreeMap::new();
+    let mut previous_revisions = BTreeMap::new();
     let mut bytes = 0;
     let mut count = 0;
     for leaf in run.iter() {
@@ -155,25 +177,26 @@ fn append_earlier(
         // The leaves of a run keep a personal key in the body, so the record is read again.
         if let Some(seq) = leaf.prev_seq
             && !leaf.is_erased()
-            && asked.has(&view.collection.read(leaf.seq)?)?
-            && let Some(shown) = opened(view, seq)?
+            && period_times.contains(&view.collection.read(leaf.seq)?)?
+            && let Some(proof_leaf) = leaf_with_body(view, seq)?
         {
-            bytes += shown.leaf.len() + shown.opening.as_ref().map_or(0, |it| it.body.len());
-            earlier.insert(seq, shown);
+            bytes +=
+                proof_leaf.leaf.len() + proof_leaf.opening.as_ref().map_or(0, |it| it.body.len());
+            previous_revisions.insert(seq, proof_leaf);
         }
     }
     run.truncate(count);
-    if !earlier.is_empty() {
-        let seqs = Vec::from_iter(earlier.keys().copied());
-        let path = multi_path(&view.collection.ledger.tiles().path(), &seqs, size)?;
-        write_earlier(&Vec::from_iter(earlier.into_values()), &path, frames);
+    if !previous_revisions.is_empty() {
+        let seqs = Vec::from_iter(previous_revisions.keys().copied());
+        let path = multi_path(&view.collection.ledger.tiles().proof_source(), &seqs, size)?;
+        write_earlier(&Vec::from_iter(previous_revisions.into_values()), &path, frames);
     }
     Ok(())
 }
 
 /// The signed leaves that the reader needs wherever they are, in order: the erasures of records of the period, the
 /// gaps and the coverage.
-fn explaining(view: &View, cursor: &PeriodCursor) -> Result<Vec<u64>> {
+fn supporting_seqs(view: &CollectionView, cursor: &PeriodCursor) -> Result<Vec<u64>> {
     // Reading each erasure pays only for the last frames. The leaves of the period are opened anyway.
     let is_near_end = cursor.end_seq.saturating_sub(cursor.next_seq) <= RUN_LEAVES_MAX as u64;
     if cursor.next_seq > cursor.first_seq && !is_near_end {
@@ -190,7 +213,7 @@ fn explaining(view: &View, cursor: &PeriodCursor) -> Result<Vec<u64>> {
             seqs.extend(erasure.positions.meets(first_seq, cursor.end_seq).then_some(leaf.seq));
         }
     }
-    if let Some((leaf, _)) = view.clone().before(cursor.size.min(view.end_seq)).gaps()?
+    if let Some((leaf, _)) = view.clone().as_of_seq(cursor.size.min(view.end_seq)).gaps()?
         && leaf.seq >= cursor.first_seq
     {
         seqs.insert(seqs.partition_point(|seq| *seq < leaf.seq), leaf.seq);
@@ -204,7 +227,7 @@ fn explaining(view: &View, cursor: &PeriodCursor) -> Result<Vec<u64>> {
 }
 
 /// Reads leaves from `first_seq` on, until the run is full or has reached `end_seq`.
-fn read_run(view: &View, first_seq: u64, end_seq: u64) -> Result<Vec<StoredLeaf>> {
+fn read_run(view: &CollectionView, first_seq: u64, end_seq: u64) -> Result<Vec<StoredLeaf>> {
     supervision::check()?;
     let count = (end_seq - first_seq).min(RUN_LEAVES_MAX as u64) as usize;
     let mut run = Vec::with_capacity(count);
@@ -225,26 +248,26 @@ fn read_run(view: &View, first_seq: u64, end_seq: u64) -> Result<Vec<StoredLeaf>
 
 /// Fails if a document of the period is gone, and the checkpoint of `size` leaves does not have its erasure.
 fn refuse_later_erasure(
-    view: &View,
+    view: &CollectionView,
     run: &[StoredLeaf],
-    asked: &PeriodTimes,
+    period_times: &PeriodTimes,
     size: u64,
 ) -> Result<()> {
-    let gone = || run.iter().filter(|it| it.is_erased() && asked.seems_to_have(it));
+    let erased_records = || run.iter().filter(|it| it.is_erased() && period_times.may_contain(it));
     let erasures = view.collection.erasures_for_table();
-    for later in erasures.leaves.iter().rev().take_while(|it| it.seq >= size) {
-        if gone().any(|it| (later.first..=later.last).contains(&it.seq)) {
-            return Err(changed("a record of the period was erased"));
+    for later_erasure in erasures.leaves.iter().rev().take_while(|it| it.seq >= size) {
+        if erased_records().any(|it| (later_erasure.first..=later_erasure.last).contains(&it.seq)) {
+            return Err(concurrent_change_error("a record of the period was erased"));
         }
     }
     Ok(())
 }
 
-fn append(
-    view: &View,
+fn append_run(
+    view: &CollectionView,
     run: &[StoredLeaf],
     size: u64,
-    is_opened: &dyn Fn(&StoredLeaf) -> bool,
+    includes_body: &dyn Fn(&StoredLeaf) -> bool,
     frames: &mut Vec<u8>,
 ) -> Result<()> {
     let mut encoded = LeafBatch::default();
@@ -252,13 +275,13 @@ fn append(
     let leaves = encoded.leaves().zip(run).map(|(leaf, stored)| RunLeaf {
         leaf,
         opening: match &stored.slot {
-            Slot::Live { salt, body } if is_opened(stored) => Some((*salt, &body[..])),
+            BodySlot::Live { salt, body } if includes_body(stored) => Some((*salt, &body[..])),
             _ => None,
         },
     });
     let first_seq = run[0].seq;
     let proof = range_proof(
-        &view.collection.ledger.tiles().path(),
+        &view.collection.ledger.tiles().proof_source(),
         first_seq,
         first_seq + run.len() as u64,
         size,
@@ -268,6 +291,6 @@ fn append(
     Ok(())
 }
 
-fn changed(what: &str) -> Error {
-    Error::new(Code::Conflict, format!("{what} while the file was made; try again"))
+fn concurrent_change_error(change: &str) -> Error {
+    Error::new(Code::Conflict, format!("{change} while the file was made; try again"))
 }

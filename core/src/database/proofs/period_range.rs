@@ -2,15 +2,15 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use super::encoded;
+use super::encode_leaf;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
-use crate::ledger::{Slot, StoredLeaf};
+use crate::ledger::{BodySlot, StoredLeaf};
 use crate::proof::answer::followed::{Coverage, GAPS_KEY, committed};
 use crate::proof::answer::{LogFacts, ShownLeaf};
 use crate::proof::{LeafKind, Opening, period};
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
 /// The newest leaves among which a proof looks for the one with the coverage. A busy table adds fewer while witnesses
 /// sign.
@@ -21,87 +21,86 @@ pub(super) struct PeriodTimes {
     /// In microseconds since 1970.
     pub times: RangeInclusive<i64>,
     /// Whether they are those of PostgreSQL's commits.
-    pub is_of_source: bool,
+    pub is_source_time: bool,
 }
 
 impl PeriodTimes {
-    pub fn of(filter: &Document) -> Result<PeriodTimes> {
+    pub fn from_filter(filter: &Document) -> Result<PeriodTimes> {
         let times = period::any_times_of(filter).ok_or_else(|| {
             Error::invalid("the proof of a period takes a filter with only a range of $time")
         })?;
-        Ok(PeriodTimes { times, is_of_source: period::source_times_of(filter).is_some() })
+        Ok(PeriodTimes { times, is_source_time: period::source_times_of(filter).is_some() })
     }
 
     /// The leaves of the period in `view`, with their two neighbours.
-    pub fn range(&self, view: &View) -> Result<Range<u64>> {
-        let mut first_seq = view.seq_at(*self.times.start())?;
-        let mut after_seq = view.seq_at(self.times.end().saturating_add(1))?;
-        if self.is_of_source {
-            first_seq = first_seq.min(
-                view.end_in_source(Timestamp::from_micros(self.times.start().saturating_sub(1)))?,
-            );
+    pub fn range(&self, view: &CollectionView) -> Result<Range<u64>> {
+        let mut first_seq = view.seq_at_time(*self.times.start())?;
+        let mut after_seq = view.seq_at_time(self.times.end().saturating_add(1))?;
+        if self.is_source_time {
+            first_seq = first_seq.min(view.end_seq_at_source_time(Timestamp::from_micros(
+                self.times.start().saturating_sub(1),
+            ))?);
             after_seq =
-                after_seq.max(view.undated_at(Timestamp::from_micros(*self.times.end()))?.end);
+                after_seq.max(view.undated_seqs_at(Timestamp::from_micros(*self.times.end()))?.end);
         }
         let first_seq = first_seq.saturating_sub(1);
         Ok(first_seq..view.end_seq.min(after_seq.max(first_seq) + 1))
     }
 
     /// Whether a reader counts a record of the range as one of the period, unless its document shows otherwise.
-    pub fn seems_to_have(&self, record: &StoredLeaf) -> bool {
+    pub fn may_contain(&self, record: &StoredLeaf) -> bool {
         self.times.contains(&record.time_us)
-            || self.is_of_source && record.time_us > *self.times.end()
+            || self.is_source_time && record.time_us > *self.times.end()
     }
 
     /// Whether a record of the range is one of the period.
-    pub fn has(&self, record: &StoredLeaf) -> Result<bool> {
-        if !self.is_of_source {
-            return Ok(self.seems_to_have(record));
+    pub fn contains(&self, record: &StoredLeaf) -> Result<bool> {
+        if !self.is_source_time {
+            return Ok(self.may_contain(record));
         }
         let time = record.record_document().as_ref().map(committed).transpose()?.flatten();
         let is_row = record.key.as_deref() != Some(GAPS_KEY.as_bytes());
-        Ok(is_row
-            && time.map_or(self.seems_to_have(record), |it| self.times.contains(&it.micros())))
+        Ok(is_row && time.map_or(self.may_contain(record), |it| self.times.contains(&it.micros())))
     }
 
     /// Whether the reader needs the document of a record to place it.
     pub fn needs_document(&self, record: &StoredLeaf, first_seq: u64) -> Result<bool> {
-        let is_plain = || Ok::<_, Error>(self.seems_to_have(record) && self.has(record)?);
-        Ok(self.is_of_source && record.seq > first_seq && !is_plain()?)
+        let is_unambiguous = || Ok::<_, Error>(self.may_contain(record) && self.contains(record)?);
+        Ok(self.is_source_time && record.seq > first_seq && !is_unambiguous()?)
     }
 
     /// The position of the leaf with the coverage. Only the period of a source needs one.
-    pub fn coverage_seq(&self, signed: &View) -> Result<Option<u64>> {
-        match stated_coverage(signed)? {
-            None if self.is_of_source => Err(Error::new(
+    pub fn coverage_seq(&self, signed_view: &CollectionView) -> Result<Option<u64>> {
+        match find_coverage_leaf(signed_view)? {
+            None if self.is_source_time => Err(Error::new(
                 Code::PreconditionFailed,
                 "no signed leaf states how far a follower of the collection has come",
             )),
-            stated => Ok(stated.map(|it| it.seq)),
+            coverage_leaf => Ok(coverage_leaf.map(|it| it.seq)),
         }
     }
 }
 
 /// A leaf that states the coverage.
-pub(super) struct StatedCoverage {
+pub(super) struct CoverageLeaf {
     pub seq: u64,
     pub time_us: i64,
     pub coverage: Coverage,
 }
 
-impl StatedCoverage {
+impl CoverageLeaf {
     /// Whether it follows a period that ends at `end_us`, and a new leaf with the `current` coverage would add nothing
     /// to it.
-    pub fn serves(&self, present: &Coverage, end_us: i64) -> bool {
-        let needed = present.until.min(Some(Timestamp::from_micros(end_us)));
-        self.coverage.until >= needed
+    pub fn is_sufficient(&self, current: &Coverage, end_us: i64) -> bool {
+        let needed_until = current.until.min(Some(Timestamp::from_micros(end_us)));
+        self.coverage.until >= needed_until
             && self.time_us > end_us
-            && Coverage { until: present.until, ..self.coverage.clone() } == *present
+            && Coverage { until: current.until, ..self.coverage.clone() } == *current
     }
 }
 
 /// The newest such leaf of a followed collection.
-pub(super) fn stated_coverage(view: &View) -> Result<Option<StatedCoverage>> {
+pub(super) fn find_coverage_leaf(view: &CollectionView) -> Result<Option<CoverageLeaf>> {
     if !view.descriptor.settings.is_followed() {
         return Ok(None);
     }
@@ -110,26 +109,26 @@ pub(super) fn stated_coverage(view: &View) -> Result<Option<StatedCoverage>> {
         (view.collection.ledger.archived_end()?..view.end_seq).rev().take(SEARCHED_LEAVES_MAX)
     {
         supervision::check()?;
-        if let Some(leaf) = view.collection.look_with(&mut reader, seq)?
+        if let Some(leaf) = view.collection.try_read_with(&mut reader, seq)?
             && leaf.kind == LeafKind::Settings
             && let Some(coverage) =
                 leaf.body().and_then(|body| LogFacts::of_leaf(leaf.kind, &body)?.coverage)
         {
-            return Ok(Some(StatedCoverage { seq, time_us: leaf.time_us, coverage }));
+            return Ok(Some(CoverageLeaf { seq, time_us: leaf.time_us, coverage }));
         }
     }
     Ok(None)
 }
 
 /// The salt and the body of a leaf, unless it is erased.
-pub(super) fn opening_of(leaf: &StoredLeaf) -> Option<Opening> {
-    let Slot::Live { salt, .. } = &leaf.slot else { return None };
+pub(super) fn salt_and_body(leaf: &StoredLeaf) -> Option<Opening> {
+    let BodySlot::Live { salt, .. } = &leaf.slot else { return None };
     Some(Opening { salt: *salt, body: leaf.body()?.to_vec() })
 }
 
 /// The leaf at `seq` with its body, unless it is erased.
-pub(super) fn opened(view: &View, seq: u64) -> Result<Option<ShownLeaf>> {
+pub(super) fn leaf_with_body(view: &CollectionView, seq: u64) -> Result<Option<ShownLeaf>> {
     let leaf = view.collection.read(seq)?;
-    let Some(opening) = opening_of(&leaf) else { return Ok(None) };
-    Ok(Some(ShownLeaf { leaf: encoded(view, &leaf)?, opening: Some(opening) }))
+    let Some(opening) = salt_and_body(&leaf) else { return Ok(None) };
+    Ok(Some(ShownLeaf { leaf: encode_leaf(view, &leaf)?, opening: Some(opening) }))
 }

@@ -8,23 +8,23 @@ use bytes::Bytes;
 use crate::database::proofs::Prover;
 use crate::error::{Code, Error, Result};
 use crate::host::supervision;
-use crate::ledger::{LedgerIter, Slot, StoredLeaf, encode_leaves};
-use crate::limits::{ANSWER_BYTES_MAX, NOTE_BYTES_MAX};
+use crate::ledger::{BodySlot, LedgerIter, StoredLeaf, encode_leaves};
+use crate::limits::{NOTE_BYTES_MAX, RESPONSE_BYTES_MAX};
 use crate::proof::batch::LeafBatch;
 use crate::proof::{self, RangeProof};
 use crate::shard::Shard;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
 /// Leaves per run. Each run has one range proof.
 const RUN_LEAVES: u64 = 1024;
 /// The leaves and documents of a run, unless a single one is larger. A server sends each run as one
 /// message, and the checkpoint with the first one.
-const RUN_BYTES_MAX: usize = ANSWER_BYTES_MAX - NOTE_BYTES_MAX;
+const RUN_BYTES_MAX: usize = RESPONSE_BYTES_MAX - NOTE_BYTES_MAX;
 /// Size of a leaf in a message without its texts and its document: at most 160 bytes of other fields
 /// (`ledger/format/leaf.rs`), the salt, and the lengths of all parts.
 const LEAF_FIELDS_BYTES: usize = 200;
 /// Interval at which a run that waits for an erasure checks whether the engine has failed.
-const LOOK: Duration = Duration::from_millis(100);
+const HEALTH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An encoded leaf with its salt and document, unless these were erased.
 #[derive(Clone, Debug)]
@@ -49,13 +49,13 @@ pub struct ProvenRun {
 /// Iterator over the runs of a range.
 pub struct ProvenRange {
     shard: Arc<Shard>,
-    view: View,
+    view: CollectionView,
     leaves: LedgerIter,
     /// The leaf at `next_seq`, if it was read but did not fit into the last run.
-    held: Option<StoredLeaf>,
+    peeked: Option<StoredLeaf>,
     next_seq: u64,
     end_seq: u64,
-    size: u64,
+    tree_size: u64,
 }
 
 impl Prover<'_> {
@@ -69,7 +69,7 @@ impl Prover<'_> {
         first_seq: u64,
         end_seq: Option<u64>,
     ) -> Result<Option<(String, ProvenRange)>> {
-        self.scope.check_open()?;
+        self.handle.check_open()?;
         let view = self.shard.current().by_name(name)?.clone();
         if first_seq > view.end_seq && !self.shard.env.read_only {
             let detail = format!(
@@ -82,41 +82,50 @@ impl Prover<'_> {
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
         let end_seq = end_seq.map_or(view.end_seq, |end_seq| end_seq.min(view.end_seq));
-        let Some(last) = end_seq.checked_sub(1).filter(|last| first_seq <= *last) else {
+        let Some(last_seq) = end_seq.checked_sub(1).filter(|last_seq| first_seq <= *last_seq)
+        else {
             return Ok(None);
         };
-        let (view, note) = self.signed_beyond(&view, last)?;
+        let (view, note) = self.checkpoint_covering(&view, last_seq)?;
         let leaves = view.collection.ledger.iter(first_seq, true).for_hashing();
-        let size = note.signed.size;
+        let tree_size = note.tree_head.size;
         let shard = self.shard.clone();
-        let range =
-            ProvenRange { shard, view, leaves, held: None, next_seq: first_seq, end_seq, size };
+        let range = ProvenRange {
+            shard,
+            view,
+            leaves,
+            peeked: None,
+            next_seq: first_seq,
+            end_seq,
+            tree_size,
+        };
         Ok(Some((note.text.clone(), range)))
     }
 }
 
 impl ProvenRange {
-    fn run(&mut self) -> Result<ProvenRun> {
+    fn next_run(&mut self) -> Result<ProvenRun> {
         let first_seq = self.next_seq;
         let count = RUN_LEAVES.min(self.end_seq - first_seq);
         let mut stored = Vec::with_capacity(count as usize);
         let mut bytes = 0;
         while stored.len() < count as usize {
             supervision::check()?;
-            let found = match self.held.take() {
-                Some(held) => Some(held),
+            let next_leaf = match self.peeked.take() {
+                Some(peeked) => Some(peeked),
                 None => self.leaves.next().transpose()?,
             };
-            let found = found.filter(|leaf| leaf.seq == self.next_seq).ok_or_else(|| {
-                let detail = format!("leaf {} is not in the ledger", self.next_seq);
-                Error::new(Code::Corrupt, detail)
-            })?;
-            bytes += message_bytes(&found);
+            let next_leaf =
+                next_leaf.filter(|leaf| leaf.seq == self.next_seq).ok_or_else(|| {
+                    let detail = format!("leaf {} is not in the ledger", self.next_seq);
+                    Error::new(Code::Corrupt, detail)
+                })?;
+            bytes += message_bytes(&next_leaf);
             if bytes > RUN_BYTES_MAX && !stored.is_empty() {
-                self.held = Some(found);
+                self.peeked = Some(next_leaf);
                 break;
             }
-            stored.push(found);
+            stored.push(next_leaf);
             self.next_seq += 1;
         }
         if stored.iter().any(StoredLeaf::is_erased) {
@@ -127,13 +136,14 @@ impl ProvenRange {
         let leaves = encoded.leaves().zip(stored).map(|(leaf, stored)| ProvenLeaf {
             leaf: leaf.to_vec(),
             opening: match stored.slot {
-                Slot::Live { salt, body } => Some((salt, body)),
+                BodySlot::Live { salt, body } => Some((salt, body)),
                 _ => None,
             },
         });
         let leaves = leaves.collect();
         let tiles = self.view.collection.ledger.tiles();
-        let proof = proof::range_proof(&tiles.path(), first_seq, self.next_seq, self.size)?;
+        let proof =
+            proof::range_proof(&tiles.proof_source(), first_seq, self.next_seq, self.tree_size)?;
         Ok(ProvenRun { first_seq, leaves, proof })
     }
 
@@ -143,16 +153,17 @@ impl ProvenRange {
     fn wait_for_erasures(&self) -> Result<()> {
         let env = &self.shard.env;
         let collection = &self.view.collection;
-        let last = collection.erasures_for_table().leaves.last().map_or(0, |leaf| leaf.seq);
+        let last_seq = collection.erasures_for_table().leaves.last().map_or(0, |leaf| leaf.seq);
         loop {
-            let seen = env.published.seen();
-            if self.shard.snapshot().view_of(collection, &self.view.descriptor.name)?.end_seq > last
+            let seen = env.publish_signal.count();
+            if self.shard.snapshot().view_of(collection, &self.view.descriptor.name)?.end_seq
+                > last_seq
             {
                 return Ok(());
             }
             env.check_healthy()?;
             supervision::check()?;
-            env.published.wait(seen, Some(LOOK));
+            env.publish_signal.wait(seen, Some(HEALTH_POLL_INTERVAL));
         }
     }
 }
@@ -164,7 +175,7 @@ impl Iterator for ProvenRange {
         if self.next_seq >= self.end_seq {
             return None;
         }
-        let run = self.run();
+        let run = self.next_run();
         if run.is_err() {
             self.next_seq = self.end_seq;
         }
@@ -177,6 +188,6 @@ pub(super) fn message_bytes(leaf: &StoredLeaf) -> usize {
     let texts =
         [leaf.key.as_deref(), leaf.txn.as_deref(), leaf.actor.as_deref().map(str::as_bytes)];
     let texts: usize = texts.into_iter().flatten().map(<[u8]>::len).sum();
-    let body = if let Slot::Live { body, .. } = &leaf.slot { body.len() } else { 0 };
+    let body = if let BodySlot::Live { body, .. } = &leaf.slot { body.len() } else { 0 };
     LEAF_FIELDS_BYTES + texts + body
 }

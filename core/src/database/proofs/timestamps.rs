@@ -8,18 +8,18 @@ use std::sync::Arc;
 
 use crate::collection::CollectionId;
 use crate::database::Database;
-use crate::database::proofs::{Proven, consistency_of, has_had};
-use crate::database::scope::Scope;
+use crate::database::handle::GroupHandle;
+use crate::database::proofs::{LeafInclusion, consistency_proof, is_checkpoint_of_log};
 use crate::document::{Document, Object, Value};
 use crate::error::{Code, Error, Result};
 use crate::ledger::StoredLeaf;
 use crate::proof::timestamp::{EarlierStamp, timestamp_line};
 use crate::proof::{Checkpoint, LeafKind, Note, NoteSignature};
 use crate::shard::Shard;
-use crate::shard::commit::acts::Act;
+use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::entry::signed::SignedNote;
 use crate::shard::read::KeyRange;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
 const PREFIX: &str = "timestamp/";
 /// The system collection gets a time stamp after this number of leaves, even if all of them are time stamps. This
@@ -28,7 +28,7 @@ const UNSTAMPED_LEAVES_MAX: u64 = 10_000;
 
 /// A time stamp, as the system collection stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeptStamp {
+pub struct StoredTimestamp {
     /// The text of the checkpoint.
     pub text: String,
     /// The name of the authority.
@@ -37,7 +37,7 @@ pub struct KeptStamp {
     pub token: Vec<u8>,
 }
 
-impl KeptStamp {
+impl StoredTimestamp {
     fn to_document(&self) -> Result<Document> {
         Document::from_value(&Object::from_iter([
             ("checkpoint", Value::String(self.text.clone())),
@@ -46,7 +46,7 @@ impl KeptStamp {
         ]))
     }
 
-    fn of_leaf(leaf: &StoredLeaf) -> Result<Self> {
+    fn from_leaf(leaf: &StoredLeaf) -> Result<Self> {
         let malformed = || {
             let detail = format!("leaf {} of the system collection is not a time stamp", leaf.seq);
             Error::new(Code::Corrupt, detail)
@@ -54,7 +54,7 @@ impl KeptStamp {
         let object =
             Document::from_canonical(leaf.body().ok_or_else(malformed)?)?.try_to_object()?;
         let read = || {
-            Some(KeptStamp {
+            Some(StoredTimestamp {
                 text: object.get("checkpoint")?.as_str()?.to_owned(),
                 authority: object.get("authority")?.as_str()?.to_owned(),
                 token: object.get("token")?.as_bytes()?.to_vec(),
@@ -64,58 +64,59 @@ impl KeptStamp {
     }
 }
 
-fn key_of(id: CollectionId, size: u64) -> String {
+fn record_key(id: CollectionId, size: u64) -> String {
     format!("{PREFIX}{id}/{size:020}")
 }
 
 /// Keeps and finds the time stamps of the checkpoints of one group.
 #[derive(Debug)]
-pub struct Timestamps<'a> {
-    pub(super) scope: Scope<'a>,
+pub struct TimestampStore<'a> {
+    pub(super) handle: GroupHandle<'a>,
     pub(super) shard: &'a Arc<Shard>,
 }
 
 impl Database {
     /// The time stamps of checkpoints.
-    pub fn timestamps(&self) -> Timestamps<'_> {
-        Timestamps { scope: self.scope(), shard: &self.shard }
+    pub fn timestamps(&self) -> TimestampStore<'_> {
+        TimestampStore { handle: self.group_handle(), shard: &self.shard }
     }
 }
 
-impl Timestamps<'_> {
+impl TimestampStore<'_> {
     /// Keeps the time stamp `line` of the checkpoint `text` of the collection `name`, unless this checkpoint has one.
     /// The caller must have verified the token, because it can never be replaced. So clients cannot call this.
-    pub fn keep(&self, name: &str, text: &str, line: &NoteSignature) -> Result<()> {
-        self.scope.check_writable()?;
+    pub fn store(&self, name: &str, text: &str, line: &NoteSignature) -> Result<()> {
+        self.handle.check_writable()?;
         let view = self.shard.snapshot().by_name(name)?.clone();
         let id = view.collection.id;
         let checkpoint = Checkpoint::parse_text(text)?;
-        if !has_had(&view, &checkpoint)? {
+        if !is_checkpoint_of_log(&view, &checkpoint)? {
             let detail =
                 format!("{name:?} never had the stamped checkpoint of {} leaves", checkpoint.size);
             return Err(Error::invalid(detail));
         }
-        if self.is_kept(id, &checkpoint)? {
+        if self.is_stored(id, &checkpoint)? {
             return Ok(());
         }
         let authority = line.name.clone();
         let token = line.signature.clone();
-        let stamp = KeptStamp { text: text.to_owned(), authority, token };
-        if Arc::ptr_eq(self.scope.key_shard(), self.shard) {
+        let stamp = StoredTimestamp { text: text.to_owned(), authority, token };
+        if Arc::ptr_eq(self.handle.root_shard(), self.shard) {
             return self.record(id, &stamp);
         }
-        let missing = || Error::new(Code::Unavailable, "there is no connection to group 0");
-        self.scope.other_groups().ok_or_else(missing)?.record_timestamp(id, stamp)
+        let no_connection = || Error::new(Code::Unavailable, "there is no connection to group 0");
+        self.handle.other_groups().ok_or_else(no_connection)?.record_timestamp(id, stamp)
     }
 
     /// Logs the time stamp of a collection of any group, unless its checkpoint has one. This must be the leader of
     /// group 0.
-    pub(crate) fn record(&self, id: CollectionId, stamp: &KeptStamp) -> Result<()> {
+    pub(crate) fn record(&self, id: CollectionId, stamp: &StoredTimestamp) -> Result<()> {
         let checkpoint = Checkpoint::parse_text(&stamp.text)?;
-        let act = Act::begin(self.shard)?;
-        match self.is_kept(id, &checkpoint)? {
+        let admin_op = AdminOp::begin(self.shard)?;
+        match self.is_stored(id, &checkpoint)? {
             true => Ok(()),
-            false => act.record_system(&key_of(id, checkpoint.size), &stamp.to_document()?),
+            false => admin_op
+                .commit_system_record(&record_key(id, checkpoint.size), &stamp.to_document()?),
         }
     }
 
@@ -123,15 +124,15 @@ impl Timestamps<'_> {
     /// do not count, because each would cause the next one.
     pub fn is_due(&self, name: &str) -> Result<bool> {
         let view = self.shard.snapshot().by_name(name)?.clone();
-        let Some(signed) = view.signed else { return Ok(false) };
-        let stamped = self.stamp_from(&view, 0, true)?.map_or(0, |(size, _)| size);
-        let count = signed.size.saturating_sub(stamped);
-        if view.collection.id != self.scope.key_shard().env.database_id
+        let Some(signed) = view.signed_head else { return Ok(false) };
+        let stamped_size = self.find_timestamp(&view, 0, true)?.map_or(0, |(size, _)| size);
+        let count = signed.size.saturating_sub(stamped_size);
+        if view.collection.id != self.handle.root_shard().env.database_id
             || count > UNSTAMPED_LEAVES_MAX
         {
             return Ok(count > 0);
         }
-        for leaf in view.leaves(stamped).take(count as usize) {
+        for leaf in view.leaves(stamped_size).take(count as usize) {
             let leaf = leaf?;
             let is_stamp = leaf.key.is_some_and(|key| key.starts_with(PREFIX.as_bytes()));
             if !is_stamp && leaf.kind != LeafKind::BlockHeader {
@@ -142,54 +143,67 @@ impl Timestamps<'_> {
     }
 
     /// Adds the earliest time stamp that covers the record to the checkpoint of a proof.
-    pub(super) fn add_to(&self, proven: Proven) -> Result<Proven> {
-        let Some((size, stamp)) = self.stamp_from(&proven.view, proven.leaf.seq + 1, false)? else {
-            return Ok(proven);
+    pub(super) fn add_to(&self, inclusion: LeafInclusion) -> Result<LeafInclusion> {
+        let Some((size, stamp)) =
+            self.find_timestamp(&inclusion.view, inclusion.leaf.seq + 1, false)?
+        else {
+            return Ok(inclusion);
         };
-        let signed = proven.note.signed;
-        let mut note = Note::parse(&proven.note.text)?;
-        let KeptStamp { text, authority, token } = stamp;
+        let tree_head = inclusion.checkpoint.tree_head;
+        let mut note = Note::parse(&inclusion.checkpoint.text)?;
+        let StoredTimestamp { text, authority, token } = stamp;
         let line = match text == note.text() {
             true => timestamp_line(&authority, token)?,
             false => {
-                let path =
-                    consistency_of(&proven.view, size.min(signed.size), size.max(signed.size))?;
+                let path = consistency_proof(
+                    &inclusion.view,
+                    size.min(tree_head.size),
+                    size.max(tree_head.size),
+                )?;
                 EarlierStamp { authority, text, path, token }.to_line()?
             }
         };
         note.put(line)?;
-        Ok(Proven { note: Arc::new(SignedNote { signed, text: note.to_string() }), ..proven })
+        Ok(LeafInclusion {
+            checkpoint: Arc::new(SignedNote { tree_head, text: note.to_string() }),
+            ..inclusion
+        })
     }
 
     /// The smallest or, with `reverse`, the largest stamped checkpoint of a log with at least `size_min` leaves, and
     /// its size.
-    fn stamp_from(
+    fn find_timestamp(
         &self,
-        view: &View,
+        view: &CollectionView,
         size_min: u64,
         reverse: bool,
-    ) -> Result<Option<(u64, KeptStamp)>> {
+    ) -> Result<Option<(u64, StoredTimestamp)>> {
         let id = view.collection.id;
         let end = view.collection.ledger.tiles().size() + 1;
-        let range =
-            KeyRange::between(PREFIX, Some(key_of(id, size_min)), Some(key_of(id, end)), reverse);
-        let state = self.scope.key_shard().snapshot();
-        for leaf in state.collections[&state.system].scan(&range) {
-            let stamp = KeptStamp::of_leaf(&leaf?)?;
+        let range = KeyRange::between(
+            PREFIX,
+            Some(record_key(id, size_min)),
+            Some(record_key(id, end)),
+            reverse,
+        );
+        let state = self.handle.root_shard().snapshot();
+        for leaf in state.collections[&state.system_id].scan(&range) {
+            let stamp = StoredTimestamp::from_leaf(&leaf?)?;
             let checkpoint = Checkpoint::parse_text(&stamp.text)?;
-            if has_had(view, &checkpoint)? {
+            if is_checkpoint_of_log(view, &checkpoint)? {
                 return Ok(Some((checkpoint.size, stamp)));
             }
         }
         Ok(None)
     }
 
-    fn is_kept(&self, id: CollectionId, checkpoint: &Checkpoint) -> Result<bool> {
-        let state = self.scope.key_shard().snapshot();
-        let key = key_of(id, checkpoint.size);
-        let Some(leaf) = state.collections[&state.system].get(key.as_bytes(), None)? else {
+    fn is_stored(&self, id: CollectionId, checkpoint: &Checkpoint) -> Result<bool> {
+        let state = self.handle.root_shard().snapshot();
+        let key = record_key(id, checkpoint.size);
+        let Some(leaf) = state.collections[&state.system_id].get(key.as_bytes(), None)? else {
             return Ok(false);
         };
-        Ok(Checkpoint::parse_text(&KeptStamp::of_leaf(&leaf)?.text)?.root == checkpoint.root)
+        Ok(Checkpoint::parse_text(&StoredTimestamp::from_leaf(&leaf)?.text)?.root
+            == checkpoint.root)
     }
 }

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use crate::database::folder_lock::is_locked;
-use crate::database::recovery::{Opened, SHARD};
+use crate::database::recovery::{RecoveredShard, SHARD_NUMBER};
 use crate::database::{Options, recovery};
 use crate::disk::Vfs;
 use crate::error::{Code, Result};
@@ -14,13 +14,13 @@ use crate::shard::restart_point::RestartPoint;
 pub(crate) const RECHECKS_MAX: usize = 3;
 
 /// Opens the database in `dir`. A read-only open is repeated if it finds damage while another process writes.
-pub(in crate::database) fn open(dir: &Path, options: &Options) -> Result<Opened> {
+pub(in crate::database) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
     if !options.read_only {
         return recovery::open(dir, options);
     }
     let vfs = &*options.host.vfs;
     let before = stored_restart_point(vfs, dir);
-    let is_doubtful = |opened: &Result<Opened>| match opened {
+    let is_doubtful = |opened: &Result<RecoveredShard>| match opened {
         Ok(opened) => !opened.shard.env.pool.damages().list().is_empty(),
         Err(error) => matches!(error.code(), Code::Corrupt | Code::StorageFailed),
     };
@@ -36,7 +36,7 @@ pub(in crate::database) fn open(dir: &Path, options: &Options) -> Result<Opened>
 
 /// Returns `None` if the restart point is missing or unreadable. Opening the database reports this.
 fn stored_restart_point(vfs: &dyn Vfs, dir: &Path) -> Option<RestartPoint> {
-    RestartPoint::load(vfs, dir, SHARD).ok().flatten().map(|(_, restart)| restart)
+    RestartPoint::load(vfs, dir, SHARD_NUMBER).ok().flatten().map(|(_, restart)| restart)
 }
 
 /// Whether a writer has the folder open, or has replaced the restart point `previous`.

@@ -7,27 +7,31 @@ use std::path::Path;
 use crate::collection::CollectionId;
 use crate::document::{Document, Value};
 use crate::error::{Error, Result};
-use crate::ledger::Slot;
+use crate::ledger::BodySlot;
 use crate::proof::LeafKind;
 use crate::shard::Shard;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
 /// The record of the system collection with the position at which a restore in a further group has begun a new log.
 pub(crate) fn log_key(id: CollectionId, incarnation: u64) -> String {
     format!("restore/log/{id}/{incarnation}")
 }
 
-/// The value of a record that `backup/spread.rs` has written in group 0.
+/// The value of a record that `backup/sharded_restore.rs` has written in group 0.
 pub(crate) fn recorded(root: &Shard, key: &str) -> Result<Option<Value>> {
     let state = root.snapshot();
-    let found = state.collections[&state.system].get(key.as_bytes(), None)?;
-    let Some(Slot::Live { body, .. }) = found.map(|leaf| leaf.slot) else { return Ok(None) };
+    let found = state.collections[&state.system_id].get(key.as_bytes(), None)?;
+    let Some(BodySlot::Live { body, .. }) = found.map(|leaf| leaf.slot) else { return Ok(None) };
     Ok(Document::from_canonical(body)?.try_to_object()?.get("value").cloned())
 }
 
 /// The position of the leaf that begins a generation of a log, if a further group has restored it. In group 0, this
 /// leaf has the time of the descriptor instead.
-pub(crate) fn restored_at(root: &Shard, view: &View, incarnation: u64) -> Result<Option<u64>> {
+pub(crate) fn generation_start_seq(
+    root: &Shard,
+    view: &CollectionView,
+    incarnation: u64,
+) -> Result<Option<u64>> {
     let seq = recorded(root, &log_key(view.collection.id, incarnation))?;
     let seq = seq.as_ref().and_then(Value::as_i64).map(i64::unsigned_abs);
     // A later restore can have ended the log at an earlier block.

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::collection::descriptor::Hold;
-use crate::collection::{CollectionId, Descriptor, Status};
+use crate::collection::descriptor::LegalHold;
+use crate::collection::{CollectionId, CollectionStatus, Descriptor};
 use crate::document::Document;
 use crate::error::Result;
 use crate::proof::LeafKind;
 use crate::shard::Shard;
-use crate::shard::commit::acts::Act;
+use crate::shard::commit::admin_op::AdminOp;
 
 /// The rules that protect more records than those of the restored state, by collection.
 #[derive(Clone, Debug, Default)]
@@ -23,7 +23,7 @@ pub(crate) struct LaterRetention {
 /// What became stricter in one collection.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct StricterRules {
-    holds: Vec<Hold>,
+    holds: Vec<LegalHold>,
     min_days: Option<u64>,
     /// 0 if records no longer expire.
     max_days: Option<u64>,
@@ -36,7 +36,7 @@ impl LaterRetention {
         newest: &BTreeMap<CollectionId, Descriptor>,
     ) -> LaterRetention {
         let mut collections = BTreeMap::new();
-        for (id, earlier) in restored.iter().filter(|(_, it)| it.status == Status::Live) {
+        for (id, earlier) in restored.iter().filter(|(_, it)| it.status == CollectionStatus::Live) {
             let Some(later) = newest.get(id) else { continue };
             let rules = StricterRules::between(earlier, later);
             if rules != StricterRules::default() {
@@ -49,36 +49,36 @@ impl LaterRetention {
     /// Logs the rules in the restored `shard`. This must precede its background work, which lets records expire.
     pub(in crate::database) fn apply(&self, shard: &Shard) -> Result<()> {
         for (id, rules) in &self.collections {
-            let act = Act::begin(shard)?;
+            let admin_op = AdminOp::begin(shard)?;
             let state = shard.snapshot();
             // The collection was purged since, or another group restores it.
             let Some(view) = state.live(*id) else { continue };
-            let descriptor = rules.added_to(&view.descriptor);
-            let body = Document::from_value(&descriptor.rules())?;
-            act.record(&descriptor, Some((LeafKind::Settings, &body)))?;
+            let descriptor = rules.apply_to(&view.descriptor);
+            let body = Document::from_value(&descriptor.settings_with_holds())?;
+            admin_op.commit_descriptor(&descriptor, Some((LeafKind::Settings, &body)))?;
         }
         Ok(())
     }
 
     /// Sentences for the report, about the collections that the restored `shard` has.
-    pub(crate) fn notes(&self, shard: &Shard) -> Vec<String> {
+    pub(crate) fn report_lines(&self, shard: &Shard) -> Vec<String> {
         let state = shard.snapshot();
-        let mut notes = Vec::new();
+        let mut lines = Vec::new();
         for (id, rules) in &self.collections {
             let Some(view) = state.live(*id) else { continue };
             let name = &view.descriptor.name;
-            notes.extend(rules.holds.iter().map(|hold| {
+            lines.extend(rules.holds.iter().map(|hold| {
                 format!("the legal hold {:?} on {name:?} was placed since, and stays", hold.name)
             }));
-            notes.extend(rules.min_days.map(|days| {
+            lines.extend(rules.min_days.map(|days| {
                 format!("retain_min_days of {name:?} was raised since, and stays {days}")
             }));
-            notes.extend(rules.max_days.map(|days| match days {
+            lines.extend(rules.max_days.map(|days| match days {
                 0 => format!("retain_max_days of {name:?} was removed since, and stays removed"),
                 _ => format!("retain_max_days of {name:?} was raised since, and stays {days}"),
             }));
         }
-        notes
+        lines
     }
 }
 
@@ -98,7 +98,7 @@ impl StricterRules {
         }
     }
 
-    fn added_to(&self, earlier: &Descriptor) -> Descriptor {
+    fn apply_to(&self, earlier: &Descriptor) -> Descriptor {
         let mut descriptor = earlier.clone();
         // Names are unique, so a hold that was released and placed again replaces its earlier form.
         descriptor.holds.retain(|hold| self.holds.iter().all(|later| later.name != hold.name));

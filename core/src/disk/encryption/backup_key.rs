@@ -8,8 +8,9 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
 use super::EncryptedVfs;
-use super::key::{
-    Cipher, DataKey, NONCE_BYTES, Secret, TAG_BYTES, WRAPPED_BYTES, new_nonce, unwrap, wrap,
+use super::cipher::{
+    Cipher, DataKey, NONCE_BYTES, SecretKeyBytes, TAG_BYTES, WRAPPED_KEY_BYTES, new_nonce,
+    unwrap_key, wrap_key,
 };
 use crate::disk::fields::{Field, fields};
 use crate::error::{Code, Error, Result};
@@ -20,7 +21,7 @@ const DOMAIN: &[u8] = b"blockdb/backup/v1\n";
 
 /// The key of a backup.
 #[derive(Clone, Debug)]
-pub struct BackupKey(Secret);
+pub struct BackupKey(SecretKeyBytes);
 
 /// The key of a backup, encrypted with a master key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +36,7 @@ fields!(WrappedKey { master, wrapped });
 
 impl BackupKey {
     /// The length of the tag and the nonce.
-    pub const ADDED_BYTES: usize = TAG_BYTES + NONCE_BYTES;
+    pub const OVERHEAD_BYTES: usize = TAG_BYTES + NONCE_BYTES;
 
     /// Returns the encrypted `text`, followed by its tag and its nonce.
     pub fn encrypt(&self, random: &dyn Random, mut text: Vec<u8>) -> Vec<u8> {
@@ -61,9 +62,9 @@ impl Field for BackupKey {
         self.0.bytes().put(out);
     }
 
-    fn take(from: &mut &[u8]) -> Option<Self> {
-        let mut secret = Secret::default();
-        *secret.bytes_mut() = Field::take(from)?;
+    fn take(input: &mut &[u8]) -> Option<Self> {
+        let mut secret = SecretKeyBytes::default();
+        *secret.bytes_mut() = Field::take(input)?;
         Some(BackupKey(secret))
     }
 }
@@ -78,30 +79,31 @@ impl EncryptedVfs {
         current: Option<&WrappedKey>,
     ) -> Result<Option<(BackupKey, WrappedKey)>> {
         let Some(keys) = self.keys(dir)? else { return Ok(None) };
-        let masters = self.master().get(&**self.files())?;
-        if current.is_some_and(|it| masters.position(&it.master) >= masters.position(&keys.master))
+        let masters = self.master_key().load(&**self.inner())?;
+        if current
+            .is_some_and(|it| masters.position(&it.master) >= masters.position(&keys.master_id))
         {
             return Ok(None);
         }
-        let master = masters.find(&keys.master).ok_or_else(|| {
+        let master = masters.find(&keys.master_id).ok_or_else(|| {
             Error::invalid(format!(
                 "{} is encrypted with the master key {}, which was removed from its source; add it again",
                 dir.display(),
-                keys.master
+                keys.master_id
             ))
         })?;
-        let secret = Secret::random(&**self.random());
-        let wrapped = STANDARD.encode(wrap(&master.key, &**self.random(), DOMAIN, &secret));
+        let secret = SecretKeyBytes::random(&**self.random());
+        let wrapped = STANDARD.encode(wrap_key(&master.key, &**self.random(), DOMAIN, &secret));
         Ok(Some((BackupKey(secret), WrappedKey { master: master.id.clone(), wrapped })))
     }
 
     /// Decrypts the key of a backup. Returns `None` if the source of master keys lacks the one that it needs.
     pub fn open_backup_key(&self, key: &WrappedKey) -> Result<Option<BackupKey>> {
-        let masters = self.master().get(&**self.files())?;
+        let masters = self.master_key().load(&**self.inner())?;
         let Some(master) = masters.find(&key.master) else { return Ok(None) };
         let bytes = STANDARD.decode(&key.wrapped).unwrap_or_default();
-        let wrapped = <[u8; WRAPPED_BYTES]>::try_from(bytes).ok();
-        match wrapped.and_then(|wrapped| unwrap(&master.key, DOMAIN, &wrapped)) {
+        let wrapped = <[u8; WRAPPED_KEY_BYTES]>::try_from(bytes).ok();
+        match wrapped.and_then(|wrapped| unwrap_key(&master.key, DOMAIN, &wrapped)) {
             Some(secret) => Ok(Some(BackupKey(secret))),
             None => Err(Error::new(Code::Corrupt, "the key of the backup is damaged")),
         }

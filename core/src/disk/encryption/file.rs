@@ -21,10 +21,10 @@ use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 
-use super::folder::FolderKeys;
-use super::key::{DataKey, new_nonce, new_nonces};
+use super::cipher::{DataKey, new_nonce, new_nonces};
+use super::folder_keys::FolderKeys;
 use super::page::{
-    CHUNK_BYTES, ContentId, HEAD_BYTES, PAGE_BYTES, PageHead, Pages, decrypt, encrypt,
+    CHUNK_BYTES, ContentId, PAGE_BYTES, PAGE_HEADER_BYTES, PageBuffer, PageHeader, decrypt, encrypt,
 };
 use super::preamble::{self, PREAMBLE_BYTES};
 use crate::disk::VfsFile;
@@ -35,42 +35,42 @@ use crate::sorting::ColdSort;
 
 /// Up to three slots can be needed at the same time.
 const SLOTS: usize = 4;
-pub(super) const FIRST_SLOT: u64 = 1;
+pub(super) const FIRST_SLOT_PAGE: u64 = 1;
 /// The page with the copy of the preamble. Files without a complete chunk do not have it.
-pub(super) const COPY_PAGE: u64 = FIRST_SLOT + SLOTS as u64;
-pub(super) const FIRST_CHUNK: u64 = COPY_PAGE + 1;
+pub(super) const PREAMBLE_COPY_PAGE: u64 = FIRST_SLOT_PAGE + SLOTS as u64;
+pub(super) const FIRST_CHUNK_PAGE: u64 = PREAMBLE_COPY_PAGE + 1;
 /// Chunks that are encrypted or decrypted together. They fit in the processor's cache.
-const CHUNKS_AT_ONCE: usize = 32;
+const CHUNKS_PER_BATCH: usize = 32;
 
 thread_local! {
     /// The pages that the thread has read last. They stay in the processor's cache.
-    static PAGES: Cell<Pages> = const { Cell::new(Pages::new()) };
+    static PAGES: Cell<PageBuffer> = const { Cell::new(PageBuffer::new()) };
 }
 
 /// The chunk that begins here was changed or is missing.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Damage {
+pub(super) struct DamagedChunk {
     pub offset: u64,
 }
 
-impl std::fmt::Display for Damage {
+impl std::fmt::Display for DamagedChunk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "the encrypted data at byte {} was changed or is missing", self.offset)
     }
 }
 
-impl std::error::Error for Damage {}
+impl std::error::Error for DamagedChunk {}
 
 /// The end of the file.
 #[derive(Clone, Debug, Default)]
 struct Tail {
     /// Identifies the content for the decrypted chunk that each thread caches. An append keeps it,
     /// and a truncation replaces it.
-    content: ContentId,
+    content_id: ContentId,
     /// The length of the plain text in bytes.
     size: u64,
     /// The incomplete last chunk.
-    rest: Vec<u8>,
+    partial_chunk: Vec<u8>,
 }
 
 impl Tail {
@@ -88,11 +88,11 @@ struct Slots {
     /// The index of the slot that was written last. `None` in a new file.
     newest: Option<usize>,
     /// The last version that this process has synced.
-    durable: u64,
+    durable_version: u64,
     /// A bit for each slot that may contain the last durable version, and must not be overwritten.
-    needed: u8,
+    pinned_slots: u8,
     /// Whether no page follows the complete chunks. A failed or interrupted write can leave pages there.
-    is_cut: bool,
+    is_trimmed: bool,
 }
 
 impl Slots {
@@ -101,16 +101,16 @@ impl Slots {
     }
 
     /// A slot that can be overwritten. If possible, the newest one stays for readers in other processes.
-    fn free(&self) -> Option<usize> {
-        let free = || (0..SLOTS).filter(|slot| self.needed & Self::bit(*slot) == 0);
+    fn find_free(&self) -> Option<usize> {
+        let free = || (0..SLOTS).filter(|slot| self.pinned_slots & Self::bit(*slot) == 0);
         free().find(|slot| Some(*slot) != self.newest).or_else(|| free().next())
     }
 
     /// Records the end of a sync. `at_sync` is the state at its start, whose newest version is durable now.
-    fn synced(&mut self, then: &Slots) {
-        if let Some(newest) = then.newest.filter(|_| then.version >= self.durable) {
-            self.durable = then.version;
-            self.needed = Self::bit(newest);
+    fn mark_synced(&mut self, at_sync: &Slots) {
+        if let Some(newest) = at_sync.newest.filter(|_| at_sync.version >= self.durable_version) {
+            self.durable_version = at_sync.version;
+            self.pinned_slots = Self::bit(newest);
         }
     }
 }
@@ -134,22 +134,22 @@ pub(super) struct EncryptedFile {
     /// Locked by every change of the file.
     slots: Mutex<Slots>,
     /// Locked by each sync.
-    syncing: Mutex<()>,
+    sync_lock: Mutex<()>,
 }
 
 impl EncryptedFile {
     /// Initialises an empty file as an encrypted one.
     pub fn create(
         file: Arc<dyn VfsFile>,
-        folder: &FolderKeys,
+        folder_keys: &FolderKeys,
         random: Arc<dyn Random>,
         is_owned: bool,
     ) -> io::Result<Self> {
-        let header = FileHeader { kind: FileKind::Encrypted, owner: folder.id, number: 0 };
-        let (key, preamble) = preamble::create(&header, folder, &*random);
+        let header = FileHeader { kind: FileKind::Encrypted, owner: folder_keys.id, number: 0 };
+        let (key, preamble) = preamble::create(&header, folder_keys, &*random);
         file.write_all_at(&preamble, 0)?;
-        let end = (Slots { is_cut: true, ..Slots::default() }, Tail::default());
-        Ok(Self::ending(file, key, preamble, random, is_owned, end))
+        let end = (Slots { is_trimmed: true, ..Slots::default() }, Tail::default());
+        Ok(Self::from_parts(file, key, preamble, random, is_owned, end))
     }
 
     /// Opens a file with this preamble and key.
@@ -161,10 +161,10 @@ impl EncryptedFile {
         is_owned: bool,
     ) -> io::Result<Self> {
         let end = load_newest(&*file, &key)?;
-        Ok(Self::ending(file, key, preamble, random, is_owned, end))
+        Ok(Self::from_parts(file, key, preamble, random, is_owned, end))
     }
 
-    fn ending(
+    fn from_parts(
         file: Arc<dyn VfsFile>,
         key: DataKey,
         preamble: [u8; PREAMBLE_BYTES],
@@ -174,8 +174,8 @@ impl EncryptedFile {
     ) -> Self {
         let tail = ArcSwap::from_pointee(tail);
         let slots = Mutex::new(slots);
-        let syncing = Mutex::default();
-        EncryptedFile { file, key, preamble, random, is_owned, tail, slots, syncing }
+        let sync_lock = Mutex::default();
+        EncryptedFile { file, key, preamble, random, is_owned, tail, slots, sync_lock }
     }
 
     /// The number of the folder key that encrypts the key of this file.
@@ -194,17 +194,17 @@ impl EncryptedFile {
 
     pub fn size(&self) -> io::Result<u64> {
         if !self.is_owned {
-            self.look_again()?;
+            self.reload_tail()?;
         }
         Ok(self.tail.load().size)
     }
 
     /// Reads the end of the file again, which another process may have moved.
-    pub fn look_again(&self) -> io::Result<()> {
+    pub fn reload_tail(&self) -> io::Result<()> {
         let mut slots = self.slots.lock();
-        let (found, tail) = load_newest(&*self.file, &self.key)?;
-        if found.version != slots.version {
-            *slots = found;
+        let (loaded, tail) = load_newest(&*self.file, &self.key)?;
+        if loaded.version != slots.version {
+            *slots = loaded;
             self.tail.store(Arc::new(tail));
         }
         Ok(())
@@ -213,15 +213,15 @@ impl EncryptedFile {
     pub fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut tail = self.tail.load_full();
         if !self.is_owned && offset.saturating_add(buf.len() as u64) > tail.size {
-            self.look_again()?;
+            self.reload_tail()?;
             tail = self.tail.load_full();
         }
-        let left = usize::try_from(tail.size.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let wanted = buf.len().min(left);
+        let remaining = usize::try_from(tail.size.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let read_len = buf.len().min(remaining);
         let mut pages = PAGES.take();
-        let read = self.read_chunks(&tail, &mut buf[..wanted], offset, &mut pages);
+        let read = self.read_chunks(&tail, &mut buf[..read_len], offset, &mut pages);
         PAGES.set(pages);
-        read.map(|()| wanted)
+        read.map(|()| read_len)
     }
 
     fn read_chunks(
@@ -229,48 +229,51 @@ impl EncryptedFile {
         tail: &Tail,
         mut buf: &mut [u8],
         mut offset: u64,
-        pages: &mut Pages,
+        pages: &mut PageBuffer,
     ) -> io::Result<()> {
         while !buf.is_empty() {
             let chunk = offset / CHUNK_BYTES as u64;
-            let within = (offset % CHUNK_BYTES as u64) as usize;
+            let chunk_offset = (offset % CHUNK_BYTES as u64) as usize;
             // The incomplete last chunk is in memory.
             if chunk == tail.chunks() {
-                buf.copy_from_slice(&tail.rest[within..within + buf.len()]);
+                buf.copy_from_slice(&tail.partial_chunk[chunk_offset..chunk_offset + buf.len()]);
                 return Ok(());
             }
             // This thread may have decrypted the chunk in its previous read.
-            if let Some(text) = pages.last_text(&tail.content, chunk) {
-                let taken = (CHUNK_BYTES - within).min(buf.len());
-                let (out, rest) = std::mem::take(&mut buf).split_at_mut(taken);
-                out.copy_from_slice(&text[within..within + taken]);
+            if let Some(plaintext) = pages.cached_plaintext(&tail.content_id, chunk) {
+                let copy_len = (CHUNK_BYTES - chunk_offset).min(buf.len());
+                let (out, rest) = std::mem::take(&mut buf).split_at_mut(copy_len);
+                out.copy_from_slice(&plaintext[chunk_offset..chunk_offset + copy_len]);
                 buf = rest;
-                offset += taken as u64;
+                offset += copy_len as u64;
                 continue;
             }
             // Read a batch of pages, and decrypt them in place.
-            let count = (within + buf.len()).div_ceil(CHUNK_BYTES).min(CHUNKS_AT_ONCE);
+            let count = (chunk_offset + buf.len()).div_ceil(CHUNK_BYTES).min(CHUNKS_PER_BATCH);
             let count = count.min((tail.chunks() - chunk) as usize);
-            let bytes = pages.overwrite(count * PAGE_BYTES);
-            let found = self.file.read_at(bytes, (FIRST_CHUNK + chunk) * PAGE_BYTES as u64)?;
-            bytes[found..].fill(0);
-            let mut within = within;
+            let bytes = pages.reuse(count * PAGE_BYTES);
+            let bytes_read =
+                self.file.read_at(bytes, (FIRST_CHUNK_PAGE + chunk) * PAGE_BYTES as u64)?;
+            bytes[bytes_read..].fill(0);
+            let mut chunk_offset = chunk_offset;
             let mut is_last_valid = false;
             for (number, page) in (chunk..).zip(bytes.chunks_exact_mut(PAGE_BYTES)) {
-                let taken = (CHUNK_BYTES - within).min(buf.len());
-                let (out, rest) = std::mem::take(&mut buf).split_at_mut(taken);
-                let text = decrypt(&self.key, FIRST_CHUNK + number, page, CHUNK_BYTES);
-                is_last_valid = text.is_some();
-                match text {
-                    Some(text) => out.copy_from_slice(&text[within..within + taken]),
-                    None => self.read_earlier(number, out, within)?,
+                let copy_len = (CHUNK_BYTES - chunk_offset).min(buf.len());
+                let (out, rest) = std::mem::take(&mut buf).split_at_mut(copy_len);
+                let plaintext = decrypt(&self.key, FIRST_CHUNK_PAGE + number, page, CHUNK_BYTES);
+                is_last_valid = plaintext.is_some();
+                match plaintext {
+                    Some(plaintext) => {
+                        out.copy_from_slice(&plaintext[chunk_offset..chunk_offset + copy_len])
+                    }
+                    None => self.read_from_slot(number, out, chunk_offset)?,
                 }
                 buf = rest;
-                within = 0;
-                offset += taken as u64;
+                chunk_offset = 0;
+                offset += copy_len as u64;
             }
             if is_last_valid {
-                pages.keep(&tail.content, chunk + count as u64 - 1, count - 1);
+                pages.mark_cached(&tail.content_id, chunk + count as u64 - 1, count - 1);
             }
         }
         Ok(())
@@ -278,24 +281,27 @@ impl EncryptedFile {
 
     /// Reads from a version of a chunk that was synced before the chunk was complete. A power loss may have prevented
     /// the write of the complete one.
-    fn read_earlier(&self, chunk: u64, out: &mut [u8], within: usize) -> io::Result<()> {
+    fn read_from_slot(&self, chunk: u64, out: &mut [u8], chunk_offset: usize) -> io::Result<()> {
         let mut pages = read_slots(&*self.file)?;
-        let mut found: Option<(u64, Vec<u8>)> = None;
+        let mut newest: Option<(u64, Vec<u8>)> = None;
         for (slot, page) in pages.chunks_exact_mut(PAGE_BYTES).enumerate() {
-            let head = PageHead::of(page);
-            let is_newer = found.as_ref().is_none_or(|(version, _)| head.version > *version);
+            let head = PageHeader::parse(page);
+            let is_newer = newest.as_ref().is_none_or(|(version, _)| head.version > *version);
             if head.version > 0
                 && head.size / CHUNK_BYTES as u64 == chunk
                 && is_newer
-                && let Some(text) = decrypt(&self.key, slot_page(slot), page, head.rest_bytes())
+                && let Some(plaintext) =
+                    decrypt(&self.key, slot_page(slot), page, head.partial_chunk_bytes())
             {
-                found = Some((head.version, text.to_vec()));
+                newest = Some((head.version, plaintext.to_vec()));
             }
         }
-        let text = found.as_ref().and_then(|(_, text)| text.get(within..within + out.len()));
-        let damage = Damage { offset: chunk * CHUNK_BYTES as u64 };
+        let plaintext = newest
+            .as_ref()
+            .and_then(|(_, plaintext)| plaintext.get(chunk_offset..chunk_offset + out.len()));
+        let damage = DamagedChunk { offset: chunk * CHUNK_BYTES as u64 };
         out.copy_from_slice(
-            text.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, damage))?,
+            plaintext.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, damage))?,
         );
         Ok(())
     }
@@ -311,7 +317,7 @@ impl EncryptedFile {
             return Ok(false);
         }
         if offset < size {
-            self.cut(&mut slots, offset)?;
+            self.truncate(&mut slots, offset)?;
         }
         self.append_zeros(&mut slots, offset)?;
         self.append(&mut slots, bytes).map(|()| true)
@@ -320,7 +326,7 @@ impl EncryptedFile {
     pub fn set_len(&self, size: u64) -> io::Result<()> {
         let mut slots = self.slots.lock();
         match size < self.tail.load().size {
-            true => self.cut(&mut slots, size),
+            true => self.truncate(&mut slots, size),
             false => self.append_zeros(&mut slots, size),
         }
     }
@@ -340,62 +346,67 @@ impl EncryptedFile {
         let tail = self.tail.load_full();
         let size = tail.size + bytes.len() as u64;
         let mut chunk = tail.chunks();
-        if !slots.is_cut {
-            self.cut_pages(chunk)?;
-            slots.is_cut = true;
+        if !slots.is_trimmed {
+            self.truncate_pages(chunk)?;
+            slots.is_trimmed = true;
         }
         // Write each chunk that becomes complete to its own page.
-        let mut begun = &tail.rest[..];
-        let head = PageHead { version: slots.version + 1, ..PageHead::default() };
+        let mut begun = &tail.partial_chunk[..];
+        let head = PageHeader { version: slots.version + 1, ..PageHeader::default() };
         while begun.len() + bytes.len() >= CHUNK_BYTES {
-            slots.is_cut = false;
-            let count = ((begun.len() + bytes.len()) / CHUNK_BYTES).min(CHUNKS_AT_ONCE);
+            slots.is_trimmed = false;
+            let count = ((begun.len() + bytes.len()) / CHUNK_BYTES).min(CHUNKS_PER_BATCH);
             // The first chunk is written together with the copy of the preamble before it.
-            let before = usize::from(chunk == 0);
-            let mut pages = vec![0; (before + count) * PAGE_BYTES];
-            if before > 0 {
+            let preamble_pages = usize::from(chunk == 0);
+            let mut pages = vec![0; (preamble_pages + count) * PAGE_BYTES];
+            if preamble_pages > 0 {
                 pages[..PREAMBLE_BYTES].copy_from_slice(&self.preamble);
             }
-            let first = FIRST_CHUNK + chunk;
+            let first = FIRST_CHUNK_PAGE + chunk;
             let nonces = new_nonces(&*self.random, count).into_iter();
-            let each = pages[before * PAGE_BYTES..].chunks_exact_mut(PAGE_BYTES);
-            for ((page, nonce), number) in each.zip(nonces).zip(first..) {
-                let text = &mut page[HEAD_BYTES..HEAD_BYTES + CHUNK_BYTES];
-                let (start, rest) = text.split_at_mut(begun.len());
+            let chunk_pages = pages[preamble_pages * PAGE_BYTES..].chunks_exact_mut(PAGE_BYTES);
+            for ((page, nonce), number) in chunk_pages.zip(nonces).zip(first..) {
+                let plaintext = &mut page[PAGE_HEADER_BYTES..PAGE_HEADER_BYTES + CHUNK_BYTES];
+                let (start, partial_chunk) = plaintext.split_at_mut(begun.len());
                 start.copy_from_slice(std::mem::take(&mut begun));
                 let taken;
-                (taken, bytes) = bytes.split_at(rest.len());
-                rest.copy_from_slice(taken);
+                (taken, bytes) = bytes.split_at(partial_chunk.len());
+                partial_chunk.copy_from_slice(taken);
                 encrypt(&self.key, number, head, nonce, page, CHUNK_BYTES);
             }
-            self.file.write_all_at(&pages, (first - before as u64) * PAGE_BYTES as u64)?;
+            self.file.write_all_at(&pages, (first - preamble_pages as u64) * PAGE_BYTES as u64)?;
             chunk += count as u64;
         }
         // Write the remaining bytes and the new length to a slot.
-        let content = tail.content.clone();
-        let rest = [begun, bytes].concat();
-        self.store_tail(slots, Tail { content, size, rest })?;
-        slots.is_cut = true;
+        let content_id = tail.content_id.clone();
+        let partial_chunk = [begun, bytes].concat();
+        self.store_tail(slots, Tail { content_id, size, partial_chunk })?;
+        slots.is_trimmed = true;
         Ok(())
     }
 
     /// Writes the end of the file to a free slot, and shows it to readers.
     fn store_tail(&self, slots: &mut Slots, tail: Tail) -> io::Result<()> {
-        let slot = match slots.free() {
+        let slot = match slots.find_free() {
             Some(slot) => slot,
             None => {
                 // This only happens after several crashes without a sync in between.
                 self.file.sync_data()?;
-                let now = *slots;
-                slots.synced(&now);
-                slots.free().expect("one slot is needed")
+                let current = *slots;
+                slots.mark_synced(&current);
+                slots.find_free().expect("one slot is needed")
             }
         };
         let mut page = vec![0; PAGE_BYTES];
-        page[HEAD_BYTES..HEAD_BYTES + tail.rest.len()].copy_from_slice(&tail.rest);
-        let head = PageHead { version: slots.version + 1, size: tail.size, needed: slots.needed };
+        page[PAGE_HEADER_BYTES..PAGE_HEADER_BYTES + tail.partial_chunk.len()]
+            .copy_from_slice(&tail.partial_chunk);
+        let head = PageHeader {
+            version: slots.version + 1,
+            size: tail.size,
+            pinned_slots: slots.pinned_slots,
+        };
         let nonce = new_nonce(&*self.random);
-        encrypt(&self.key, slot_page(slot), head, nonce, &mut page, tail.rest.len());
+        encrypt(&self.key, slot_page(slot), head, nonce, &mut page, tail.partial_chunk.len());
         self.file.write_all_at(&page, slot_page(slot) * PAGE_BYTES as u64)?;
         slots.version = head.version;
         slots.newest = Some(slot);
@@ -404,31 +415,31 @@ impl EncryptedFile {
     }
 
     /// Makes the file end at `size`.
-    fn cut(&self, slots: &mut Slots, size: u64) -> io::Result<()> {
-        let mut rest = vec![0; (size % CHUNK_BYTES as u64) as usize];
+    fn truncate(&self, slots: &mut Slots, size: u64) -> io::Result<()> {
+        let mut partial_chunk = vec![0; (size % CHUNK_BYTES as u64) as usize];
         let tail = self.tail.load_full();
-        let from = size - rest.len() as u64;
-        let mut pages = Pages::default();
-        self.read_chunks(&tail, &mut rest, from, &mut pages)?;
-        let was_complete = size / (CHUNK_BYTES as u64) < tail.chunks() && !rest.is_empty();
-        let tail = Tail { content: ContentId::default(), size, rest };
+        let from = size - partial_chunk.len() as u64;
+        let mut pages = PageBuffer::default();
+        self.read_chunks(&tail, &mut partial_chunk, from, &mut pages)?;
+        let was_complete = size / (CHUNK_BYTES as u64) < tail.chunks() && !partial_chunk.is_empty();
+        let tail = Tail { content_id: ContentId::default(), size, partial_chunk };
         let chunks = tail.chunks();
         self.store_tail(slots, tail)?;
         if was_complete {
             // The chunk is in a slot now. This must be durable before its own page is removed.
             self.file.sync_data()?;
-            let now = *slots;
-            slots.synced(&now);
+            let current = *slots;
+            slots.mark_synced(&current);
         }
-        slots.is_cut = false;
-        self.cut_pages(chunks)?;
-        slots.is_cut = true;
+        slots.is_trimmed = false;
+        self.truncate_pages(chunks)?;
+        slots.is_trimmed = true;
         Ok(())
     }
 
     /// Removes the pages after the first `chunks` chunks.
-    fn cut_pages(&self, chunks: u64) -> io::Result<()> {
-        let end = (FIRST_CHUNK + chunks) * PAGE_BYTES as u64;
+    fn truncate_pages(&self, chunks: u64) -> io::Result<()> {
+        let end = (FIRST_CHUNK_PAGE + chunks) * PAGE_BYTES as u64;
         match self.file.size()? > end {
             true => self.file.set_len(end),
             false => Ok(()),
@@ -436,15 +447,15 @@ impl EncryptedFile {
     }
 
     pub fn sync_data(&self) -> io::Result<()> {
-        let _turn = self.syncing.lock();
-        let then = {
+        let _guard = self.sync_lock.lock();
+        let at_sync = {
             let mut slots = self.slots.lock();
             // Later writes must keep this slot until the sync has ended.
-            slots.needed |= slots.newest.map_or(0, Slots::bit);
+            slots.pinned_slots |= slots.newest.map_or(0, Slots::bit);
             *slots
         };
         self.file.sync_data()?;
-        self.slots.lock().synced(&then);
+        self.slots.lock().mark_synced(&at_sync);
         Ok(())
     }
 
@@ -455,12 +466,12 @@ impl EncryptedFile {
 
 /// The page of a slot.
 fn slot_page(slot: usize) -> u64 {
-    FIRST_SLOT + slot as u64
+    FIRST_SLOT_PAGE + slot as u64
 }
 
 fn read_slots(file: &dyn VfsFile) -> io::Result<Vec<u8>> {
     let mut pages = vec![0; SLOTS * PAGE_BYTES];
-    file.read_at(&mut pages, FIRST_SLOT * PAGE_BYTES as u64)?;
+    file.read_at(&mut pages, FIRST_SLOT_PAGE * PAGE_BYTES as u64)?;
     Ok(pages)
 }
 
@@ -469,18 +480,18 @@ fn load_newest(file: &dyn VfsFile, key: &DataKey) -> io::Result<(Slots, Tail)> {
     let mut pages = read_slots(file)?;
     let mut pages: Vec<(usize, &mut [u8])> =
         pages.chunks_exact_mut(PAGE_BYTES).enumerate().collect();
-    pages.cold_sort_by_key(|(_, page)| std::cmp::Reverse(PageHead::of(page).version));
+    pages.cold_sort_by_key(|(_, page)| std::cmp::Reverse(PageHeader::parse(page).version));
     for (slot, page) in pages {
-        let head = PageHead::of(page);
+        let head = PageHeader::parse(page);
         if head.version > 0
-            && let Some(rest) = decrypt(key, slot_page(slot), page, head.rest_bytes())
+            && let Some(rest) = decrypt(key, slot_page(slot), page, head.partial_chunk_bytes())
         {
-            let content = ContentId::default();
-            let tail = Tail { content, size: head.size, rest: rest.to_vec() };
-            let needed = head.needed | Slots::bit(slot);
+            let content_id = ContentId::default();
+            let tail = Tail { content_id, size: head.size, partial_chunk: rest.to_vec() };
+            let pinned_slots = head.pinned_slots | Slots::bit(slot);
             let version = head.version;
             let newest = Some(slot);
-            let slots = Slots { version, newest, needed, ..Slots::default() };
+            let slots = Slots { version, newest, pinned_slots, ..Slots::default() };
             return Ok((slots, tail));
         }
     }

@@ -8,17 +8,17 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::file::{Damage, EncryptedFile};
-use super::node::{Content, Node};
-use super::{CHUNK_BYTES, EncryptedVfs, Folder, Progress};
-use crate::disk::Access;
-use crate::disk::found::found;
+use super::file::{DamagedChunk, EncryptedFile};
+use super::file_node::{FileContent, OpenFileNode};
+use super::{CHUNK_BYTES, EncryptedFolder, EncryptedVfs, EncryptionProgress};
+use crate::disk::FileAccess;
+use crate::disk::if_exists::if_exists;
 use crate::error::{Result, Storage};
 use crate::host::sync::atomic::Ordering;
 
-const COPIED_AT_ONCE: usize = 1 << 20;
+const COPY_BUFFER_BYTES: usize = 1 << 20;
 /// The end of the name of a copy that is being written.
-pub(super) const ENDING: &str = ".encrypting";
+pub(super) const TEMP_SUFFIX: &str = ".encrypting";
 
 /// Bytes that replace others, and their offset.
 type Edit<'b> = Option<(&'b [u8], u64)>;
@@ -29,21 +29,21 @@ impl EncryptedVfs {
     pub fn encrypt_files(
         &self,
         dir: &Path,
-        proceed: &mut dyn FnMut(Progress) -> Result<()>,
+        on_progress: &mut dyn FnMut(EncryptionProgress) -> Result<()>,
     ) -> Result<()> {
-        let Some(folder) = self.folder(dir)? else { return Ok(()) };
+        let Some(folder) = self.find_folder(dir)? else { return Ok(()) };
         // New files are encrypted, so the list can only become shorter. But a file can be renamed while it is listed.
         loop {
             let outdated = self.outdated_files(&folder)?;
-            let mut progress = Progress::of(&outdated);
+            let mut progress = EncryptionProgress::from_files(&outdated);
             if outdated.is_empty() {
                 return Ok(());
             }
             for (path, bytes) in outdated {
-                proceed(progress)?;
-                let node = self.open_node(&path, Access::Read);
+                on_progress(progress)?;
+                let node = self.open_node(&path, FileAccess::Read);
                 let encrypted = node.and_then(|node| self.rewrite(&folder, &path, &node, None));
-                found(encrypted).during("encrypt", &path)?;
+                if_exists(encrypted).during("encrypt", &path)?;
                 progress.files_left -= 1;
                 progress.bytes_left -= bytes;
             }
@@ -52,22 +52,30 @@ impl EncryptedVfs {
 
     /// Gives an encrypted file the newest folder key, unless it has this key. Called before each write, so that a
     /// leaked earlier key opens nothing that is written after a rotation.
-    pub(super) fn renew_key(&self, node: &Arc<Node>) -> io::Result<()> {
-        let Some(number) = node.content.load().key_number() else { return Ok(()) };
+    pub(super) fn renew_key(&self, node: &Arc<OpenFileNode>) -> io::Result<()> {
+        let Some(key_number) = node.content.load().key_number() else { return Ok(()) };
         let path = node.path.lock().clone();
-        let folder = self.folder(&path).map_err(io::Error::other)?;
-        let is_due = |folder: &Arc<Folder>| number < folder.keys.load().newest().0;
-        let Some(folder) = folder.filter(|folder| is_due(folder) && self.is_owned(&path)) else {
+        let folder = self.find_folder(&path).map_err(io::Error::other)?;
+        let is_outdated =
+            |folder: &Arc<EncryptedFolder>| key_number < folder.keys.load().newest().0;
+        let Some(folder) = folder.filter(|folder| is_outdated(folder) && self.is_owned(&path))
+        else {
             return Ok(());
         };
         // The file may have no name any more.
-        found(self.rewrite(&folder, &path, node, None)).map(drop)
+        if_exists(self.rewrite(&folder, &path, node, None)).map(drop)
     }
 
     /// Changes bytes in the middle of an encrypted file.
-    pub(super) fn overwrite(&self, node: &Arc<Node>, bytes: &[u8], offset: u64) -> io::Result<()> {
+    pub(super) fn overwrite(
+        &self,
+        node: &Arc<OpenFileNode>,
+        bytes: &[u8],
+        offset: u64,
+    ) -> io::Result<()> {
         let path = node.path.lock().clone();
-        let folder = self.folder(&path).map_err(io::Error::other)?.ok_or(ErrorKind::NotFound)?;
+        let folder =
+            self.find_folder(&path).map_err(io::Error::other)?.ok_or(ErrorKind::NotFound)?;
         self.rewrite(&folder, &path, node, Some((bytes, offset)))
     }
 
@@ -75,33 +83,33 @@ impl EncryptedVfs {
     /// with `NotFound` if another file has got the name of this one meanwhile.
     fn rewrite(
         &self,
-        folder: &Folder,
+        folder: &EncryptedFolder,
         path: &Path,
-        node: &Arc<Node>,
+        node: &Arc<OpenFileNode>,
         edit: Edit<'_>,
     ) -> io::Result<()> {
-        let _turn = self.shared.rewriting.lock();
-        let number = node.content.load().key_number();
-        if edit.is_none() && number >= Some(folder.keys.load().newest().0) {
+        let _guard = self.shared.rewrite_lock.lock();
+        let key_number = node.content.load().key_number();
+        if edit.is_none() && key_number >= Some(folder.keys.load().newest().0) {
             // Another thread has encrypted the file since it was listed.
             return Ok(());
         }
-        if number.is_some() {
+        if key_number.is_some() {
             // A wrong bit cannot be found in the copy.
             self.correct_bits(path)?;
         }
-        let files = &self.shared.files;
+        let inner = &self.shared.inner;
         {
             // A change that has begun must not be missed.
-            let _changes = node.changes.write();
-            node.changed_from.store(u64::MAX, Ordering::Release);
+            let _change_guard = node.change_lock.write();
+            node.dirty_offset.store(u64::MAX, Ordering::Release);
         }
         let mut temporary = path.as_os_str().to_owned();
-        temporary.push(ENDING);
+        temporary.push(TEMP_SUFFIX);
         let temporary = PathBuf::from(temporary);
-        found(files.unlink(&temporary))?;
-        let file = files.create(&temporary, false)?;
-        let copied = || {
+        if_exists(inner.unlink(&temporary))?;
+        let file = inner.create(&temporary, false)?;
+        let copy_and_replace = || {
             let keys = folder.keys.load();
             let random = self.shared.random.clone();
             let target = EncryptedFile::create(file, &keys, random, self.is_owned(path))?;
@@ -110,9 +118,9 @@ impl EncryptedVfs {
             target.sync_data()?;
             self.replace(path, node, (&temporary, target), edit)
         };
-        copied().inspect_err(|_| {
+        copy_and_replace().inspect_err(|_| {
             // If this fails too, the next list of outdated files removes it.
-            let _ = files.unlink(&temporary);
+            let _ = inner.unlink(&temporary);
         })
     }
 
@@ -120,24 +128,26 @@ impl EncryptedVfs {
     fn replace(
         &self,
         path: &Path,
-        node: &Arc<Node>,
+        node: &Arc<OpenFileNode>,
         (temporary, target): (&Path, EncryptedFile),
         edit: Edit<'_>,
     ) -> io::Result<()> {
-        let files = &self.shared.files;
-        let _names = self.shared.names.write();
-        let _changes = node.changes.write();
-        let is_named = match self.is_owned(path) {
-            true => self.known(path).is_some_and(|known| Arc::ptr_eq(&known, node)),
+        let inner = &self.shared.inner;
+        let _namespace_guard = self.shared.namespace_lock.write();
+        let _change_guard = node.change_lock.write();
+        let is_still_linked = match self.is_owned(path) {
+            true => {
+                self.find_open_node(path).is_some_and(|open_node| Arc::ptr_eq(&open_node, node))
+            }
             false => *node.path.lock() == path,
         };
-        if !is_named {
+        if !is_still_linked {
             return Err(ErrorKind::NotFound.into());
         }
-        let changed_from = node.changed_from.load(Ordering::Acquire);
+        let dirty_offset = node.dirty_offset.load(Ordering::Acquire);
         let mut is_synced = true;
-        if changed_from < u64::MAX {
-            let from = changed_from.min(target.size()?);
+        if dirty_offset < u64::MAX {
+            let from = dirty_offset.min(target.size()?);
             target.set_len(from)?;
             copy(node, &target, from)?;
             is_synced = false;
@@ -151,18 +161,18 @@ impl EncryptedVfs {
         if !is_synced {
             target.sync_data()?;
         }
-        files.rename(temporary, path)?;
+        inner.rename(temporary, path)?;
         // From now on, all changes must reach the new file. They must not be acknowledged before its name is durable.
-        node.content.store(Arc::new(Content::Encrypted(Box::new(target))));
+        node.content.store(Arc::new(FileContent::Encrypted(Box::new(target))));
         *node.is_writable.lock() = true;
-        files.sync_dir(path.parent().unwrap_or(path))
+        inner.sync_dir(path.parent().unwrap_or(path))
     }
 }
 
 /// Copies the content of an open file from `offset` on.
-fn copy(node: &Node, target: &EncryptedFile, mut offset: u64) -> io::Result<()> {
+fn copy(node: &OpenFileNode, target: &EncryptedFile, mut offset: u64) -> io::Result<()> {
     let content = node.content.load_full();
-    let mut bytes = vec![0; COPIED_AT_ONCE];
+    let mut bytes = vec![0; COPY_BUFFER_BYTES];
     loop {
         let count = match content.read_at(&mut bytes, offset) {
             Err(error) if is_damage(&error) => read_near_damage(&content, &mut bytes, offset)?,
@@ -178,20 +188,20 @@ fn copy(node: &Node, target: &EncryptedFile, mut offset: u64) -> io::Result<()> 
 
 /// Reads up to the end of a chunk. Unreadable bytes become zeros. So the checksums of the content still report the
 /// damage, and the rest of the file stays usable.
-fn read_near_damage(content: &Content, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-    let wanted = CHUNK_BYTES - (offset % CHUNK_BYTES as u64) as usize;
+fn read_near_damage(content: &FileContent, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
+    let chunk_remaining = CHUNK_BYTES - (offset % CHUNK_BYTES as u64) as usize;
     // After a power loss, a slot can have the beginning of the chunk.
-    let mut length = wanted;
+    let mut length = chunk_remaining;
     while length > 0 {
         match content.read_at(&mut bytes[..length], offset) {
             Err(error) if is_damage(&error) => length /= 2,
             count => return count,
         }
     }
-    bytes[..wanted].fill(0);
-    Ok(wanted)
+    bytes[..chunk_remaining].fill(0);
+    Ok(chunk_remaining)
 }
 
 fn is_damage(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|source| source.is::<Damage>())
+    error.get_ref().is_some_and(|source| source.is::<DamagedChunk>())
 }

@@ -6,9 +6,9 @@ use super::page::CHUNK_BYTES;
 use super::*;
 use crate::disk::replace::replace_file;
 use crate::disk::simulated::{CrashMode, SimDisk};
-use crate::host::simulated::{Dice, SimRandom};
+use crate::host::simulated::{SeededRng, SimRandom};
 
-const MARK: &[u8] = b"a marked text that must not be readable";
+const PLAINTEXT: &[u8] = b"a marked text that must not be readable";
 
 fn master() -> MasterKey {
     MasterKey::new(&MasterKey::generate())
@@ -22,15 +22,16 @@ fn dir() -> &'static Path {
     Path::new("db")
 }
 
-fn is_marked(disk: &SimDisk) -> bool {
-    let contains = |path: &PathBuf| disk.read_file(path).windows(MARK.len()).any(|it| it == MARK);
+fn has_plaintext(disk: &SimDisk) -> bool {
+    let contains =
+        |path: &PathBuf| disk.read_file(path).windows(PLAINTEXT.len()).any(|it| it == PLAINTEXT);
     disk.files().iter().any(contains)
 }
 
 fn read(vfs: &EncryptedVfs, path: &str) -> Result<Vec<u8>> {
     let path = Path::new(path);
     let read = || {
-        let file = vfs.open(path, Access::Read)?;
+        let file = vfs.open(path, FileAccess::Read)?;
         let mut bytes = vec![0; file.size()? as usize];
         file.read_exact_at(&mut bytes, 0)?;
         Ok(bytes)
@@ -42,7 +43,7 @@ fn read(vfs: &EncryptedVfs, path: &str) -> Result<Vec<u8>> {
 fn plain_folder() -> (SimDisk, Vec<(String, Vec<u8>)>) {
     let disk = SimDisk::new();
     let files = [("shard/0/restart", 2), ("collections/a/x.dat", 400), ("collections/a/empty", 0)];
-    let files = files.map(|(name, times)| (format!("db/{name}"), MARK.repeat(times))).to_vec();
+    let files = files.map(|(name, times)| (format!("db/{name}"), PLAINTEXT.repeat(times))).to_vec();
     for (path, bytes) in &files {
         disk.write_file(path, bytes);
     }
@@ -50,9 +51,9 @@ fn plain_folder() -> (SimDisk, Vec<(String, Vec<u8>)>) {
 }
 
 fn encrypt(vfs: &EncryptedVfs) -> Result<()> {
-    vfs.begin(dir(), true)?;
+    vfs.enable_encryption(dir(), true)?;
     vfs.encrypt_files(dir(), &mut |_| Ok(()))?;
-    vfs.finish(dir())
+    vfs.finish_encryption(dir())
 }
 
 #[test]
@@ -61,7 +62,7 @@ fn a_power_loss_at_each_step_of_the_encryption_loses_nothing_and_it_continues() 
     let master = master();
     let expected = files.clone();
     let key = master.clone();
-    disk.observe(Some(Arc::new(move |disk, op| {
+    disk.set_observer(Some(Arc::new(move |disk, op| {
         for (seed, mode) in CrashMode::HONEST.into_iter().enumerate() {
             let image = disk.crash_image(mode, op.index * 4 + seed as u64);
             let vfs = vfs(&image, &key, 1000 + op.index);
@@ -74,16 +75,16 @@ fn a_power_loss_at_each_step_of_the_encryption_loses_nothing_and_it_continues() 
             check();
             encrypt(&vfs).unwrap();
             check();
-            assert!(!is_marked(&image), "{mode:?} {op:?}");
-            assert_eq!(vfs.progress(dir()).unwrap(), Some(Progress::default()));
+            assert!(!has_plaintext(&image), "{mode:?} {op:?}");
+            assert_eq!(vfs.progress(dir()).unwrap(), Some(EncryptionProgress::default()));
         }
     })));
     let vfs = vfs(&disk, &master, 1);
     let _lock = vfs.lock(Path::new("db/LOCK"), "").unwrap();
     assert_eq!(vfs.progress(dir()).unwrap(), None);
     encrypt(&vfs).unwrap();
-    disk.observe(None);
-    assert!(!is_marked(&disk));
+    disk.set_observer(None);
+    assert!(!has_plaintext(&disk));
 }
 
 #[test]
@@ -94,16 +95,16 @@ fn a_file_that_is_written_while_it_is_encrypted_loses_nothing() {
     let (path, mut expected) = files[1].clone();
     let stop = AtomicBool::new(false);
     let path = Path::new(&path);
-    let reader = vfs.open(path, Access::Read);
-    let writer = vfs.open(path, Access::ReadWrite);
+    let reader = vfs.open(path, FileAccess::Read);
+    let writer = vfs.open(path, FileAccess::ReadWrite);
     let reader = reader.unwrap();
     let writer = writer.unwrap();
     std::thread::scope(|scope| {
         let writing = scope.spawn(|| {
-            let mut dice = Dice::new(1);
+            let mut rng = SeededRng::new(1);
             while !stop.load(SeqCst) || expected.len() < 200_000 {
-                let mut bytes = vec![0; 1 + dice.below(2_000) as usize];
-                dice.fill(&mut bytes);
+                let mut bytes = vec![0; 1 + rng.below(2_000) as usize];
+                rng.fill(&mut bytes);
                 writer.write_all_at(&bytes, expected.len() as u64).unwrap();
                 expected.extend_from_slice(&bytes);
                 writer.sync_data().unwrap();
@@ -117,9 +118,12 @@ fn a_file_that_is_written_while_it_is_encrypted_loses_nothing() {
         writing.join().unwrap();
     });
     assert_eq!(read(&vfs, &files[1].0).unwrap(), expected);
-    let lost = disk.crash_image(CrashMode::M3, 1);
-    assert!(!is_marked(&lost));
-    assert_eq!(read(&super::tests::vfs(&lost, &vfs.master(), 2), &files[1].0).unwrap(), expected);
+    let image = disk.crash_image(CrashMode::M3, 1);
+    assert!(!has_plaintext(&image));
+    assert_eq!(
+        read(&super::tests::vfs(&image, &vfs.master_key(), 2), &files[1].0).unwrap(),
+        expected
+    );
 }
 
 #[test]
@@ -136,11 +140,11 @@ fn another_master_key_and_a_missing_one_are_refused_before_anything_is_changed()
     let before = disk.ops();
     for (key, why) in [(first, "was replaced at"), (master(), "wrong master key")] {
         let vfs = super::tests::vfs(&disk, &key, 3);
-        let refused = read(&vfs, &files[0].0).unwrap_err();
-        assert_eq!(refused.code(), Code::InvalidArgument);
-        assert!(refused.detail().contains(why), "{refused}");
-        let refused = vfs.lock(Path::new("db/LOCK"), "").map(drop).unwrap_err();
-        assert!(refused.to_string().contains(why), "{refused}");
+        let error = read(&vfs, &files[0].0).unwrap_err();
+        assert_eq!(error.code(), Code::InvalidArgument);
+        assert!(error.detail().contains(why), "{error}");
+        let error = vfs.lock(Path::new("db/LOCK"), "").map(drop).unwrap_err();
+        assert!(error.to_string().contains(why), "{error}");
     }
     // Only the lock file has changed.
     assert!(disk.ops() <= before + 2 * 4, "{} operations", disk.ops() - before);
@@ -154,17 +158,17 @@ fn a_process_that_takes_over_a_folder_knows_the_keys_that_another_one_has_added(
     let both = MasterKey::new(&format!("{} {}", *key, *next));
     let owner = vfs(&disk, &MasterKey::new(&key), 1);
     encrypt(&owner).unwrap();
-    let guest = vfs(&disk, &both, 2);
-    let late = vfs(&disk, &MasterKey::new(&key), 3);
-    for vfs in [&guest, &late] {
+    let client = vfs(&disk, &both, 2);
+    let stale_client = vfs(&disk, &MasterKey::new(&key), 3);
+    for vfs in [&client, &stale_client] {
         assert_eq!(vfs.keys(dir()).unwrap().unwrap().newest().0, 1);
     }
     owner.rotate(dir(), both.clone(), Timestamp::from_micros(0)).unwrap();
 
-    let refused = late.lock(Path::new("db/LOCK"), "").map(drop).unwrap_err();
-    assert!(refused.to_string().contains("was replaced at"), "{refused}");
-    let _lock = guest.lock(Path::new("db/LOCK"), "").unwrap();
-    assert_eq!(guest.keys(dir()).unwrap().unwrap().newest().0, 2);
+    let error = stale_client.lock(Path::new("db/LOCK"), "").map(drop).unwrap_err();
+    assert!(error.to_string().contains("was replaced at"), "{error}");
+    let _lock = client.lock(Path::new("db/LOCK"), "").unwrap();
+    assert_eq!(client.keys(dir()).unwrap().unwrap().newest().0, 2);
 }
 
 #[test]
@@ -173,12 +177,12 @@ fn a_file_outside_of_folders_stays_encrypted_when_it_is_replaced() {
     let master = master();
     disk.write_file("db/LOCK", "");
     let vfs = vfs(&disk, &master, 1);
-    vfs.begin(dir(), false).unwrap();
+    vfs.enable_encryption(dir(), false).unwrap();
     for name in ["db/copying", "db/ended"] {
-        replace_file(&vfs, Path::new(name), MARK).unwrap();
-        assert_eq!(read(&vfs, name).unwrap(), MARK);
+        replace_file(&vfs, Path::new(name), PLAINTEXT).unwrap();
+        assert_eq!(read(&vfs, name).unwrap(), PLAINTEXT);
     }
-    assert!(!is_marked(&disk));
+    assert!(!has_plaintext(&disk));
 }
 
 #[test]
@@ -191,15 +195,15 @@ fn a_copy_gets_a_new_key_of_its_source_before_a_file_needs_it() {
     }
     let vfs = vfs(&disk, &MasterKey::new(&texts[0]), 1);
     let copy = Path::new("copy");
-    vfs.begin(dir(), false).unwrap();
+    vfs.enable_encryption(dir(), false).unwrap();
     vfs.inherit_keys(dir(), copy).unwrap();
     vfs.rotate(dir(), both.clone(), Timestamp::from_micros(0)).unwrap();
     // Each backup begins like this.
     vfs.share_keys(dir(), copy).unwrap();
     vfs.inherit_keys(dir(), copy).unwrap();
-    replace_file(&vfs, Path::new("copy/ended"), MARK).unwrap();
+    replace_file(&vfs, Path::new("copy/ended"), PLAINTEXT).unwrap();
     let other_process = super::tests::vfs(&disk.process_crash_image(), &both, 2);
-    assert_eq!(read(&other_process, "copy/ended").unwrap(), MARK);
+    assert_eq!(read(&other_process, "copy/ended").unwrap(), PLAINTEXT);
 }
 
 #[test]
@@ -208,8 +212,8 @@ fn a_database_below_an_encrypted_one_has_its_own_keys() {
     let master = master();
     disk.write_file("db/below/LOCK", "");
     let vfs = vfs(&disk, &master, 1);
-    vfs.begin(dir(), false).unwrap();
-    vfs.begin(Path::new("db/below"), false).unwrap();
+    vfs.enable_encryption(dir(), false).unwrap();
+    vfs.enable_encryption(Path::new("db/below"), false).unwrap();
     let keys = |path: &str| vfs.keys(Path::new(path)).unwrap().map(|keys| keys.id);
     assert!(keys("db/below/shard/0/restart").is_some());
     assert_eq!(keys("db/below/shard/0/restart"), keys("db/below"));
@@ -221,10 +225,10 @@ fn a_plain_file_is_refused_when_all_others_are_encrypted() {
     let (disk, files) = plain_folder();
     let vfs = vfs(&disk, &master(), 1);
     encrypt(&vfs).unwrap();
-    disk.write_file(&files[0].0, MARK);
-    let refused = read(&vfs, &files[0].0).unwrap_err();
-    assert_eq!(refused.code(), Code::Corrupt);
-    assert_eq!(refused.place(), Some((Path::new(&files[0].0), Some(0))));
+    disk.write_file(&files[0].0, PLAINTEXT);
+    let error = read(&vfs, &files[0].0).unwrap_err();
+    assert_eq!(error.code(), Code::Corrupt);
+    assert_eq!(error.place(), Some((Path::new(&files[0].0), Some(0))));
 }
 
 #[test]
@@ -233,14 +237,14 @@ fn a_damaged_beginning_is_read_from_its_copy_and_a_damaged_chunk_is_named() {
     let vfs = vfs(&disk, &master(), 1);
     encrypt(&vfs).unwrap();
     let (path, bytes) = &files[1];
-    let whole = disk.read_file(path);
+    let original = disk.read_file(path);
     for at in 0..PREAMBLE_BYTES {
-        disk.flip(path, at as u64, 1);
+        disk.flip_bits(path, at as u64, 1);
         assert_eq!(&read(&vfs, path).unwrap(), bytes, "byte {at}");
-        disk.write_file(path, &whole);
+        disk.write_file(path, &original);
     }
-    disk.flip(path, COPY_OFFSET + 2 * PAGE_BYTES as u64 + 100, 1);
-    let refused = read(&vfs, path).unwrap_err();
-    assert_eq!(refused.code(), Code::Corrupt);
-    assert_eq!(refused.place(), Some((Path::new(path), Some(CHUNK_BYTES as u64))));
+    disk.flip_bits(path, PREAMBLE_COPY_OFFSET + 2 * PAGE_BYTES as u64 + 100, 1);
+    let error = read(&vfs, path).unwrap_err();
+    assert_eq!(error.code(), Code::Corrupt);
+    assert_eq!(error.place(), Some((Path::new(path), Some(CHUNK_BYTES as u64))));
 }

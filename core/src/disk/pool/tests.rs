@@ -10,19 +10,19 @@ use crate::disk::{DirEntry, VfsLock};
 use crate::error::Code;
 
 #[derive(Debug, Default)]
-struct Counting {
+struct CountingVfs {
     opens: AtomicUsize,
     /// Number of opens that will fail with `EMFILE`.
-    exhausted: AtomicUsize,
+    failing_opens: AtomicUsize,
 }
 
-impl Vfs for Counting {
-    fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn VfsFile>> {
+impl Vfs for CountingVfs {
+    fn open(&self, path: &Path, access: FileAccess) -> io::Result<Arc<dyn VfsFile>> {
         self.opens.fetch_add(1, Ordering::SeqCst);
         // Give the other threads of the test time to arrive.
         std::thread::yield_now();
         let take = |left: usize| left.checked_sub(1);
-        if self.exhausted.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take).is_ok() {
+        if self.failing_opens.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take).is_ok() {
             return Err(io::Error::from_raw_os_error(OUT_OF_HANDLES[0]));
         }
         RealVfs.open(path, access)
@@ -59,28 +59,28 @@ impl Vfs for Counting {
     }
 }
 
-struct Bench {
+struct Fixture {
     _dir: tempfile::TempDir,
-    vfs: Arc<Counting>,
+    vfs: Arc<CountingVfs>,
     pool: FilePool,
     paths: Vec<PathBuf>,
 }
 
 /// A pool of `capacity` for `count` files. Each file contains one byte, its number.
-fn bench(capacity: usize, count: u8) -> Bench {
+fn fixture(capacity: usize, count: u8) -> Fixture {
     let dir = tempfile::tempdir().unwrap();
     let paths: Vec<_> = (0..count).map(|number| dir.path().join(number.to_string())).collect();
     for (number, path) in paths.iter().enumerate() {
         RealVfs.create(path, false).unwrap().write_all_at(&[number as u8], 0).unwrap();
     }
-    let vfs = Arc::new(Counting::default());
+    let vfs = Arc::new(CountingVfs::default());
     let pool = FilePool::new(vfs.clone(), capacity);
-    Bench { _dir: dir, vfs, pool, paths }
+    Fixture { _dir: dir, vfs, pool, paths }
 }
 
-impl Bench {
+impl Fixture {
     fn read(&self, number: usize) {
-        let file = self.pool.get(&self.paths[number], Access::Read).unwrap();
+        let file = self.pool.get(&self.paths[number], FileAccess::Read).unwrap();
         let mut byte = [0];
         file.read_exact_at(&mut byte, 0).unwrap();
         assert_eq!(usize::from(byte[0]), number);
@@ -93,31 +93,31 @@ impl Bench {
 
 #[test]
 fn a_file_is_opened_once_and_then_served_from_the_pool() {
-    let bench = bench(4, 1);
+    let bench = fixture(4, 1);
     (0..10).for_each(|_| bench.read(0));
     assert_eq!((bench.opens(), bench.pool.open_count()), (1, 1));
 }
 
 #[test]
-fn a_quick_read_uses_open_files_and_opens_none() {
-    let bench = bench(4, 1);
-    let get = |access| quick::attempt(|| bench.pool.get(&bench.paths[0], access).is_ok());
-    assert_eq!((get(Access::Read), bench.opens()), (None, 0));
+fn a_non_blocking_read_uses_open_files_and_opens_none() {
+    let bench = fixture(4, 1);
+    let get = |access| non_blocking::attempt(|| bench.pool.get(&bench.paths[0], access).is_ok());
+    assert_eq!((get(FileAccess::Read), bench.opens()), (None, 0));
     // The caller repeats the read on a thread that may wait.
     bench.read(0);
-    assert_eq!((get(Access::Read), bench.opens()), (Some(true), 1));
-    assert_eq!((get(Access::ReadWrite), bench.opens()), (None, 1));
+    assert_eq!((get(FileAccess::Read), bench.opens()), (Some(true), 1));
+    assert_eq!((get(FileAccess::ReadWrite), bench.opens()), (None, 1));
 }
 
 /// Only Linux reports whether data is in memory, and not for all file systems.
 #[cfg(target_os = "linux")]
 #[test]
 #[allow(clippy::disallowed_methods, reason = "the test asks the system what it supports")]
-fn a_quick_read_does_not_wait_for_the_disk() {
+fn a_non_blocking_read_does_not_wait_for_the_disk() {
     use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
-    let bench = bench(4, 1);
-    let file = bench.pool.get(&bench.paths[0], Access::ReadWrite).unwrap();
+    let bench = fixture(4, 1);
+    let file = bench.pool.get(&bench.paths[0], FileAccess::ReadWrite).unwrap();
     // The system only evicts pages that are written, and that are not being read.
     file.sync_data().unwrap();
     let evict = || {
@@ -136,16 +136,16 @@ fn a_quick_read_does_not_wait_for_the_disk() {
         return;
     }
     // The system may keep a page, or load it at once, so one refusal is enough.
-    let gives_up = |_| {
+    let would_block = |_| {
         evict();
-        quick::attempt(|| file.read_exact_at(&mut [0], 0)).is_none()
+        non_blocking::attempt(|| file.read_exact_at(&mut [0], 0)).is_none()
     };
-    assert!((0..100).any(gives_up));
+    assert!((0..100).any(would_block));
 }
 
 #[test]
 fn the_least_recently_used_idle_handle_is_closed_first() {
-    let bench = bench(2, 3);
+    let bench = fixture(2, 3);
     [0, 1, 0, 2].into_iter().for_each(|number| bench.read(number));
     assert_eq!((bench.opens(), bench.pool.open_count()), (3, 2));
     bench.read(0);
@@ -156,9 +156,9 @@ fn the_least_recently_used_idle_handle_is_closed_first() {
 
 #[test]
 fn handles_in_use_are_kept_and_counted_beyond_the_capacity() {
-    let bench = bench(2, 4);
+    let bench = fixture(2, 4);
     let held: Vec<_> =
-        bench.paths.iter().map(|path| bench.pool.get(path, Access::Read).unwrap()).collect();
+        bench.paths.iter().map(|path| bench.pool.get(path, FileAccess::Read).unwrap()).collect();
     assert_eq!(bench.pool.open_count(), 4);
     (0..4).for_each(|number| bench.read(number));
     assert_eq!(bench.opens(), 4);
@@ -170,11 +170,11 @@ fn handles_in_use_are_kept_and_counted_beyond_the_capacity() {
 
 #[test]
 fn a_handle_for_writing_serves_readers_and_replaces_one_for_reading() {
-    let bench = bench(4, 1);
+    let bench = fixture(4, 1);
     let path = &bench.paths[0];
-    let reader = bench.pool.get(path, Access::Read).unwrap();
+    let reader = bench.pool.get(path, FileAccess::Read).unwrap();
     assert!(reader.write_all_at(b"x", 0).is_err());
-    let writer = bench.pool.get(path, Access::ReadWrite).unwrap();
+    let writer = bench.pool.get(path, FileAccess::ReadWrite).unwrap();
     writer.write_all_at(&[0], 0).unwrap();
     assert_eq!(bench.pool.open_count(), 2, "the reader's handle lives while it is held");
     drop(reader);
@@ -185,26 +185,26 @@ fn a_handle_for_writing_serves_readers_and_replaces_one_for_reading() {
 
 #[test]
 fn a_created_file_is_in_the_pool_for_writing() {
-    let bench = bench(4, 1);
+    let bench = fixture(4, 1);
     let path = bench.paths[0].with_file_name("new");
     bench.pool.create(&path, true).unwrap().write_all_at(b"new", 0).unwrap();
     let mut text = [0; 3];
-    let file = bench.pool.get(&path, Access::ReadWrite).unwrap();
+    let file = bench.pool.get(&path, FileAccess::ReadWrite).unwrap();
     file.read_exact_at(&mut text, 0).unwrap();
     assert_eq!((&text, bench.opens()), (b"new", 0));
-    let refused = bench.pool.create(&path, true).unwrap_err();
-    assert_eq!(refused.code(), Code::StorageFailed);
+    let error = bench.pool.create(&path, true).unwrap_err();
+    assert_eq!(error.code(), Code::StorageFailed);
 }
 
 #[test]
 fn a_forgotten_path_is_opened_again() {
-    let bench = bench(4, 2);
+    let bench = fixture(4, 2);
     bench.read(0);
-    let old = bench.pool.get(&bench.paths[0], Access::Read).unwrap();
+    let old = bench.pool.get(&bench.paths[0], FileAccess::Read).unwrap();
     bench.pool.forget(&bench.paths[0]);
     RealVfs.rename(&bench.paths[1], &bench.paths[0]).unwrap();
     let mut byte = [0];
-    let new = bench.pool.get(&bench.paths[0], Access::Read).unwrap();
+    let new = bench.pool.get(&bench.paths[0], FileAccess::Read).unwrap();
     new.read_exact_at(&mut byte, 0).unwrap();
     assert_eq!(byte, [1]);
     old.read_exact_at(&mut byte, 0).unwrap();
@@ -214,9 +214,9 @@ fn a_forgotten_path_is_opened_again() {
 
 #[test]
 fn a_missing_file_is_a_storage_error_that_names_it() {
-    let bench = bench(4, 1);
+    let bench = fixture(4, 1);
     let path = bench.paths[0].with_file_name("missing");
-    let error = bench.pool.get(&path, Access::Read).unwrap_err();
+    let error = bench.pool.get(&path, FileAccess::Read).unwrap_err();
     assert_eq!(error.code(), Code::StorageFailed);
     assert_eq!(error.place(), Some((path.as_path(), None)));
     assert_eq!(bench.pool.open_count(), 0, "a failed open is not counted");
@@ -224,20 +224,20 @@ fn a_missing_file_is_a_storage_error_that_names_it() {
 
 #[test]
 fn a_process_without_free_handles_closes_idle_ones_and_continues() {
-    let bench = bench(8, 3);
+    let bench = fixture(8, 3);
     bench.read(0);
     bench.read(1);
-    bench.vfs.exhausted.store(1, Ordering::SeqCst);
+    bench.vfs.failing_opens.store(1, Ordering::SeqCst);
     bench.read(2);
     assert_eq!(bench.pool.open_count(), 1);
-    bench.vfs.exhausted.store(2, Ordering::SeqCst);
-    assert!(bench.pool.get(&bench.paths[0], Access::Read).is_err());
+    bench.vfs.failing_opens.store(2, Ordering::SeqCst);
+    assert!(bench.pool.get(&bench.paths[0], FileAccess::Read).is_err());
     bench.read(0);
 }
 
 #[test]
 fn racing_threads_open_a_file_once() {
-    let bench = bench(8, 4);
+    let bench = fixture(8, 4);
     let barrier = Barrier::new(4);
     std::thread::scope(|scope| {
         for _ in 0..4 {
@@ -252,7 +252,7 @@ fn racing_threads_open_a_file_once() {
 
 #[test]
 fn the_bound_holds_while_threads_use_more_files_than_it() {
-    let bench = bench(4, 32);
+    let bench = fixture(4, 32);
     std::thread::scope(|scope| {
         for thread in 0..4_usize {
             let bench = &bench;
@@ -276,7 +276,7 @@ fn the_bound_holds_while_threads_use_more_files_than_it() {
 
 #[test]
 fn forgetting_waits_for_a_running_open() {
-    let bench = bench(4, 1);
+    let bench = fixture(4, 1);
     std::thread::scope(|scope| {
         let reading = scope.spawn(|| (0..200).for_each(|_| bench.read(0)));
         while !reading.is_finished() {
@@ -289,11 +289,11 @@ fn forgetting_waits_for_a_running_open() {
 
 #[test]
 fn pools_with_a_common_limit_share_its_handles() {
-    let benches = [bench(1, 8), bench(1, 8)];
-    let shared = Arc::new(SharedHandles::new(6));
-    let pools = benches.each_ref().map(|bench| shared.pool(bench.vfs.clone()));
+    let fixtures = [fixture(1, 8), fixture(1, 8)];
+    let shared = Arc::new(SharedFileLimit::new(6));
+    let pools = fixtures.each_ref().map(|bench| shared.new_pool(bench.vfs.clone()));
     let read = |pool: usize, number: usize| {
-        drop(pools[pool].get(&benches[pool].paths[number], Access::Read).unwrap());
+        drop(pools[pool].get(&fixtures[pool].paths[number], FileAccess::Read).unwrap());
         let open = pools.each_ref().map(|pool| pool.open_count());
         assert!(open[0] + open[1] <= 6, "{open:?}");
         open

@@ -44,11 +44,11 @@ pub fn write_once(file: &File, buf: &[u8], offset: u64) -> io::Result<usize> {
 }
 
 pub fn try_lock(file: &File) -> Result<(), TryLockError> {
-    flock(file, FlockOperation::NonBlockingLockExclusive).map_err(refusal)
+    flock(file, FlockOperation::NonBlockingLockExclusive).map_err(to_lock_error)
 }
 
 pub fn try_lock_shared(file: &File) -> Result<(), TryLockError> {
-    flock(file, FlockOperation::NonBlockingLockShared).map_err(refusal)
+    flock(file, FlockOperation::NonBlockingLockShared).map_err(to_lock_error)
 }
 
 pub fn unlock(file: &File) -> io::Result<()> {
@@ -60,7 +60,7 @@ fn flock(file: &File, operation: FlockOperation) -> io::Result<()> {
     Ok(rustix::io::retry_on_intr(|| rustix::fs::flock(file, operation))?)
 }
 
-fn refusal(error: io::Error) -> TryLockError {
+fn to_lock_error(error: io::Error) -> TryLockError {
     match error.kind() {
         io::ErrorKind::WouldBlock => TryLockError::WouldBlock,
         _ => TryLockError::Error(error),
@@ -98,7 +98,7 @@ fn or_sync_simply(file: &File, synced: io::Result<()>) -> io::Result<()> {
 fn is_full_sync_refused(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let refusals = [Errno::NOTSUP, Errno::OPNOTSUPP, Errno::INVAL, Errno::NOTTY];
-    refusals.iter().any(|refusal| error.raw_os_error() == Some(refusal.raw_os_error()))
+    refusals.iter().any(|refusal| error.raw_os_error() == Some(to_lock_error.raw_os_error()))
 }
 
 /// Some file systems cannot sync folders. They preserve the order of directory changes themselves.
@@ -116,7 +116,7 @@ mod tests {
 
     use super::*;
     use crate::disk::real::RealVfs;
-    use crate::disk::{Access, Vfs};
+    use crate::disk::{FileAccess, Vfs};
 
     #[test]
     fn a_file_system_that_cannot_sync_folders_is_accepted_and_a_failed_sync_is_not() {
@@ -166,7 +166,7 @@ mod tests {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o400)).unwrap();
         assert!(!RealVfs.is_locked(&path).unwrap());
         let mut byte = [0];
-        RealVfs.open(&path, Access::Read).unwrap().read_exact_at(&mut byte, 0).unwrap();
+        RealVfs.open(&path, FileAccess::Read).unwrap().read_exact_at(&mut byte, 0).unwrap();
         assert_eq!(&byte, b"x");
     }
 }

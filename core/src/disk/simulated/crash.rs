@@ -8,10 +8,10 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::file::{Change, FileNode, FileOp};
-use super::tree::{DirOp, Folders, NodeId, Tree};
-use crate::disk::content::Content;
-use crate::host::simulated::Dice;
+use super::directory_tree::{DirOp, DirectoryTree, Folders, NodeId};
+use super::file::{FileChange, FileOp, SimFileNode};
+use crate::disk::paged_content::PagedContent;
+use crate::host::simulated::SeededRng;
 
 /// The unit that a medium writes as a whole, unless the write is torn.
 pub const SECTOR_BYTES: u64 = 512;
@@ -41,53 +41,61 @@ impl CrashMode {
 }
 
 /// Builds a disk as it may look after a power loss.
-pub(super) fn image(tree: &Tree, mode: CrashMode, seed: u64) -> Tree {
-    let mut dice = Dice::new(seed);
+pub(super) fn image(tree: &DirectoryTree, mode: CrashMode, seed: u64) -> DirectoryTree {
+    let mut rng = SeededRng::new(seed);
     if mode == CrashMode::M0 {
-        return ordered_prefix(tree, &mut dice);
+        return ordered_prefix(tree, &mut rng);
     }
     let folders = match mode {
-        CrashMode::M3 | CrashMode::M4 => some_entries(tree, &mut dice),
+        CrashMode::M3 | CrashMode::M4 => random_entries(tree, &mut rng),
         _ => all_entries(tree, u64::MAX),
     };
-    let files = tree.reached_files(&folders);
-    let lies = if mode == CrashMode::M4 { lies(tree, &files, &mut dice) } else { BTreeMap::new() };
-    let torn = if mode == CrashMode::M1 { None } else { victim(tree, &files, &lies, &mut dice) };
-    tree.settled(folders, |node| {
+    let files = tree.reachable_files(&folders);
+    let skipped_syncs = if mode == CrashMode::M4 {
+        choose_skipped_syncs(tree, &files, &mut rng)
+    } else {
+        BTreeMap::new()
+    };
+    let torn = if mode == CrashMode::M1 {
+        None
+    } else {
+        choose_torn_file(tree, &files, &skipped_syncs, &mut rng)
+    };
+    tree.after_crash(folders, |node| {
         let file = &tree.files[&node];
-        let (base, ops) = match lies.get(&node) {
-            Some(&count) => file.before_lies(count),
+        let (base, ops) = match skipped_syncs.get(&node) {
+            Some(&count) => file.without_last_syncs(count),
             None => (file.durable.clone(), file.pending.iter().collect()),
         };
         if ops.is_empty() {
             return base;
         }
-        let unsynced = Unsynced::new(base, &ops);
-        let mut content = unsynced.survivors(&mut dice);
+        let unsynced = UnsyncedFile::new(base, &ops);
+        let mut content = unsynced.surviving_content(&mut rng);
         if torn == Some(node) {
-            unsynced.tear(&mut content, &mut dice);
+            unsynced.tear(&mut content, &mut rng);
         }
         content
     })
 }
 
-fn ordered_prefix(tree: &Tree, dice: &mut Dice) -> Tree {
-    let of_files = tree.files.values().flat_map(|file| &file.pending).map(|op| op.seq);
-    let mut seqs: Vec<u64> = of_files.chain(tree.pending.iter().map(|op| op.seq)).collect();
+fn ordered_prefix(tree: &DirectoryTree, rng: &mut SeededRng) -> DirectoryTree {
+    let file_seqs = tree.files.values().flat_map(|file| &file.pending).map(|op| op.seq);
+    let mut seqs: Vec<u64> = file_seqs.chain(tree.pending.iter().map(|op| op.seq)).collect();
     seqs.sort_unstable();
-    let kept = dice.below(seqs.len() as u64 + 1) as usize;
-    let last = kept.checked_sub(1).map_or(0, |index| seqs[index]);
-    tree.settled(all_entries(tree, last), |node| {
+    let surviving = rng.below(seqs.len() as u64 + 1) as usize;
+    let last = surviving.checked_sub(1).map_or(0, |index| seqs[index]);
+    tree.after_crash(all_entries(tree, last), |node| {
         let file = &tree.files[&node];
         let mut content = file.durable.clone();
-        let kept = file.pending.iter().take_while(|op| op.seq <= last);
-        kept.for_each(|op| op.change.apply(&mut content));
+        let surviving = file.pending.iter().take_while(|op| op.seq <= last);
+        surviving.for_each(|op| op.change.apply(&mut content));
         content
     })
 }
 
 /// The folders with all changes up to number `last`.
-fn all_entries(tree: &Tree, last: u64) -> Folders {
+fn all_entries(tree: &DirectoryTree, last: u64) -> Folders {
     let mut folders = tree.durable.clone();
     tree.pending.iter().take_while(|op| op.seq <= last).for_each(|op| folders.apply(op));
     folders
@@ -95,12 +103,12 @@ fn all_entries(tree: &Tree, last: u64) -> Folders {
 
 /// The folders with a random subset of their changes. A change is included only with all earlier
 /// changes it depends on.
-fn some_entries(tree: &Tree, dice: &mut Dice) -> Folders {
+fn random_entries(tree: &DirectoryTree, rng: &mut SeededRng) -> Folders {
     let mut folders = tree.durable.clone();
-    let chance = [0, 2, 4, 6, 8][dice.below(5) as usize];
+    let chance = [0, 2, 4, 6, 8][rng.below(5) as usize];
     let mut lost: Vec<&DirOp> = Vec::new();
     for op in &tree.pending {
-        if dice.chance(chance, 8) && !lost.iter().any(|earlier| op.needs(earlier)) {
+        if rng.chance(chance, 8) && !lost.iter().any(|earlier| op.depends_on(earlier)) {
             folders.apply(op);
         } else {
             lost.push(op);
@@ -111,44 +119,48 @@ fn some_entries(tree: &Tree, dice: &mut Dice) -> Folders {
 
 /// Selects files and the number of their last syncs that had no effect. Selects at least one file
 /// if any file was synced.
-fn lies(tree: &Tree, files: &[NodeId], dice: &mut Dice) -> BTreeMap<NodeId, usize> {
-    let synced = |node: &&NodeId| tree.files[node].lies_possible() > 0;
+fn choose_skipped_syncs(
+    tree: &DirectoryTree,
+    files: &[NodeId],
+    rng: &mut SeededRng,
+) -> BTreeMap<NodeId, usize> {
+    let synced = |node: &&NodeId| tree.files[node].skippable_syncs() > 0;
     let synced: Vec<NodeId> = files.iter().filter(synced).copied().collect();
-    let certain = dice.below(synced.len() as u64) as usize;
-    let mut lies = BTreeMap::new();
+    let forced_index = rng.below(synced.len() as u64) as usize;
+    let mut skipped_syncs = BTreeMap::new();
     for (index, node) in synced.into_iter().enumerate() {
-        if index == certain || dice.chance(1, 2) {
-            let possible = tree.files[&node].lies_possible() as u64;
-            lies.insert(node, 1 + dice.below(possible) as usize);
+        if index == forced_index || rng.chance(1, 2) {
+            let possible = tree.files[&node].skippable_syncs() as u64;
+            skipped_syncs.insert(node, 1 + rng.below(possible) as usize);
         }
     }
-    lies
+    skipped_syncs
 }
 
 /// Selects the file that gets a torn sector, among those with unsynced changes.
-fn victim(
-    tree: &Tree,
+fn choose_torn_file(
+    tree: &DirectoryTree,
     files: &[NodeId],
-    lies: &BTreeMap<NodeId, usize>,
-    dice: &mut Dice,
+    skipped_syncs: &BTreeMap<NodeId, usize>,
+    rng: &mut SeededRng,
 ) -> Option<NodeId> {
     let unsynced = |node: &&NodeId| {
-        let file: &FileNode = &tree.files[node];
-        !file.pending.is_empty() || lies.contains_key(node)
+        let file: &SimFileNode = &tree.files[node];
+        !file.pending.is_empty() || skipped_syncs.contains_key(node)
     };
     let candidates: Vec<NodeId> = files.iter().filter(unsynced).copied().collect();
-    candidates.get(dice.below(candidates.len() as u64) as usize).copied()
+    candidates.get(rng.below(candidates.len() as u64) as usize).copied()
 }
 
 /// A change as bytes that cover a range of the file. `None` means zeros, after the file was truncated there.
-struct Layer<'a> {
+struct Overlay<'a> {
     range: Range<u64>,
     bytes: Option<&'a [u8]>,
 }
 
-impl Layer<'_> {
+impl Overlay<'_> {
     /// Applies the part of this change that is inside `within` to `content`.
-    fn lay(&self, content: &mut Content, within: &Range<u64>) {
+    fn apply(&self, content: &mut PagedContent, within: &Range<u64>) {
         let start = self.range.start.max(within.start);
         let end = self.range.end.min(within.end);
         if start >= end {
@@ -157,7 +169,7 @@ impl Layer<'_> {
         match self.bytes {
             Some(bytes) => {
                 let from = (start - self.range.start) as usize;
-                content.put(start, &bytes[from..from + (end - start) as usize]);
+                content.write_pages(start, &bytes[from..from + (end - start) as usize]);
             }
             None => content.zero(start, end),
         }
@@ -172,34 +184,34 @@ impl Layer<'_> {
 }
 
 /// The unsynced changes of a file, and the content that is certainly on the medium.
-struct Unsynced<'a> {
-    base: Content,
-    layers: Vec<Layer<'a>>,
+struct UnsyncedFile<'a> {
+    base: PagedContent,
+    overlays: Vec<Overlay<'a>>,
     /// The length before all changes and after each of them.
     lengths: Vec<u64>,
 }
 
-impl<'a> Unsynced<'a> {
-    fn new(base: Content, ops: &[&'a FileOp]) -> Self {
+impl<'a> UnsyncedFile<'a> {
+    fn new(base: PagedContent, ops: &[&'a FileOp]) -> Self {
         let mut len = base.len();
         let mut lengths = vec![len];
-        let mut layers = Vec::with_capacity(ops.len());
+        let mut overlays = Vec::with_capacity(ops.len());
         for op in ops {
-            let layer = match &op.change {
-                Change::Write { offset, bytes } => {
-                    Layer { range: *offset..*offset + bytes.len() as u64, bytes: Some(bytes) }
+            let overlay = match &op.change {
+                FileChange::Write { offset, bytes } => {
+                    Overlay { range: *offset..*offset + bytes.len() as u64, bytes: Some(bytes) }
                 }
-                Change::Resize { len: to } => Layer { range: *to..len.max(*to), bytes: None },
+                FileChange::Resize { len: to } => Overlay { range: *to..len.max(*to), bytes: None },
             };
             len = match &op.change {
-                Change::Write { bytes, .. } if bytes.is_empty() => len,
-                Change::Write { .. } => len.max(layer.range.end),
-                Change::Resize { len } => *len,
+                FileChange::Write { bytes, .. } if bytes.is_empty() => len,
+                FileChange::Write { .. } => len.max(overlay.range.end),
+                FileChange::Resize { len } => *len,
             };
-            layers.push(layer);
+            overlays.push(overlay);
             lengths.push(len);
         }
-        Unsynced { base, layers, lengths }
+        UnsyncedFile { base, overlays, lengths }
     }
 
     fn last_len(&self) -> u64 {
@@ -208,48 +220,59 @@ impl<'a> Unsynced<'a> {
 
     /// Returns the file with some of its changes. All changes, none, and a prefix are chosen often,
     /// because most recovery errors occur in these cases.
-    fn survivors(&self, dice: &mut Dice) -> Content {
-        let density = match dice.below(8) {
+    fn surviving_content(&self, rng: &mut SeededRng) -> PagedContent {
+        let density = match rng.below(8) {
             0 => return self.prefix(0),
-            1 => return self.prefix(self.layers.len()),
-            2 => return self.prefix(dice.below(self.layers.len() as u64 + 1) as usize),
+            1 => return self.prefix(self.overlays.len()),
+            2 => return self.prefix(rng.below(self.overlays.len() as u64 + 1) as usize),
             draw => [1, 4, 7][draw as usize % 3],
         };
-        let (moment, len) = self.some_len(dice);
+        let (change_count, len) = self.random_len(rng);
         let mut content = self.base.clone();
-        self.lay_some(&mut content, moment, density, dice);
-        content.cut(len);
+        self.apply_random_sectors(&mut content, change_count, density, rng);
+        content.set_len(len);
         content
     }
 
-    fn prefix(&self, count: usize) -> Content {
+    fn prefix(&self, count: usize) -> PagedContent {
         let mut content = self.base.clone();
-        self.layers[..count].iter().for_each(|layer| layer.lay(&mut content, &layer.range));
-        content.cut(self.lengths[count]);
+        self.overlays[..count]
+            .iter()
+            .for_each(|overlay| overlay.apply(&mut content, &overlay.range));
+        content.set_len(self.lengths[count]);
         content
     }
 
     /// Applies to each sector some, all or none of its changes. Zeros from a truncation are applied only if it is
     /// among the first `change_count` changes, which give the length. `density` of 8 sectors get changes.
-    fn lay_some(&self, content: &mut Content, moment: usize, density: u64, dice: &mut Dice) {
-        let mut layers: Vec<&Layer> = self.layers[..moment].iter().collect();
-        layers.extend(self.layers[moment..].iter().filter(|layer| layer.bytes.is_some()));
-        let mut touched: BTreeMap<u64, u32> = BTreeMap::new();
-        for sector in layers.iter().flat_map(|layer| layer.sectors()) {
-            *touched.entry(sector).or_default() += 1;
+    fn apply_random_sectors(
+        &self,
+        content: &mut PagedContent,
+        change_count: usize,
+        density: u64,
+        rng: &mut SeededRng,
+    ) {
+        let mut overlays: Vec<&Overlay> = self.overlays[..change_count].iter().collect();
+        overlays
+            .extend(self.overlays[change_count..].iter().filter(|overlay| overlay.bytes.is_some()));
+        let mut changes_by_sector: BTreeMap<u64, u32> = BTreeMap::new();
+        for sector in overlays.iter().flat_map(|overlay| overlay.sectors()) {
+            *changes_by_sector.entry(sector).or_default() += 1;
         }
-        for changes in touched.values_mut() {
-            if !dice.chance(density, 8) {
+        for changes in changes_by_sector.values_mut() {
+            if !rng.chance(density, 8) {
                 *changes = 0;
-            } else if *changes > 1 && dice.chance(1, 4) {
-                *changes = dice.below(u64::from(*changes)) as u32;
+            } else if *changes > 1 && rng.chance(1, 4) {
+                *changes = rng.below(u64::from(*changes)) as u32;
             }
         }
-        for layer in layers {
-            for sector in layer.sectors() {
-                if let Some(left) = touched.get_mut(&sector).filter(|left| **left > 0) {
-                    *left -= 1;
-                    layer.lay(content, &bytes_of(sector));
+        for overlay in overlays {
+            for sector in overlay.sectors() {
+                if let Some(remaining) =
+                    changes_by_sector.get_mut(&sector).filter(|remaining| **remaining > 0)
+                {
+                    *remaining -= 1;
+                    overlay.apply(content, &sector_range(sector));
                 }
             }
         }
@@ -258,79 +281,83 @@ impl<'a> Unsynced<'a> {
     /// Selects one of the lengths that the file had, or one between two of them, because data
     /// reaches the medium in pieces. A lost write then leaves zeros or a shorter file. Also returns
     /// the number of changes that this length includes.
-    fn some_len(&self, dice: &mut Dice) -> (usize, u64) {
-        let index = match dice.below(4) {
+    fn random_len(&self, rng: &mut SeededRng) -> (usize, u64) {
+        let index = match rng.below(4) {
             0 => 0,
-            1 => dice.below(self.lengths.len() as u64) as usize,
+            1 => rng.below(self.lengths.len() as u64) as usize,
             _ => self.lengths.len() - 1,
         };
         let len = self.lengths[index];
         let Some(&before) = index.checked_sub(1).and_then(|i| self.lengths.get(i)) else {
             return (index, len);
         };
-        let partly = (before / SECTOR_BYTES + 1) * SECTOR_BYTES;
-        if partly >= len || !dice.chance(1, 4) {
+        let first_boundary = (before / SECTOR_BYTES + 1) * SECTOR_BYTES;
+        if first_boundary >= len || !rng.chance(1, 4) {
             return (index, len);
         }
-        (index, partly + dice.below((len - partly).div_ceil(SECTOR_BYTES)) * SECTOR_BYTES)
+        (
+            index,
+            first_boundary
+                + rng.below((len - first_boundary).div_ceil(SECTOR_BYTES)) * SECTOR_BYTES,
+        )
     }
 
     /// Tears one sector of one write. Changes only bytes that unsynced writes cover.
-    fn tear(&self, content: &mut Content, dice: &mut Dice) {
+    fn tear(&self, content: &mut PagedContent, rng: &mut SeededRng) {
         // Select a write, one of its sectors, and the position of the tear.
-        let written = |layer: &&Layer| layer.bytes.is_some_and(|bytes| !bytes.is_empty());
-        let layers: Vec<&Layer> = self.layers.iter().filter(written).collect();
-        let Some(layer) = layers.get(dice.below(layers.len() as u64) as usize) else { return };
-        let sectors = layer.sectors();
-        let sector = bytes_of(sectors.start + dice.below(sectors.end - sectors.start));
-        let start = sector.start.max(layer.range.start);
-        let end = sector.end.min(layer.range.end);
-        let cut = start + dice.below(end - start);
+        let written = |overlay: &&Overlay| overlay.bytes.is_some_and(|bytes| !bytes.is_empty());
+        let overlays: Vec<&Overlay> = self.overlays.iter().filter(written).collect();
+        let Some(overlay) = overlays.get(rng.below(overlays.len() as u64) as usize) else { return };
+        let sectors = overlay.sectors();
+        let sector = sector_range(sectors.start + rng.below(sectors.end - sectors.start));
+        let start = sector.start.max(overlay.range.start);
+        let end = sector.end.min(overlay.range.end);
+        let tear_offset = start + rng.below(end - start);
         let mut new = self.base.clone();
-        self.layers.iter().for_each(|layer| layer.lay(&mut new, &sector));
-        let mut copy = |source: &Content, range: Range<u64>| {
+        self.overlays.iter().for_each(|overlay| overlay.apply(&mut new, &sector));
+        let mut copy = |source: &PagedContent, range: Range<u64>| {
             let mut bytes = vec![0; (range.end - range.start) as usize];
-            source.peek(range.start, &mut bytes);
-            content.put(range.start, &bytes);
+            source.read_pages(range.start, &mut bytes);
+            content.write_pages(range.start, &bytes);
         };
         // 0: old, then new data. 1: new, then old data. Others: new data, then filler bytes.
-        let filler = dice.below(5);
+        let filler = rng.below(5);
         match filler {
             0 => {
-                copy(&self.base, start..cut);
-                copy(&new, cut..end);
+                copy(&self.base, start..tear_offset);
+                copy(&new, tear_offset..end);
             }
-            _ => copy(&new, start..cut),
+            _ => copy(&new, start..tear_offset),
         }
         if filler == 1 {
-            copy(&self.base, cut..end);
+            copy(&self.base, tear_offset..end);
         }
         let mut torn_end = end;
         if filler > 1 {
-            if dice.chance(1, 2) {
-                torn_end = layer.range.end;
+            if rng.chance(1, 2) {
+                torn_end = overlay.range.end;
             }
-            let tail = self.filler(filler, (torn_end - cut) as usize, dice);
-            content.put(cut, &tail);
+            let tail = self.filler(filler, (torn_end - tear_offset) as usize, rng);
+            content.write_pages(tear_offset, &tail);
         }
         // Usually extend the file, so that the torn bytes are visible.
         let visible = content.len().max(torn_end.min(self.last_len()));
-        let len = if dice.chance(3, 4) { visible } else { content.len() };
-        content.cut(len);
+        let len = if rng.chance(3, 4) { visible } else { content.len() };
+        content.set_len(len);
     }
 
     /// Bytes after the tear: zeros, random bytes, or bytes from elsewhere in the file.
-    fn filler(&self, kind: u64, count: usize, dice: &mut Dice) -> Vec<u8> {
+    fn filler(&self, kind: u64, count: usize, rng: &mut SeededRng) -> Vec<u8> {
         let mut bytes = vec![0; count];
         match kind {
             2 => {}
-            3 => dice.fill(&mut bytes),
-            _ => self.base.peek(dice.below(self.base.len() + 1), &mut bytes),
+            3 => rng.fill(&mut bytes),
+            _ => self.base.read_pages(rng.below(self.base.len() + 1), &mut bytes),
         }
         bytes
     }
 }
 
-fn bytes_of(sector: u64) -> Range<u64> {
+fn sector_range(sector: u64) -> Range<u64> {
     sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES
 }

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 
 /// A simulated fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum DiskFault {
     /// This operation fails and changes nothing. The next one succeeds.
     Once(io::ErrorKind),
     /// This operation and all later counted ones fail. Uncounted reads still succeed.
-    ForGood(io::ErrorKind),
+    Permanent(io::ErrorKind),
     /// The first write from this operation on stores half of its bytes and fails.
     ShortWrite,
     /// From this operation on, everything that needs more space fails with `StorageFull`, until
@@ -24,7 +24,7 @@ pub enum Fault {
 /// The kinds of operations. All except `Open`, `Read` and `List` change something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(missing_docs, reason = "each is named like the call it counts")]
-pub enum OpKind {
+pub enum DiskOpKind {
     CreateDir,
     Create,
     Write,
@@ -41,11 +41,11 @@ pub enum OpKind {
 
 /// A recorded operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Op {
+pub struct DiskOp {
     /// Its number, starting at zero.
     pub index: u64,
     /// Its kind.
-    pub kind: OpKind,
+    pub kind: DiskOpKind,
     /// The file or folder, as the caller named it.
     pub path: PathBuf,
     /// The new path of a rename.
@@ -58,80 +58,82 @@ pub struct Op {
 
 /// How to execute an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    Go,
+pub(super) enum FaultAction {
+    Proceed,
     /// Store half of the bytes and fail.
-    Half,
+    WriteHalf,
     /// Discard the pending changes and fail.
-    Lose,
+    LosePending,
 }
 
 /// Counts the operations and injects the faults. The mutex of the disk's state guards it.
 #[derive(Default)]
-pub(super) struct Gate {
-    pub ops: u64,
+pub(super) struct FaultInjector {
+    pub op_count: u64,
     pub count_reads: bool,
     /// The number of the operation at which the power fails.
     pub crash_at: Option<u64>,
     /// Each fault, with the number of the operation at which it is due.
-    pub faults: Vec<(u64, Fault)>,
-    pub full: bool,
+    pub faults: Vec<(u64, DiskFault)>,
+    pub is_full: bool,
     /// The operations that have succeeded. `None` unless a trace is recorded.
-    pub trace: Option<Vec<Op>>,
-    crashed: bool,
+    pub trace: Option<Vec<DiskOp>>,
+    has_crashed: bool,
 }
 
-impl Gate {
+impl FaultInjector {
     /// Returns an error after a power loss.
-    pub fn alive(&self) -> io::Result<()> {
-        if self.crashed { Err(power_loss()) } else { Ok(()) }
+    pub fn check_powered(&self) -> io::Result<()> {
+        if self.has_crashed { Err(power_loss()) } else { Ok(()) }
     }
 
     /// Counts an operation and applies due faults. `grows` is true if the operation needs space.
-    pub fn admit(&mut self, kind: OpKind, grows: bool) -> io::Result<Verdict> {
-        let index = self.ops;
-        self.crashed |= self.crash_at.is_some_and(|at| index >= at);
-        self.alive()?;
-        self.ops += 1;
+    pub fn admit(&mut self, kind: DiskOpKind, grows: bool) -> io::Result<FaultAction> {
+        let index = self.op_count;
+        self.has_crashed |= self.crash_at.is_some_and(|op_index| index >= op_index);
+        self.check_powered()?;
+        self.op_count += 1;
         let mut position = 0;
-        while let Some(&(at, fault)) = self.faults.get(position) {
-            if at <= index
-                && let Some(result) = self.strike(position, at, fault, kind)
+        while let Some(&(op_index, fault)) = self.faults.get(position) {
+            if op_index <= index
+                && let Some(result) = self.apply_fault(position, op_index, fault, kind)
             {
                 return result;
             }
             position += 1;
         }
-        if self.full && grows {
+        if self.is_full && grows {
             return Err(io::Error::new(io::ErrorKind::StorageFull, "simulated full disk"));
         }
-        Ok(Verdict::Go)
+        Ok(FaultAction::Proceed)
     }
 
     /// Applies `fault`, which is due, to the operation that was just counted. Returns `None` if it
     /// has no effect on this operation.
-    fn strike(
+    fn apply_fault(
         &mut self,
         position: usize,
-        at: u64,
-        fault: Fault,
-        kind: OpKind,
-    ) -> Option<io::Result<Verdict>> {
-        let verdict = match fault {
-            Fault::ForGood(kind) => return Some(Err(failure(kind))),
-            Fault::NoSpace => {
-                self.full = true;
+        op_index: u64,
+        fault: DiskFault,
+        kind: DiskOpKind,
+    ) -> Option<io::Result<FaultAction>> {
+        let action = match fault {
+            DiskFault::Permanent(kind) => return Some(Err(failure(kind))),
+            DiskFault::NoSpace => {
+                self.is_full = true;
                 return None;
             }
-            Fault::Once(kind) if at + 1 == self.ops => Err(failure(kind)),
-            Fault::ShortWrite if kind == OpKind::Write => Ok(Verdict::Half),
-            Fault::SyncErrorThenClean if matches!(kind, OpKind::SyncData | OpKind::SyncDir) => {
-                Ok(Verdict::Lose)
+            DiskFault::Once(kind) if op_index + 1 == self.op_count => Err(failure(kind)),
+            DiskFault::ShortWrite if kind == DiskOpKind::Write => Ok(FaultAction::WriteHalf),
+            DiskFault::SyncErrorThenClean
+                if matches!(kind, DiskOpKind::SyncData | DiskOpKind::SyncDir) =>
+            {
+                Ok(FaultAction::LosePending)
             }
             _ => return None,
         };
         self.faults.remove(position);
-        Some(verdict)
+        Some(action)
     }
 }
 

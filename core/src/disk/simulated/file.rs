@@ -5,62 +5,62 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::disk::content::Content;
+use crate::disk::paged_content::PagedContent;
 
 /// Number of recent syncs that such a disk may have skipped.
-const LIES_MAX: usize = 8;
+const SKIPPED_SYNCS_MAX: usize = 8;
 
 /// A change of a file, with its number among all changes of the disk.
 #[derive(Clone)]
 pub(super) struct FileOp {
     pub seq: u64,
-    pub change: Change,
+    pub change: FileChange,
 }
 
 #[derive(Clone)]
-pub(super) enum Change {
+pub(super) enum FileChange {
     Write { offset: u64, bytes: Arc<[u8]> },
     Resize { len: u64 },
 }
 
-impl Change {
-    pub fn apply(&self, content: &mut Content) {
+impl FileChange {
+    pub fn apply(&self, content: &mut PagedContent) {
         match self {
-            Change::Write { offset, bytes } => content.write(*offset, bytes),
-            Change::Resize { len } => content.cut(*len),
+            FileChange::Write { offset, bytes } => content.write(*offset, bytes),
+            FileChange::Resize { len } => content.set_len(*len),
         }
     }
 }
 
 #[derive(Clone, Default)]
-pub(super) struct FileNode {
+pub(super) struct SimFileNode {
     /// The page cache, which contains all writes.
-    pub now: Content,
+    pub page_cache: PagedContent,
     /// The medium, which contains all synced writes.
-    pub durable: Content,
+    pub durable: PagedContent,
     /// Changes since the last sync, in order.
     pub pending: Vec<FileOp>,
     /// The medium before `recent_syncs`.
-    older: Content,
+    before_recent_syncs: PagedContent,
     /// The changes that each of the last syncs has made durable, oldest first.
-    synced: VecDeque<Vec<FileOp>>,
+    recent_syncs: VecDeque<Vec<FileOp>>,
     /// Number of open handles. An unlinked file exists until all are closed.
     pub handles: u32,
 }
 
-impl FileNode {
+impl SimFileNode {
     /// Creates a file whose content is all on the medium.
-    pub fn settled(content: Content) -> Self {
-        FileNode {
-            now: content.clone(),
+    pub fn from_durable(content: PagedContent) -> Self {
+        SimFileNode {
+            page_cache: content.clone(),
             durable: content.clone(),
-            older: content,
-            ..FileNode::default()
+            before_recent_syncs: content,
+            ..SimFileNode::default()
         }
     }
 
-    pub fn change(&mut self, seq: u64, change: Change) {
-        change.apply(&mut self.now);
+    pub fn change(&mut self, seq: u64, change: FileChange) {
+        change.apply(&mut self.page_cache);
         self.pending.push(FileOp { seq, change });
     }
 
@@ -70,11 +70,11 @@ impl FileNode {
         }
         let group = std::mem::take(&mut self.pending);
         group.iter().for_each(|op| op.change.apply(&mut self.durable));
-        self.synced.push_back(group);
-        if self.synced.len() > LIES_MAX
-            && let Some(group) = self.synced.pop_front()
+        self.recent_syncs.push_back(group);
+        if self.recent_syncs.len() > SKIPPED_SYNCS_MAX
+            && let Some(group) = self.recent_syncs.pop_front()
         {
-            group.iter().for_each(|op| op.change.apply(&mut self.older));
+            group.iter().for_each(|op| op.change.apply(&mut self.before_recent_syncs));
         }
     }
 
@@ -86,28 +86,29 @@ impl FileNode {
 
     /// Flips bits of one byte in all states of the file.
     pub fn corrupt(&mut self, offset: u64, mask: u8) {
-        for content in [&mut self.now, &mut self.durable, &mut self.older] {
+        for content in [&mut self.page_cache, &mut self.durable, &mut self.before_recent_syncs] {
             let mut byte = [0];
-            content.peek(offset, &mut byte);
+            content.read_pages(offset, &mut byte);
             if offset < content.len() {
-                content.put(offset, &[byte[0] ^ mask]);
+                content.write_pages(offset, &[byte[0] ^ mask]);
             }
         }
     }
 
-    pub fn lies_possible(&self) -> usize {
-        self.synced.len()
+    pub fn skippable_syncs(&self) -> usize {
+        self.recent_syncs.len()
     }
 
     /// Returns the medium as if the last `count` syncs had done nothing, and all changes since
     /// then.
-    pub fn before_lies(&self, count: usize) -> (Content, Vec<&FileOp>) {
-        let honest = self.synced.len().saturating_sub(count);
-        let mut content = self.older.clone();
-        for op in self.synced.iter().take(honest).flatten() {
+    pub fn without_last_syncs(&self, count: usize) -> (PagedContent, Vec<&FileOp>) {
+        let effective_syncs = self.recent_syncs.len().saturating_sub(count);
+        let mut content = self.before_recent_syncs.clone();
+        for op in self.recent_syncs.iter().take(effective_syncs).flatten() {
             op.change.apply(&mut content);
         }
-        let ops = self.synced.iter().skip(honest).flatten().chain(&self.pending).collect();
+        let ops =
+            self.recent_syncs.iter().skip(effective_syncs).flatten().chain(&self.pending).collect();
         (content, ops)
     }
 }

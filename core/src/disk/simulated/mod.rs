@@ -28,13 +28,13 @@
 //! to the handle that acquired it, so it also excludes others in the same process.
 
 mod crash;
+mod directory_tree;
 mod fault;
 mod file;
-mod tree;
 mod vfs;
 
 #[cfg(test)]
-mod contract;
+mod contract_tests;
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
@@ -48,48 +48,53 @@ use std::sync::Arc;
 use crate::host::sync::Mutex;
 
 pub use self::crash::{CrashMode, SECTOR_BYTES};
-pub use self::fault::{Fault, Op, OpKind};
+pub use self::fault::{DiskFault, DiskOp, DiskOpKind};
 
-use self::fault::Gate;
-use self::tree::{NodeId, Tree};
-use super::content::check_len;
-use super::{Access, Vfs};
+use self::directory_tree::{DirectoryTree, NodeId};
+use self::fault::FaultInjector;
+use super::paged_content::check_len;
+use super::{FileAccess, Vfs};
 
 /// A function that is called before every counted operation that changes something. It may take
 /// images and read files, but must not change the disk.
-pub type Observer = Arc<dyn Fn(&SimDisk, &Op) + Send + Sync>;
+pub type DiskObserver = Arc<dyn Fn(&SimDisk, &DiskOp) + Send + Sync>;
 
 /// A simulated disk. Clones share the same disk.
 #[derive(Clone)]
 pub struct SimDisk {
-    shared: Arc<Shared>,
+    shared: Arc<SimDiskInner>,
 }
 
-struct Shared {
+struct SimDiskInner {
     /// One lock for all files and faults, so that the operations have a total order.
-    state: Mutex<State>,
+    state: Mutex<SimDiskState>,
     /// Called without the lock of `state`, so that it can take crash images.
-    observer: Mutex<Option<Observer>>,
+    observer: Mutex<Option<DiskObserver>>,
 }
 
 /// The content and the faults of a disk, guarded by `SimDiskInner::state`.
-struct State {
+struct SimDiskState {
     /// The files and folders: as processes see them, and as they are on the medium.
-    tree: Tree,
+    tree: DirectoryTree,
     /// Counts the operations, and injects the faults.
-    gate: Gate,
+    injector: FaultInjector,
     /// The files that are locked. A crash image has none.
     locks: BTreeSet<NodeId>,
     /// The free space that the disk reports. It does not limit writes.
     free_bytes: Option<u64>,
     /// Distinguishes its folders from those of its copies.
-    volume: u64,
+    volume_id: u64,
 }
 
 impl fmt::Debug for SimDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = self.shared.state.lock();
-        write!(f, "SimDisk({} files, {} operations)", state.tree.files.len(), state.gate.ops)
+        write!(
+            f,
+            "SimDisk({} files, {} operations)",
+            state.tree.files.len(),
+            state.injector.op_count
+        )
     }
 }
 
@@ -102,13 +107,18 @@ impl Default for SimDisk {
 impl SimDisk {
     /// Creates a disk that has only the root folder.
     pub fn new() -> Self {
-        Self::with_tree(Tree::new(), 0)
+        Self::with_tree(DirectoryTree::new(), 0)
     }
 
-    fn with_tree(tree: Tree, volume: u64) -> Self {
-        let state =
-            State { tree, gate: Gate::default(), locks: BTreeSet::new(), free_bytes: None, volume };
-        let shared = Shared { state: Mutex::new(state), observer: Mutex::new(None) };
+    fn with_tree(tree: DirectoryTree, volume_id: u64) -> Self {
+        let state = SimDiskState {
+            tree,
+            injector: FaultInjector::default(),
+            locks: BTreeSet::new(),
+            free_bytes: None,
+            volume_id,
+        };
+        let shared = SimDiskInner { state: Mutex::new(state), observer: Mutex::new(None) };
         SimDisk { shared: Arc::new(shared) }
     }
 
@@ -117,17 +127,17 @@ impl SimDisk {
         let disk = SimDisk::new();
         let mut folders = vec![dir.to_owned()];
         while let Some(folder) = folders.pop() {
-            disk.shared.state.lock().tree.plant_dir(&folder)?;
+            disk.shared.state.lock().tree.create_durable_dir(&folder)?;
             for entry in vfs.list(&folder)? {
                 let path = folder.join(&entry.name);
                 if entry.is_dir {
                     folders.push(path);
                     continue;
                 }
-                let file = vfs.open(&path, Access::Read)?;
+                let file = vfs.open(&path, FileAccess::Read)?;
                 let mut bytes = vec![0; check_len(Some(file.size()?))? as usize];
                 file.read_exact_at(&mut bytes, 0)?;
-                disk.shared.state.lock().tree.plant(&path, &bytes)?;
+                disk.shared.state.lock().tree.write_durable(&path, &bytes)?;
             }
         }
         Ok(disk)
@@ -136,30 +146,30 @@ impl SimDisk {
     /// Number of operations counted so far, including failed ones. The next operation gets this
     /// number.
     pub fn ops(&self) -> u64 {
-        self.shared.state.lock().gate.ops
+        self.shared.state.lock().injector.op_count
     }
 
     /// Sets whether opening, reading and listing are also counted, so that they can be made to
     /// fail.
     pub fn count_reads(&self, count: bool) {
-        self.shared.state.lock().gate.count_reads = count;
+        self.shared.state.lock().injector.count_reads = count;
     }
 
     /// Simulates a power loss at operation `op`. This operation and all later calls fail.
     pub fn crash_at(&self, op: u64) {
-        self.shared.state.lock().gate.crash_at = Some(op);
+        self.shared.state.lock().injector.crash_at = Some(op);
     }
 
     /// Injects a fault at operation `op`. Several faults can be set.
-    pub fn fail_at(&self, op: u64, fault: Fault) {
-        self.shared.state.lock().gate.faults.push((op, fault));
+    pub fn fail_at(&self, op: u64, fault: DiskFault) {
+        self.shared.state.lock().injector.faults.push((op, fault));
     }
 
     /// Removes all faults, including a full disk and permanent errors. A power loss remains.
     pub fn clear_faults(&self) {
         let mut state = self.shared.state.lock();
-        state.gate.faults.clear();
-        state.gate.full = false;
+        state.injector.faults.clear();
+        state.injector.is_full = false;
     }
 
     /// Sets the result of `free_bytes`, unless a `NoSpace` fault is active. This does not limit
@@ -172,7 +182,7 @@ impl SimDisk {
     /// no locks, no pending changes and no faults.
     pub fn crash_image(&self, mode: CrashMode, seed: u64) -> SimDisk {
         let state = self.shared.state.lock();
-        Self::with_tree(crash::image(&state.tree, mode, seed), state.volume)
+        Self::with_tree(crash::image(&state.tree, mode, seed), state.volume_id)
     }
 
     /// Creates a new disk as this one looks after its processes were killed. All written data is
@@ -181,27 +191,27 @@ impl SimDisk {
         let state = self.shared.state.lock();
         let mut tree = state.tree.clone();
         tree.files.values_mut().for_each(|file| file.handles = 0);
-        Self::with_tree(tree, state.volume)
+        Self::with_tree(tree, state.volume_id)
     }
 
     /// Makes its folders differ from those of disks with another number, as copied folders do. Images keep the number,
     /// which is 0 at first.
     pub fn set_volume(&self, volume: u64) {
-        self.shared.state.lock().volume = volume;
+        self.shared.state.lock().volume_id = volume;
     }
 
     /// Starts a new trace, or stops tracing.
     pub fn record_trace(&self, record: bool) {
-        self.shared.state.lock().gate.trace = record.then(Vec::new);
+        self.shared.state.lock().injector.trace = record.then(Vec::new);
     }
 
     /// Returns the operations that succeeded since `record_trace(true)`, in order.
-    pub fn trace(&self) -> Vec<Op> {
-        self.shared.state.lock().gate.trace.clone().unwrap_or_default()
+    pub fn trace(&self) -> Vec<DiskOp> {
+        self.shared.state.lock().injector.trace.clone().unwrap_or_default()
     }
 
     /// Sets the observer.
-    pub fn observe(&self, observer: Option<Observer>) {
+    pub fn set_observer(&self, observer: Option<DiskObserver>) {
         *self.shared.observer.lock() = observer;
     }
 
@@ -212,8 +222,9 @@ impl SimDisk {
     pub fn read_file(&self, path: impl AsRef<Path>) -> Vec<u8> {
         let path = path.as_ref();
         let state = self.shared.state.lock();
-        let found = state.tree.find_file(path).map(|node| state.tree.files[&node].now.to_bytes());
-        found.unwrap_or_else(|error| panic!("reading {}: {error}", path.display()))
+        let result =
+            state.tree.find_file(path).map(|node| state.tree.files[&node].page_cache.to_bytes());
+        result.unwrap_or_else(|error| panic!("reading {}: {error}", path.display()))
     }
 
     /// Creates or replaces a file directly on the medium. The file and its folders are durable at
@@ -223,8 +234,8 @@ impl SimDisk {
     /// If the path is a folder, or if one of its parents is a file.
     pub fn write_file(&self, path: impl AsRef<Path>, bytes: impl AsRef<[u8]>) {
         let path = path.as_ref();
-        let planted = self.shared.state.lock().tree.plant(path, bytes.as_ref());
-        planted.unwrap_or_else(|error| panic!("writing {}: {error}", path.display()));
+        let result = self.shared.state.lock().tree.write_durable(path, bytes.as_ref());
+        result.unwrap_or_else(|error| panic!("writing {}: {error}", path.display()));
     }
 
     /// Flips the bits `mask` of the byte at `offset` to simulate bit rot. Does nothing beyond the
@@ -232,11 +243,11 @@ impl SimDisk {
     ///
     /// # Panics
     /// If the file does not exist.
-    pub fn flip(&self, path: impl AsRef<Path>, offset: u64, mask: u8) {
+    pub fn flip_bits(&self, path: impl AsRef<Path>, offset: u64, mask: u8) {
         let path = path.as_ref();
         let mut state = self.shared.state.lock();
-        let found = state.tree.find_file(path).and_then(|node| state.tree.file(node));
-        found
+        let result = state.tree.find_file(path).and_then(|node| state.tree.file(node));
+        result
             .unwrap_or_else(|error| panic!("flipping {}: {error}", path.display()))
             .corrupt(offset, mask);
     }

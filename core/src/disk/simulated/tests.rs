@@ -5,14 +5,14 @@ use std::io::ErrorKind;
 
 use super::*;
 use crate::disk::VfsFile;
-use crate::host::simulated::Dice;
+use crate::host::simulated::SeededRng;
 
 const SEEDS: u64 = 400;
-const ALL: [CrashMode; 5] =
+const ALL_MODES: [CrashMode; 5] =
     [CrashMode::M0, CrashMode::M1, CrashMode::M2, CrashMode::M3, CrashMode::M4];
 
 /// Creates a file in the root whose content and name are synced.
-fn synced(disk: &SimDisk, path: &str, bytes: &[u8]) -> Arc<dyn VfsFile> {
+fn create_synced(disk: &SimDisk, path: &str, bytes: &[u8]) -> Arc<dyn VfsFile> {
     let file = disk.create(path.as_ref(), false).unwrap();
     file.write_all_at(bytes, 0).unwrap();
     file.sync_data().unwrap();
@@ -35,26 +35,26 @@ fn contents(disk: &SimDisk) -> Vec<(PathBuf, Vec<u8>)> {
 
 /// Runs 200 random operations, some of which are syncs.
 fn workload(disk: &SimDisk, seed: u64) -> io::Result<()> {
-    let mut dice = Dice::new(seed);
+    let mut rng = SeededRng::new(seed);
     let root = Path::new("");
     disk.create_dir("d".as_ref())?;
     for round in 0..200 {
-        let dir = Path::new(if dice.chance(1, 3) { "d" } else { "" });
-        let path = dir.join(dice.below(6).to_string());
-        let file = match disk.open(&path, Access::ReadWrite) {
+        let dir = Path::new(if rng.chance(1, 3) { "d" } else { "" });
+        let path = dir.join(rng.below(6).to_string());
+        let file = match disk.open(&path, FileAccess::ReadWrite) {
             Ok(file) => file,
             Err(error) if error.kind() == ErrorKind::NotFound => disk.create(&path, false)?,
             Err(error) => return Err(error),
         };
-        match dice.below(8) {
+        match rng.below(8) {
             0 => disk.unlink(&path)?,
-            1 => disk.rename(&path, &dir.join(dice.below(6).to_string()))?,
-            2 => file.set_len(dice.below(3_000))?,
+            1 => disk.rename(&path, &dir.join(rng.below(6).to_string()))?,
+            2 => file.set_len(rng.below(3_000))?,
             3 => file.sync_data()?,
-            4 => disk.sync_dir(if dice.chance(1, 2) { root } else { "d".as_ref() })?,
+            4 => disk.sync_dir(if rng.chance(1, 2) { root } else { "d".as_ref() })?,
             _ => file.write_all_at(
-                &vec![round as u8; 1 + dice.below(2_000) as usize],
-                dice.below(3_000),
+                &vec![round as u8; 1 + rng.below(2_000) as usize],
+                rng.below(3_000),
             )?,
         }
     }
@@ -64,7 +64,7 @@ fn workload(disk: &SimDisk, seed: u64) -> io::Result<()> {
 #[test]
 fn synced_bytes_under_a_synced_name_survive_every_honest_mode() {
     let disk = SimDisk::new();
-    let file = synced(&disk, "f", &[1; 3_000]);
+    let file = create_synced(&disk, "f", &[1; 3_000]);
     // Add unsynced writes: one inside the synced bytes, and one across their end.
     file.write_all_at(&[2; 200], 100).unwrap();
     file.write_all_at(&[3; 5_000], 2_900).unwrap();
@@ -84,7 +84,7 @@ fn synced_data_is_the_same_in_every_image_of_a_random_history() {
         let disk = SimDisk::new();
         workload(&disk, seed).unwrap();
         for path in disk.files() {
-            disk.open(&path, Access::Read).unwrap().sync_data().unwrap();
+            disk.open(&path, FileAccess::Read).unwrap().sync_data().unwrap();
         }
         disk.sync_dir("".as_ref()).unwrap();
         disk.sync_dir("d".as_ref()).unwrap();
@@ -97,7 +97,7 @@ fn synced_data_is_the_same_in_every_image_of_a_random_history() {
 #[test]
 fn a_lying_sync_loses_synced_bytes() {
     let disk = SimDisk::new();
-    synced(&disk, "f", &[1; 3_000]);
+    create_synced(&disk, "f", &[1; 3_000]);
     let outcomes = outcomes(&disk, CrashMode::M4, "f");
     assert!(outcomes.iter().flatten().any(|bytes| bytes.is_empty()));
     assert!(outcomes.iter().flatten().any(|bytes| bytes.len() == 3_000 && bytes[2_999] == 0));
@@ -107,7 +107,7 @@ fn a_lying_sync_loses_synced_bytes() {
 fn a_disk_with_false_syncs_keeps_the_data_that_was_synced_before() {
     let disk = SimDisk::new();
     disk.write_file("f", [1; 600]);
-    let file = disk.open("f".as_ref(), Access::ReadWrite).unwrap();
+    let file = disk.open("f".as_ref(), FileAccess::ReadWrite).unwrap();
     file.write_all_at(&[2; 10], 0).unwrap();
     file.sync_data().unwrap();
     let outcomes = outcomes(&disk, CrashMode::M4, "f");
@@ -118,8 +118,8 @@ fn a_disk_with_false_syncs_keeps_the_data_that_was_synced_before() {
 #[test]
 fn an_ordered_image_is_a_prefix_of_the_history() {
     let disk = SimDisk::new();
-    let first = synced(&disk, "a", b"");
-    let second = synced(&disk, "b", b"");
+    let first = create_synced(&disk, "a", b"");
+    let second = create_synced(&disk, "b", b"");
     for number in 0..10_u8 {
         let file = if number % 2 == 0 { &first } else { &second };
         file.write_all_at(&[number], u64::from(number / 2)).unwrap();
@@ -139,7 +139,7 @@ fn an_ordered_image_is_a_prefix_of_the_history() {
 #[test]
 fn unsynced_sectors_are_lost_one_by_one() {
     let disk = SimDisk::new();
-    let file = synced(&disk, "f", &[0; 4 * 512]);
+    let file = create_synced(&disk, "f", &[0; 4 * 512]);
     file.write_all_at(&[1; 4 * 512], 0).unwrap();
     let mut seen = BTreeSet::new();
     for bytes in outcomes(&disk, CrashMode::M1, "f").into_iter().flatten() {
@@ -153,7 +153,7 @@ fn unsynced_sectors_are_lost_one_by_one() {
 #[test]
 fn a_sector_written_twice_may_hold_the_first_write() {
     let disk = SimDisk::new();
-    let file = synced(&disk, "f", b"a");
+    let file = create_synced(&disk, "f", b"a");
     file.write_all_at(b"b", 0).unwrap();
     file.write_all_at(b"c", 0).unwrap();
     let expected = [b"a", b"b", b"c"].map(|bytes| Some(bytes.to_vec()));
@@ -163,7 +163,7 @@ fn a_sector_written_twice_may_hold_the_first_write() {
 #[test]
 fn a_lost_extension_leaves_zeros_or_a_shorter_file() {
     let disk = SimDisk::new();
-    let file = synced(&disk, "f", &[1; 512]);
+    let file = create_synced(&disk, "f", &[1; 512]);
     file.write_all_at(&[2; 2048], 512).unwrap();
     let outcomes: Vec<_> = outcomes(&disk, CrashMode::M1, "f").into_iter().flatten().collect();
     let lens: BTreeSet<usize> = outcomes.iter().map(Vec::len).collect();
@@ -175,7 +175,7 @@ fn a_lost_extension_leaves_zeros_or_a_shorter_file() {
 #[test]
 fn a_torn_sector_mixes_old_and_new_or_ends_in_zeros_noise_or_stale_bytes() {
     let disk = SimDisk::new();
-    let file = synced(&disk, "f", &[vec![9; 512], vec![1; 512]].concat());
+    let file = create_synced(&disk, "f", &[vec![9; 512], vec![1; 512]].concat());
     file.write_all_at(&[2; 512], 512).unwrap();
     let mut mixed = false;
     let mut zeros = false;
@@ -196,7 +196,7 @@ fn a_torn_sector_mixes_old_and_new_or_ends_in_zeros_noise_or_stale_bytes() {
 #[test]
 fn only_one_file_is_torn() {
     let disk = SimDisk::new();
-    let files = ["a", "b"].map(|path| synced(&disk, path, &[1; 512]));
+    let files = ["a", "b"].map(|path| create_synced(&disk, path, &[1; 512]));
     files.iter().for_each(|file| file.write_all_at(&[2; 512], 0).unwrap());
     let torn = |bytes: Vec<u8>| bytes != [1; 512] && bytes != [2; 512];
     for seed in 0..SEEDS {
@@ -208,7 +208,7 @@ fn only_one_file_is_torn() {
 #[test]
 fn an_unsynced_cut_takes_all_or_nothing_of_what_was_synced() {
     let disk = SimDisk::new();
-    let file = synced(&disk, "f", &[1; 2_000]);
+    let file = create_synced(&disk, "f", &[1; 2_000]);
     file.set_len(100).unwrap();
     for mode in CrashMode::HONEST {
         let expected = [vec![1; 100], vec![1; 2_000]].map(Some);
@@ -243,8 +243,8 @@ fn a_synced_folder_vanishes_with_its_own_unsynced_entry() {
 #[test]
 fn an_unsynced_rename_shows_old_or_new_and_never_neither() {
     let disk = SimDisk::new();
-    synced(&disk, "f", b"old");
-    synced(&disk, "f.new", b"new");
+    create_synced(&disk, "f", b"old");
+    create_synced(&disk, "f.new", b"new");
     disk.rename("f.new".as_ref(), "f".as_ref()).unwrap();
     let mut seen = BTreeSet::new();
     for seed in 0..SEEDS {
@@ -276,7 +276,7 @@ fn a_rename_between_folders_needs_both_synced() {
 #[test]
 fn an_unsynced_unlink_may_return_the_file_whole() {
     let disk = SimDisk::new();
-    drop(synced(&disk, "f", b"bytes"));
+    drop(create_synced(&disk, "f", b"bytes"));
     disk.unlink("f".as_ref()).unwrap();
     let expected = BTreeSet::from([None, Some(b"bytes".to_vec())]);
     assert_eq!(outcomes(&disk, CrashMode::M3, "f"), expected);
@@ -304,7 +304,7 @@ fn entries_of_one_file_are_lost_from_the_end_of_its_history() {
 fn the_same_seed_gives_the_same_image_and_others_differ() {
     let disk = SimDisk::new();
     workload(&disk, 1).unwrap();
-    for mode in ALL {
+    for mode in ALL_MODES {
         let mut images = BTreeSet::new();
         for seed in 0..50 {
             let image = contents(&disk.crash_image(mode, seed));
@@ -322,7 +322,7 @@ fn a_rerun_of_the_same_history_gives_the_same_images() {
     workload(&first, 5).unwrap();
     workload(&second, 5).unwrap();
     assert_eq!(first.ops(), second.ops());
-    for (mode, seed) in ALL.into_iter().zip(0..) {
+    for (mode, seed) in ALL_MODES.into_iter().zip(0..) {
         let images = [&first, &second].map(|disk| contents(&disk.crash_image(mode, seed)));
         assert_eq!(images[0], images[1]);
     }
@@ -331,13 +331,13 @@ fn a_rerun_of_the_same_history_gives_the_same_images() {
 #[test]
 fn an_image_is_a_disk_of_its_own() {
     let disk = SimDisk::new();
-    synced(&disk, "f", &[1; 5_000]);
+    create_synced(&disk, "f", &[1; 5_000]);
     let _lock = disk.lock("LOCK".as_ref(), "owner").unwrap();
     disk.crash_at(disk.ops());
     assert!(disk.sync_dir("".as_ref()).is_err());
     let image = disk.crash_image(CrashMode::M1, 0);
     assert!(!image.is_locked("LOCK".as_ref()).unwrap());
-    let file = image.open("f".as_ref(), Access::ReadWrite).unwrap();
+    let file = image.open("f".as_ref(), FileAccess::ReadWrite).unwrap();
     file.write_all_at(&[2; 100], 0).unwrap();
     assert_eq!(image.crash_image(CrashMode::M0, 0).files(), image.files());
     assert_eq!(disk.crash_image(CrashMode::M1, 0).read_file("f"), [1; 5_000]);
@@ -356,7 +356,7 @@ fn an_image_has_nothing_left_to_lose() {
 #[test]
 fn a_killed_process_keeps_its_writes_but_they_stay_unsynced() {
     let disk = SimDisk::new();
-    let file = synced(&disk, "f", b"old");
+    let file = create_synced(&disk, "f", b"old");
     file.write_all_at(b"new", 0).unwrap();
     disk.create("g".as_ref(), false).unwrap();
     let _lock = disk.lock("LOCK".as_ref(), "killed").unwrap();
@@ -371,7 +371,7 @@ fn a_killed_process_keeps_its_writes_but_they_stay_unsynced() {
 #[test]
 fn every_call_fails_from_the_crash_on() {
     let disk = SimDisk::new();
-    let file = synced(&disk, "f", b"bytes");
+    let file = create_synced(&disk, "f", b"bytes");
     disk.crash_at(disk.ops() + 1);
     file.write_all_at(b"lasts", 0).unwrap();
     file.read_at(&mut [0], 0).unwrap();
@@ -383,7 +383,7 @@ fn every_call_fails_from_the_crash_on() {
     assert!(file.read_at(&mut [0], 0).is_err());
     assert!(file.size().is_err());
     assert!(disk.list("".as_ref()).is_err());
-    assert!(disk.open("f".as_ref(), Access::Read).is_err());
+    assert!(disk.open("f".as_ref(), FileAccess::Read).is_err());
     assert!(disk.lock("LOCK".as_ref(), "").is_err());
     assert!(disk.is_locked("LOCK".as_ref()).is_err());
     assert_eq!(disk.read_file("f"), b"lasts", "tests can still read the content");
@@ -391,9 +391,9 @@ fn every_call_fails_from_the_crash_on() {
 
 #[test]
 fn a_crash_at_each_operation_stops_the_workload_after_so_many() {
-    let whole = SimDisk::new();
-    workload(&whole, 2).unwrap();
-    for op in 0..whole.ops() {
+    let full_run = SimDisk::new();
+    workload(&full_run, 2).unwrap();
+    for op in 0..full_run.ops() {
         let disk = SimDisk::new();
         disk.crash_at(op);
         assert!(workload(&disk, 2).is_err());
@@ -404,8 +404,8 @@ fn a_crash_at_each_operation_stops_the_workload_after_so_many() {
 #[test]
 fn a_single_fault_changes_nothing_and_passes() {
     let disk = SimDisk::new();
-    let file = synced(&disk, "f", b"old");
-    disk.fail_at(disk.ops(), Fault::Once(ErrorKind::PermissionDenied));
+    let file = create_synced(&disk, "f", b"old");
+    disk.fail_at(disk.ops(), DiskFault::Once(ErrorKind::PermissionDenied));
     let error = file.write_all_at(b"new", 0).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::PermissionDenied);
     assert_eq!(disk.read_file("f"), b"old");
@@ -415,8 +415,8 @@ fn a_single_fault_changes_nothing_and_passes() {
 #[test]
 fn a_permanent_fault_allows_reads_until_it_is_cleared() {
     let disk = SimDisk::new();
-    let file = synced(&disk, "f", b"old");
-    disk.fail_at(disk.ops(), Fault::ForGood(ErrorKind::ReadOnlyFilesystem));
+    let file = create_synced(&disk, "f", b"old");
+    disk.fail_at(disk.ops(), DiskFault::Permanent(ErrorKind::ReadOnlyFilesystem));
     for _ in 0..3 {
         let error = file.sync_data().unwrap_err();
         assert_eq!(error.kind(), ErrorKind::ReadOnlyFilesystem);
@@ -431,8 +431,8 @@ fn a_permanent_fault_allows_reads_until_it_is_cleared() {
 #[test]
 fn a_short_write_stores_half_and_fails() {
     let disk = SimDisk::new();
-    let file = synced(&disk, "f", b"oldold");
-    disk.fail_at(0, Fault::ShortWrite);
+    let file = create_synced(&disk, "f", b"oldold");
+    disk.fail_at(0, DiskFault::ShortWrite);
     file.sync_data().unwrap();
     assert!(file.write_all_at(b"newnew", 0).is_err());
     assert_eq!(disk.read_file("f"), b"newold");
@@ -443,9 +443,9 @@ fn a_short_write_stores_half_and_fails() {
 fn a_full_disk_accepts_only_operations_that_need_no_space() {
     let disk = SimDisk::new();
     disk.set_free_bytes(Some(1_000));
-    let file = synced(&disk, "f", b"old");
+    let file = create_synced(&disk, "f", b"old");
     assert_eq!(disk.free_bytes("".as_ref()).unwrap(), Some(1_000));
-    disk.fail_at(disk.ops(), Fault::NoSpace);
+    disk.fail_at(disk.ops(), DiskFault::NoSpace);
     file.write_all_at(b"new", 0).unwrap();
     file.sync_data().unwrap();
     disk.rename("f".as_ref(), "g".as_ref()).unwrap();
@@ -464,9 +464,9 @@ fn a_full_disk_accepts_only_operations_that_need_no_space() {
 #[test]
 fn after_a_failed_sync_the_data_is_readable_until_the_crash_and_then_gone() {
     let disk = SimDisk::new();
-    let file = synced(&disk, "f", b"old");
+    let file = create_synced(&disk, "f", b"old");
     file.write_all_at(b"new", 0).unwrap();
-    disk.fail_at(disk.ops(), Fault::SyncErrorThenClean);
+    disk.fail_at(disk.ops(), DiskFault::SyncErrorThenClean);
     assert!(file.sync_data().is_err());
     assert_eq!(disk.read_file("f"), b"new");
     file.sync_data().unwrap();
@@ -482,7 +482,7 @@ fn after_a_failed_sync_the_data_is_readable_until_the_crash_and_then_gone() {
 fn after_a_failed_folder_sync_the_entries_are_gone_with_the_crash() {
     let disk = SimDisk::new();
     disk.create("f".as_ref(), false).unwrap();
-    disk.fail_at(disk.ops(), Fault::SyncErrorThenClean);
+    disk.fail_at(disk.ops(), DiskFault::SyncErrorThenClean);
     assert!(disk.sync_dir("".as_ref()).is_err());
     disk.sync_dir("".as_ref()).unwrap();
     assert_eq!(disk.files().len(), 1);
@@ -493,14 +493,14 @@ fn after_a_failed_folder_sync_the_entries_are_gone_with_the_crash() {
 fn operations_that_change_something_are_counted_and_traced() {
     let disk = SimDisk::new();
     disk.record_trace(true);
-    let file = synced(&disk, "f", b"bytes");
+    let file = create_synced(&disk, "f", b"bytes");
     file.read_at(&mut [0; 2], 1).unwrap();
     disk.rename("f".as_ref(), "g".as_ref()).unwrap();
     assert!(disk.unlink("missing".as_ref()).is_err());
     disk.count_reads(true);
     file.read_at(&mut [0; 2], 1).unwrap();
     let kinds: Vec<_> = disk.trace().iter().map(|op| op.kind).collect();
-    use OpKind::*;
+    use DiskOpKind::*;
     assert_eq!(kinds, [Create, Write, SyncData, SyncDir, Rename, Read]);
     let trace = disk.trace();
     assert_eq!((trace[1].path.as_path(), trace[1].offset, trace[1].len), ("f".as_ref(), 0, 5));
@@ -516,15 +516,15 @@ fn an_observer_sees_the_disk_before_each_operation() {
     let disk = SimDisk::new();
     let seen = Arc::new(Mutex::new(Vec::new()));
     let sink = seen.clone();
-    disk.observe(Some(Arc::new(move |disk: &SimDisk, op: &Op| {
+    disk.set_observer(Some(Arc::new(move |disk: &SimDisk, op: &DiskOp| {
         assert_eq!(op.index, disk.ops());
         let image = disk.crash_image(CrashMode::M0, op.index);
         sink.lock().push((op.index, op.kind, image.files().len() <= disk.files().len()));
     })));
-    synced(&disk, "f", b"bytes");
-    disk.observe(None);
+    create_synced(&disk, "f", b"bytes");
+    disk.set_observer(None);
     disk.unlink("f".as_ref()).unwrap();
-    use OpKind::*;
+    use DiskOpKind::*;
     let expected = [(0, Create, true), (1, Write, true), (2, SyncData, true), (3, SyncDir, true)];
     assert_eq!(*seen.lock(), expected);
 }
@@ -533,10 +533,10 @@ fn an_observer_sees_the_disk_before_each_operation() {
 fn tampering_is_durable_at_once() {
     let disk = SimDisk::new();
     disk.write_file("/a/b/f", [0, 1, 2]);
-    disk.flip("a/b/f", 1, 0x80);
-    disk.flip("a/b/f", 99, 0xff);
+    disk.flip_bits("a/b/f", 1, 0x80);
+    disk.flip_bits("a/b/f", 99, 0xff);
     let expected = BTreeSet::from([Some(vec![0, 0x81, 2])]);
-    for mode in ALL {
+    for mode in ALL_MODES {
         assert_eq!(outcomes(&disk, mode, "a/b/f"), expected);
     }
     disk.write_file("a/b/f", b"");

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use blockdb_test_support::wait;
 
-use crate::api::incoming::Incoming;
+use crate::api::bulk_input::BulkInput;
 use crate::error::Code;
 use crate::{Db, InsertMany, Keyed, OnError, doc};
 
 const ITEMS: u64 = 100;
 const BATCH: u64 = 10;
-const TAKEN: u64 = 35;
+const DUPLICATE_INDEX: u64 = 35;
 
 /// Inserts a hundred items in batches of ten. The key of one item already exists. Returns the result, the
 /// number of records afterwards, and the reported progress after each batch.
@@ -20,34 +20,34 @@ fn insert(on_error: OnError) -> (crate::Result<crate::BulkResult>, u64, Vec<u64>
     let folder = tempfile::tempdir().unwrap();
     let db = Db::open(folder.path()).unwrap();
     let rooms = db.create_collection("rooms", Default::default()).unwrap();
-    rooms.insert((format!("r{TAKEN:03}"), doc! { "n": 0 })).unwrap();
+    rooms.insert((format!("r{DUPLICATE_INDEX:03}"), doc! { "n": 0 })).unwrap();
     let items = (0..ITEMS).map(|n| (format!("r{n:03}"), doc! { "n": n as i64 }));
-    let mut told = Vec::new();
+    let mut progress = Vec::new();
     let options = InsertMany { batch: BATCH as usize, on_error };
-    let result = rooms.insert_many_with(items, options, &mut |done, _| told.push(done));
-    (result, rooms.count().unwrap(), told)
+    let result = rooms.insert_many_with(items, options, &mut |done, _| progress.push(done));
+    (result, rooms.count().unwrap(), progress)
 }
 
 #[test]
 fn nothing_is_inserted_from_the_batch_of_a_refused_item_on() {
-    let (result, records, told) = insert(OnError::Stop);
+    let (result, records, progress) = insert(OnError::Stop);
     let error = result.unwrap_err();
     assert_eq!(error.code(), Code::DuplicateKey);
     let detail = error.detail();
     assert!(detail.contains("it is item 35, 30 items were inserted before"), "{detail}");
     assert!(detail.contains("with a different document"), "{detail}");
     assert_eq!(records, 30 + 1);
-    assert_eq!(told, [10, 20, 30]);
+    assert_eq!(progress, [10, 20, 30]);
 }
 
 #[test]
 fn refused_items_can_be_left_out() {
-    let (result, records, told) = insert(OnError::Skip);
+    let (result, records, progress) = insert(OnError::Skip);
     let result = result.unwrap();
     assert_eq!((result.inserted, result.rejected), (ITEMS - 1, 1));
-    assert_eq!(result.errors[0].index, TAKEN);
+    assert_eq!(result.errors[0].index, DUPLICATE_INDEX);
     assert_eq!(records, ITEMS);
-    assert_eq!(told, (1..=10).map(|batch| batch * BATCH).collect::<Vec<_>>());
+    assert_eq!(progress, (1..=10).map(|batch| batch * BATCH).collect::<Vec<_>>());
 }
 
 #[test]
@@ -69,14 +69,14 @@ fn a_pause_of_the_source_ends_a_batch() {
     // The number of items before each pause.
     let runs = [2, 0, 12, 10, 1];
     let items = runs.into_iter().flat_map(|count| {
-        let items = (0..count).map(|n| Incoming::Item(Keyed::of(doc! { "n": n })));
-        items.chain([Incoming::Pause])
+        let items = (0..count).map(|n| BulkInput::Item(Keyed::of(doc! { "n": n })));
+        items.chain([BulkInput::Pause])
     });
-    let mut told = Vec::new();
+    let mut progress = Vec::new();
     let options = InsertMany { batch: 10, on_error: OnError::Stop };
-    let result = rooms.insert_incoming(items, options, &mut |done, _| told.push(done)).unwrap();
+    let result = rooms.insert_incoming(items, options, &mut |done, _| progress.push(done)).unwrap();
     assert_eq!(result.inserted, 25);
-    assert_eq!(told, [2, 12, 14, 24, 25]);
+    assert_eq!(progress, [2, 12, 14, 24, 25]);
 }
 
 #[test]
@@ -107,19 +107,19 @@ fn a_batch_is_reported_before_a_client_has_to_complete_the_next_but_one() {
     let folder = tempfile::tempdir().unwrap();
     let db = Db::open(folder.path()).unwrap();
     let rooms = db.create_collection("rooms", Default::default()).unwrap();
-    let (give, take) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let (report, reports) = mpsc::channel();
     let client = std::thread::spawn(move || {
         // Two batches of ten items, and a part of the third one.
         let items: Vec<_> = (0..26_i64).map(|n| (format!("r{n:03}"), doc! { "n": n })).collect();
-        give.send(items).unwrap();
+        sender.send(items).unwrap();
         // The client sends no more before it knows that the first batch is stored.
         let reported = reports.recv_timeout(wait::TIMEOUT);
-        drop(give);
+        drop(sender);
         reported
     });
     let options = InsertMany { batch: 10, on_error: OnError::Stop };
-    let items = take.into_iter().flatten();
+    let items = receiver.into_iter().flatten();
     let result = rooms.insert_many_with(items, options, &mut |done, _| {
         // The client only waits for the first report.
         let _ = report.send(done);
@@ -133,22 +133,22 @@ fn batches_with_long_keys_are_not_read_far_ahead_of_the_commits() {
     let folder = tempfile::tempdir().unwrap();
     let db = Db::open(folder.path()).unwrap();
     let rooms = db.create_collection("rooms", Default::default()).unwrap();
-    let taken = AtomicU64::new(0);
+    let items_read = AtomicU64::new(0);
     // No batch is committed while this lock is held.
     let commit_state = db.database().shard.committer.lock_state();
     let ahead = std::thread::scope(|scope| {
         let insert = scope.spawn(|| {
             let items = (0..12_000).map(|n| {
-                taken.fetch_add(1, SeqCst);
+                items_read.fetch_add(1, SeqCst);
                 (format!("{n:01000}"), doc! {})
             });
             rooms.insert_many(items)
         });
         let ahead = wait::until_some("the insert reads no further", || {
-            let before = taken.load(SeqCst);
+            let before = items_read.load(SeqCst);
             // The disk is slow. A pause of the machine can end it early, which only lowers the count.
             wait::let_time_pass(Duration::from_millis(200));
-            (before > 0 && before == taken.load(SeqCst)).then_some(before)
+            (before > 0 && before == items_read.load(SeqCst)).then_some(before)
         });
         drop(commit_state);
         assert_eq!(insert.join().unwrap().unwrap().inserted, 12_000);
@@ -163,7 +163,7 @@ fn batches_that_are_prepared_during_a_commit_share_a_sync() {
     let db = Db::open(folder.path()).unwrap();
     let rooms = db.create_collection("rooms", Default::default()).unwrap();
     let shard = &db.database().shard;
-    let syncs = || shard.env.efforts.log_syncs.stats().count;
+    let syncs = || shard.env.metrics.log_syncs.stats().count;
     // No batch is committed while this lock is held. All batches fit into the limit of batches ahead.
     let commit_state = shard.committer.lock_state();
     let batches = 8;

@@ -12,7 +12,7 @@ use crate::host::simulated::SimClock;
 use crate::{Code, CollectionOptions, Db, Options, doc};
 
 /// A text that occurs only in erased documents.
-const MARK: &str = "7qXw-Zk3vBn9-hT5mRc1-yLp8eGd4";
+const SECRET_TEXT: &str = "7qXw-Zk3vBn9-hT5mRc1-yLp8eGd4";
 
 fn open(disk: &SimDisk, clock: &SimClock, seed: u64) -> Db {
     let host = Host::simulated(Arc::new(disk.clone()), clock.clone(), seed);
@@ -20,27 +20,29 @@ fn open(disk: &SimDisk, clock: &SimClock, seed: u64) -> Db {
 }
 
 /// Settings with which files show texts as they are.
-fn plain() -> CollectionOptions {
+fn uncompressed() -> CollectionOptions {
     CollectionOptions::new().set("compression", "none")
 }
 
 fn erase(db: &Db, name: &str, keys: &[&str], revisions: ErasedRevisions) -> Result<ErasedRecords> {
     let options = EraseOptions { revisions, reason: "request 17".to_owned(), in_background: false };
-    db.database().eraser().erase(name, keys, &options, Caller::default())
+    db.database().eraser().erase(name, keys, &options, WriteCaller::default())
 }
 
 /// The files that contain [`SECRET_TEXT`].
-fn marked(disk: &SimDisk) -> Vec<PathBuf> {
-    let has_mark = |bytes: Vec<u8>| bytes.windows(MARK.len()).any(|part| part == MARK.as_bytes());
+fn files_with_secret(disk: &SimDisk) -> Vec<PathBuf> {
+    let has_mark = |bytes: Vec<u8>| {
+        bytes.windows(SECRET_TEXT.len()).any(|part| part == SECRET_TEXT.as_bytes())
+    };
     disk.files().into_iter().filter(|file| has_mark(disk.read_file(file))).collect()
 }
 
 #[test]
 fn a_cancelled_erasure_erases_nothing() {
     let db = open(&SimDisk::new(), &SimClock::new(0), 1);
-    let users = db.create_collection("users", plain()).unwrap();
+    let users = db.create_collection("users", uncompressed()).unwrap();
     users.insert(("a", doc! { "mail": "a@x" })).unwrap();
-    let call = crate::host::suspension::Resumable::new(|| {});
+    let call = crate::host::suspension::ResumableCall::new(|| {});
     call.cancel();
     let erased = call.run(|| erase(&db, "users", &["a"], ErasedRevisions::All)).unwrap();
     assert_eq!(erased.unwrap_err().code(), Code::Timeout);
@@ -52,7 +54,7 @@ fn an_erased_record_is_gone_from_all_reads_and_files() {
     let disk = SimDisk::new();
     let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
-    let users = db.create_collection("users", plain()).unwrap();
+    let users = db.create_collection("users", uncompressed()).unwrap();
     users
         .create_index(
             "by_mail",
@@ -60,10 +62,10 @@ fn an_erased_record_is_gone_from_all_reads_and_files() {
             crate::IndexOptions { unique: true, ..Default::default() },
         )
         .unwrap();
-    for (key, mail) in [("a", "a@x"), ("b", MARK), ("c", "c@x")] {
+    for (key, mail) in [("a", "a@x"), ("b", SECRET_TEXT), ("c", "c@x")] {
         users.insert((key, doc! { "mail": mail, "text": mail })).unwrap();
     }
-    assert!(!marked(&disk).is_empty());
+    assert!(!files_with_secret(&disk).is_empty());
     let receipt = users.prove("b").unwrap();
     let erased = erase(&db, "users", &["b"], ErasedRevisions::Only).unwrap();
     assert_eq!((erased.records, erased.is_removed), (1, true));
@@ -75,31 +77,31 @@ fn an_erased_record_is_gone_from_all_reads_and_files() {
         assert_eq!(keys(users.scan(..).iter().unwrap()), ["a", "c"]);
         assert_eq!(users.count().unwrap(), 2);
         assert_eq!(users.history("b").unwrap(), []);
-        let by_mail = users.find(doc! { "mail": MARK }).unwrap();
+        let by_mail = users.find(doc! { "mail": SECRET_TEXT }).unwrap();
         assert_eq!(by_mail.count().unwrap(), 0);
         let report = db.verify(&Default::default(), &|_, _| ()).unwrap();
         assert_eq!(report.faults, []);
     };
     check(&db);
-    assert_eq!(marked(&disk), Vec::<PathBuf>::new());
+    assert_eq!(files_with_secret(&disk), Vec::<PathBuf>::new());
     // The key stays taken, and the value of the unique index is free.
-    let again = users.insert(("b", doc! {})).unwrap_err();
-    assert_eq!(again.code(), Code::DuplicateKey, "{again}");
-    users.insert(("d", doc! { "mail": MARK })).unwrap();
+    let error = users.insert(("b", doc! {})).unwrap_err();
+    assert_eq!(error.code(), Code::DuplicateKey, "{error}");
+    users.insert(("d", doc! { "mail": SECRET_TEXT })).unwrap();
     let keys = crate::proof::VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
     assert!(crate::check(&receipt, &keys).unwrap().body_matches, "old receipts stay valid");
-    let later = users.prove("b").unwrap();
-    assert!(!crate::check(&later, &keys).unwrap().body_matches);
+    let later_receipt = users.prove("b").unwrap();
+    assert!(!crate::check(&later_receipt, &keys).unwrap().body_matches);
     db.close().unwrap();
-    check_again(&disk, &clock);
+    check_after_reopen(&disk, &clock);
 }
 
-fn check_again(disk: &SimDisk, clock: &SimClock) {
+fn check_after_reopen(disk: &SimDisk, clock: &SimClock) {
     let db = open(disk, clock, 2);
     let users = db.collection("users");
     assert_eq!(users.get("b").unwrap_err().code(), Code::Erased);
     assert_eq!(users.count().unwrap(), 3);
-    assert_eq!(users.find(doc! { "mail": MARK }).unwrap().count().unwrap(), 1);
+    assert_eq!(users.find(doc! { "mail": SECRET_TEXT }).unwrap().count().unwrap(), 1);
     assert_eq!(db.verify(&Default::default(), &|_, _| ()).unwrap().faults, []);
 }
 
@@ -108,7 +110,7 @@ fn revisions_are_erased_one_by_one_or_together() {
     let disk = SimDisk::new();
     let clock = SimClock::new(0);
     let db = open(&disk, &clock, 1);
-    let users = db.create_collection("users", plain().revisions(true)).unwrap();
+    let users = db.create_collection("users", uncompressed().revisions(true)).unwrap();
     for number in 1..=3 {
         users.put("a", doc! { "number": number }, None).unwrap();
     }

@@ -7,13 +7,13 @@ use super::search::SubjectQuery;
 use crate::document::{Document, Timestamp};
 use crate::erasure::Eraser;
 use crate::error::{Error, Result};
-use crate::ledger::Slot;
+use crate::ledger::BodySlot;
 use crate::limits::PAGE_BYTES_MAX;
 use crate::proof::Positions;
 use crate::sorting::ColdSort;
 
 /// About the bytes that a record needs in the response besides its key and document.
-const RECORD_BYTES: usize = 256;
+const RECORD_OVERHEAD_BYTES: usize = 256;
 
 /// A page of the records about a person.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -59,7 +59,7 @@ pub struct SubjectRecord {
 }
 
 impl SubjectRecord {
-    fn place(&self) -> (&str, u64) {
+    fn position(&self) -> (&str, u64) {
         (&self.collection, self.seq)
     }
 }
@@ -72,26 +72,26 @@ impl SubjectExport {
 
     /// Combines the pages of all groups of a cluster. The result ends where the first of them ends.
     pub fn combined(parts: Vec<SubjectExport>) -> Result<SubjectExport> {
-        let mut whole = SubjectExport::default();
+        let mut merged = SubjectExport::default();
         let mut ends = Vec::new();
         for part in parts {
-            ends.extend(part.cursor.as_deref().map(place_of).transpose()?);
-            whole.records.extend(part.records);
-            whole.not_searched.extend(part.not_searched);
-            whole.damaged_collections.extend(part.damaged_collections);
-            whole.other_revisions += part.other_revisions;
-            whole.other_case += part.other_case;
-            whole.mentions += part.mentions;
-            whole.on = part.on;
+            ends.extend(part.cursor.as_deref().map(parse_cursor).transpose()?);
+            merged.records.extend(part.records);
+            merged.not_searched.extend(part.not_searched);
+            merged.damaged_collections.extend(part.damaged_collections);
+            merged.other_revisions += part.other_revisions;
+            merged.other_case += part.other_case;
+            merged.mentions += part.mentions;
+            merged.on = part.on;
         }
-        whole.not_searched.cold_sort();
-        whole.damaged_collections.cold_sort();
-        whole.records.cold_sort_by(|a, b| a.place().cmp(&b.place()));
+        merged.not_searched.cold_sort();
+        merged.damaged_collections.cold_sort();
+        merged.records.cold_sort_by(|a, b| a.position().cmp(&b.position()));
         if let Some((name, seq)) = ends.into_iter().min() {
-            whole.records.retain(|record| record.place() < (name.as_str(), seq));
-            whole.cursor = Some(cursor_of(&name, seq));
+            merged.records.retain(|record| record.position() < (name.as_str(), seq));
+            merged.cursor = Some(format_cursor(&name, seq));
         }
-        Ok(whole)
+        Ok(merged)
     }
 }
 
@@ -102,38 +102,41 @@ impl Eraser<'_> {
         query: &SubjectQuery<'_>,
         cursor: Option<&str>,
     ) -> Result<SubjectExport> {
-        self.scope.check_open()?;
-        let is_first = cursor.is_none();
-        let (first_name, first_seq) = cursor.map(place_of).transpose()?.unwrap_or_default();
-        let state = self.shard.readers().after_all_prepared()?;
+        self.handle.check_open()?;
+        let is_first_page = cursor.is_none();
+        let (first_name, first_seq) = cursor.map(parse_cursor).transpose()?.unwrap_or_default();
+        let state = self.shard.prepared_barrier().wait_for_all()?;
         let (marked, not_searched) = self.marked_collections(&state, query)?;
-        let mut page = SubjectExport { on: query.on.to_vec(), ..SubjectExport::default() };
-        page.not_searched.extend(not_searched.into_iter().filter(|_| is_first));
+        let mut page = SubjectExport { on: query.collections.to_vec(), ..SubjectExport::default() };
+        page.not_searched.extend(not_searched.into_iter().filter(|_| is_first_page));
         let mut bytes = 0;
         for collection in marked {
             let view = collection.view;
             let name = &collection.view.descriptor.name;
-            if *name < first_name || (page.cursor.is_some() && !is_first) {
+            if *name < first_name || (page.cursor.is_some() && !is_first_page) {
                 continue;
             }
-            let found = collection.search(query, &Positions::default())?;
-            if is_first {
-                found.note_damage(view, &mut page.damaged_collections, &mut page.not_searched);
-                page.other_revisions += found.other_revisions.values().flatten().count() as u64;
-                page.other_case += found.other_case;
-                page.mentions += found.mentions;
+            let matches = collection.search(query, &Positions::default())?;
+            if is_first_page {
+                matches.report_damage(view, &mut page.damaged_collections, &mut page.not_searched);
+                page.other_revisions += matches.other_revisions.values().flatten().count() as u64;
+                page.other_case += matches.other_case;
+                page.mentions += matches.mentions;
             }
-            for seq in found.positions.iter().filter(|seq| *name > first_name || *seq >= first_seq)
+            for seq in
+                matches.positions.iter().filter(|seq| *name > first_name || *seq >= first_seq)
             {
                 if bytes >= PAGE_BYTES_MAX {
-                    page.cursor.get_or_insert_with(|| cursor_of(name, seq));
+                    page.cursor.get_or_insert_with(|| format_cursor(name, seq));
                     break;
                 }
                 let leaf = view.collection.read(seq)?;
                 // It can have been erased since the search.
-                let (Some(key), Slot::Live { body, .. }) = (leaf.key, leaf.slot) else { continue };
+                let (Some(key), BodySlot::Live { body, .. }) = (leaf.key, leaf.slot) else {
+                    continue;
+                };
                 let document_json = Document::from_trusted(body).to_json();
-                bytes += RECORD_BYTES + key.len() + document_json.len();
+                bytes += RECORD_OVERHEAD_BYTES + key.len() + document_json.len();
                 page.records.push(SubjectRecord {
                     collection: name.clone(),
                     key: String::from_utf8_lossy(&key).into_owned(),
@@ -149,13 +152,13 @@ impl Eraser<'_> {
 }
 
 /// The cursor of a page that begins with the record `seq` of the collection `name`.
-fn cursor_of(name: &str, seq: u64) -> String {
+fn format_cursor(name: &str, seq: u64) -> String {
     format!("{name}:{seq}")
 }
 
-fn place_of(cursor: &str) -> Result<(String, u64)> {
-    let place = cursor.split_once(':').and_then(|(name, seq)| Some((name, seq.parse().ok()?)));
+fn parse_cursor(cursor: &str) -> Result<(String, u64)> {
+    let position = cursor.split_once(':').and_then(|(name, seq)| Some((name, seq.parse().ok()?)));
     let (name, seq) =
-        place.ok_or_else(|| Error::invalid("invalid cursor; repeat the export without one"))?;
+        position.ok_or_else(|| Error::invalid("invalid cursor; repeat the export without one"))?;
     Ok((name.to_owned(), seq))
 }

@@ -14,67 +14,67 @@ const DIGITS_MIN: usize = 6;
 
 /// The value that identifies a person.
 #[derive(Debug)]
-pub struct Subject<'a> {
+pub struct SubjectId<'a> {
     /// Its normalized form.
     text: Cow<'a, str>,
-    lower: String,
+    lowercase: String,
     /// The integer that is written as `text`.
     number: Option<i64>,
 }
 
 /// How a value compares with a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Likeness {
+pub(super) enum SubjectMatch {
     /// It is another value.
     None,
     /// It contains the subject next to other text or values, so it can also be about other people.
-    Within,
+    Mention,
     /// It differs only in letter case, which can make it the identifier of another person.
     OtherCase,
     /// It identifies the person.
-    Same,
+    Exact,
 }
 
-impl<'a> Subject<'a> {
+impl<'a> SubjectId<'a> {
     /// Fails with `invalid_argument` if `text` is empty or only white space.
     pub fn new(text: &'a str) -> Result<Self> {
-        let text = plain(text);
+        let text = normalize(text);
         if text.is_empty() {
             return Err(Error::invalid("the subject is empty"));
         }
         // "007" and "+7" are not the number 7, which can identify another person.
         let number = text.parse::<i64>().ok().filter(|number| number.to_string() == *text);
-        Ok(Subject { lower: text.to_lowercase(), text, number })
+        Ok(SubjectId { lowercase: text.to_lowercase(), text, number })
     }
 
     /// Compares a value of a marked field. Only e-mail addresses match in any letter case, because generated
     /// identifiers such as `cus_Ab1` and `cus_aB1` belong to different people.
-    pub(super) fn compare(&self, value: &Value) -> Likeness {
+    pub(super) fn compare(&self, value: &Value) -> SubjectMatch {
         match value {
-            Value::String(text) => match plain(text) {
-                text if text == self.text => Likeness::Same,
+            Value::String(text) => match normalize(text) {
+                text if text == self.text => SubjectMatch::Exact,
                 text if !self.differs_in_case(&text) => self.search(&text),
-                _ if self.text.contains('@') => Likeness::Same,
-                _ => Likeness::OtherCase,
+                _ if self.text.contains('@') => SubjectMatch::Exact,
+                _ => SubjectMatch::OtherCase,
             },
             Value::Object(fields) => self.search_all(fields.iter().map(|(_, field)| field)),
             Value::Array(items) => self.search_all(items.iter()),
-            Value::Int(number) if self.number == Some(*number) => Likeness::Same,
-            Value::Float(float) if self.number.is_some_and(|it| is_exactly(*float, it)) => {
-                Likeness::Same
+            Value::Int(number) if self.number == Some(*number) => SubjectMatch::Exact,
+            Value::Float(float) if self.number.is_some_and(|it| float_equals_int(*float, it)) => {
+                SubjectMatch::Exact
             }
-            _ => Likeness::None,
+            _ => SubjectMatch::None,
         }
     }
 
     /// Looks for the subject in a text that does not identify the person by itself.
-    pub(super) fn search(&self, text: &str) -> Likeness {
-        if self.is_in(text) { Likeness::Within } else { Likeness::None }
+    pub(super) fn search(&self, text: &str) -> SubjectMatch {
+        if self.occurs_in(text) { SubjectMatch::Mention } else { SubjectMatch::None }
     }
 
-    fn search_all<'v>(&self, values: impl Iterator<Item = &'v Value>) -> Likeness {
+    fn search_all<'v>(&self, values: impl Iterator<Item = &'v Value>) -> SubjectMatch {
         let best = values.map(|value| self.compare(value)).max();
-        best.unwrap_or(Likeness::None).min(Likeness::Within)
+        best.unwrap_or(SubjectMatch::None).min(SubjectMatch::Mention)
     }
 
     fn differs_in_case(&self, text: &str) -> bool {
@@ -82,27 +82,28 @@ impl<'a> Subject<'a> {
             true => text.eq_ignore_ascii_case(&self.text),
             // Both directions, because the lower case of the Kelvin sign is "k" too.
             false => {
-                text.to_lowercase() == self.lower && text.to_uppercase() == self.text.to_uppercase()
+                text.to_lowercase() == self.lowercase
+                    && text.to_uppercase() == self.text.to_uppercase()
             }
         }
     }
 
     /// Whether `text` is the subject in any letter case, or contains it as a word.
-    pub(super) fn is_in(&self, text: &str) -> bool {
-        let text = plain(text).to_lowercase();
+    pub(super) fn occurs_in(&self, text: &str) -> bool {
+        let text = normalize(text).to_lowercase();
         let is_number = self.text.bytes().all(|byte| byte.is_ascii_digit());
         if self.text.chars().count() < if is_number { DIGITS_MIN } else { CHARS_MIN } {
-            return text == self.lower;
+            return text == self.lowercase;
         }
-        text.match_indices(self.lower.as_str()).any(|(at, found)| {
-            let (before, after) = (&text[..at], &text[at + found.len()..]);
+        text.match_indices(self.lowercase.as_str()).any(|(offset, matched)| {
+            let (before, after) = (&text[..offset], &text[offset + matched.len()..]);
             !before.ends_with(char::is_alphanumeric) && !after.starts_with(char::is_alphanumeric)
         })
     }
 
     /// Refuses the reason of an erasure if it names the person. The error does not, because the audit log stores it.
     pub fn check_reason(&self, reason: &str) -> Result<()> {
-        match self.is_in(reason.trim()) {
+        match self.occurs_in(reason.trim()) {
             false => Ok(()),
             true => Err(Error::invalid(
                 "the reason names the person, and it would stay in the log for ever; nothing was erased. Use the \
@@ -113,7 +114,7 @@ impl<'a> Subject<'a> {
 }
 
 /// `text` without white space and byte-order marks around it, and with composed letters (NFC).
-pub(crate) fn plain(text: &str) -> Cow<'_, str> {
+pub(crate) fn normalize(text: &str) -> Cow<'_, str> {
     let text = text.trim_matches(|it: char| it.is_whitespace() || it == '\u{FEFF}');
     // NFC turns these three into ASCII. An address with the Kelvin sign must not find that of another person with "K".
     match text.is_ascii() || text.contains(['\u{212A}', '\u{037E}', '\u{1FEF}']) {
@@ -122,6 +123,6 @@ pub(crate) fn plain(text: &str) -> Cow<'_, str> {
     }
 }
 
-fn is_exactly(float: f64, number: i64) -> bool {
+fn float_equals_int(float: f64, number: i64) -> bool {
     float.fract() == 0.0 && float as i128 == i128::from(number)
 }

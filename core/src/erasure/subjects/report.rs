@@ -160,11 +160,11 @@ impl SubjectReport {
         self.reason = part.reason;
         self.on = part.on;
         self.is_dry_run = part.is_dry_run;
-        self.conclude();
+        self.set_outcome();
     }
 
     /// Sets the outcome from the numbers.
-    pub(super) fn conclude(&mut self) {
+    pub(super) fn set_outcome(&mut self) {
         self.outcome = match (self.found, self.records() + self.erasable(), self.retained()) {
             _ if !self.damaged().is_empty() => SubjectOutcome::Incomplete,
             (0, 0, 0) => SubjectOutcome::NotFound,

@@ -16,7 +16,7 @@ fn open() -> (Db, SimClock) {
     (Options::new().host(host).open("/db").unwrap(), clock)
 }
 
-fn because(reason: &str) -> EraseOptions {
+fn with_reason(reason: &str) -> EraseOptions {
     EraseOptions { reason: reason.to_owned(), ..EraseOptions::default() }
 }
 
@@ -24,9 +24,9 @@ fn because(reason: &str) -> EraseOptions {
 fn everything_about_a_person_is_erased_and_reported() {
     let (db, _) = open();
     let schema = doc! { "properties": { "customer": { "x-subject": true } } };
-    let marked = || CollectionOptions::new().schema(schema.try_to_object().unwrap());
-    let orders = db.create_collection("orders", marked()).unwrap();
-    let letters = db.create_collection("letters", marked().revisions(true)).unwrap();
+    let subject_options = || CollectionOptions::new().schema(schema.try_to_object().unwrap());
+    let orders = db.create_collection("orders", subject_options()).unwrap();
+    let letters = db.create_collection("letters", subject_options().revisions(true)).unwrap();
     let other = db.create_collection("other", Default::default()).unwrap();
     orders.insert(("1", doc! { "customer": "ada", "total": 5 })).unwrap();
     orders.insert(("2", doc! { "customer": "bob", "total": 6 })).unwrap();
@@ -44,8 +44,8 @@ fn everything_about_a_person_is_erased_and_reported() {
     assert!(text.contains("request 17") && !text.contains("ada"), "{text}");
 
     // A repetition finds nothing, and its report has the same erasures.
-    let again = db.erase_subject("ada", "request 17").unwrap();
-    assert_eq!(again.collections, report.collections);
+    let second_report = db.erase_subject("ada", "request 17").unwrap();
+    assert_eq!(second_report.collections, report.collections);
 }
 
 #[test]
@@ -66,15 +66,15 @@ fn a_mark_finds_a_field_with_dots_in_each_form_that_a_query_finds() {
     ];
     for schema in schemas {
         let (db, _) = open();
-        let marked = CollectionOptions::new().schema(schema.try_to_object().unwrap());
-        let logs = db.create_collection("logs", marked).unwrap();
+        let subject_options = CollectionOptions::new().schema(schema.try_to_object().unwrap());
+        let logs = db.create_collection("logs", subject_options).unwrap();
         for document in &documents {
             logs.insert(document.clone()).unwrap();
         }
-        let found = || logs.find(doc! { "a.b.c": "ada" }).unwrap().iter().unwrap().count();
-        assert_eq!(found(), 4);
+        let count_matches = || logs.find(doc! { "a.b.c": "ada" }).unwrap().iter().unwrap().count();
+        assert_eq!(count_matches(), 4);
         assert_eq!(db.erase_subject("ada", "request 1").unwrap().records(), 4, "{schema:?}");
-        assert_eq!(found(), 0);
+        assert_eq!(count_matches(), 0);
     }
 }
 
@@ -82,8 +82,8 @@ fn a_mark_finds_a_field_with_dots_in_each_form_that_a_query_finds() {
 fn a_subject_matches_only_the_number_that_is_written_the_same() {
     let (db, _) = open();
     let schema = doc! { "properties": { "customer": { "x-subject": true } } };
-    let marked = CollectionOptions::new().schema(schema.try_to_object().unwrap());
-    let orders = db.create_collection("orders", marked).unwrap();
+    let subject_options = CollectionOptions::new().schema(schema.try_to_object().unwrap());
+    let orders = db.create_collection("orders", subject_options).unwrap();
     orders.insert(("text", doc! { "customer": "007" })).unwrap();
     orders.insert(("number", doc! { "customer": 7 })).unwrap();
     assert_eq!(db.erase_subject("+7", "request 1").unwrap().records(), 0);
@@ -114,14 +114,14 @@ fn a_legal_hold_prevents_erasing_and_dropping() {
     }
     invoices.hold("case 7", &["a"], Some(&doc! { "name": "b" })).unwrap();
     for key in ["a", "b"] {
-        let error = invoices.erase(&[key], &because("request")).unwrap_err();
+        let error = invoices.erase(&[key], &with_reason("request")).unwrap_err();
         assert_eq!(error.code(), Code::Retained, "{error}");
     }
-    assert_eq!(invoices.erase(&["c"], &because("request")).unwrap().records, 1);
+    assert_eq!(invoices.erase(&["c"], &with_reason("request")).unwrap().records, 1);
     assert_eq!(db.drop_collection("invoices", true).unwrap_err().code(), Code::Retained);
     assert_eq!(invoices.holds().unwrap().len(), 1);
     invoices.release("case 7").unwrap();
-    assert_eq!(invoices.erase(&["a", "b"], &because("request")).unwrap().records, 2);
+    assert_eq!(invoices.erase(&["a", "b"], &with_reason("request")).unwrap().records, 2);
     db.drop_collection("invoices", true).unwrap();
 }
 
@@ -131,7 +131,7 @@ fn records_are_kept_for_the_minimum_and_erased_after_the_maximum() {
     let options = CollectionOptions::new().set("retain_min_days", 10).set("retain_max_days", 20);
     let logs = db.create_collection("logs", options).unwrap();
     logs.insert(("old", doc! {})).unwrap();
-    let error = logs.erase(&["old"], &because("request")).unwrap_err();
+    let error = logs.erase(&["old"], &with_reason("request")).unwrap_err();
     assert_eq!(error.code(), Code::Retained, "{error}");
     let lower = [("retain_min_days".to_owned(), crate::Value::Int(1))];
     assert_eq!(db.database().configure("logs", &lower, &None).unwrap_err().code(), Code::Retained);
@@ -142,13 +142,13 @@ fn records_are_kept_for_the_minimum_and_erased_after_the_maximum() {
     assert_eq!(logs.due(6).unwrap().records, 1);
     clock.advance_us(6 * DAY_US);
     let shard = &db.database().shard;
-    shard.purges.purge_expired(shard, Duration::from_secs(16 * 24 * 3600)).unwrap();
+    shard.purger.purge_expired(shard, Duration::from_secs(16 * 24 * 3600)).unwrap();
     assert_eq!(logs.get("old").unwrap_err().code(), Code::Erased);
     assert!(logs.get("new").unwrap().is_some());
 }
 
 #[test]
-fn subjects_holds_and_ended_records_are_found_in_arrays_of_objects() {
+fn subjects_holds_and_soft_deleted_records_are_found_in_arrays_of_objects() {
     let (db, _) = open();
     let guest = doc! { "properties": { "name": { "x-subject": true } } }.to_object();
     let schema = doc! { "properties": { "guests": { "items": guest } } }.to_object();

@@ -10,14 +10,14 @@ use crate::host::simulated::LimitedThreads;
 
 /// A supervisor that has one permit for a helper. Its clones share their flags.
 #[derive(Clone, Default)]
-struct OneTurn {
+struct SinglePermit {
     is_taken: Arc<AtomicBool>,
     is_wanted: Arc<AtomicBool>,
     has_caller_left: Arc<AtomicBool>,
 }
 
-impl SpareTurn for OneTurn {
-    fn is_wanted(&self) -> bool {
+impl HelperPermit for SinglePermit {
+    fn is_contended(&self) -> bool {
         self.is_wanted.load(Ordering::SeqCst)
     }
 
@@ -29,7 +29,7 @@ impl SpareTurn for OneTurn {
     }
 }
 
-impl Supervisor for OneTurn {
+impl Supervisor for SinglePermit {
     fn check(&self) -> Result<()> {
         Ok(())
     }
@@ -42,15 +42,15 @@ impl Supervisor for OneTurn {
         Ok(())
     }
 
-    fn rest(&self) {}
+    fn release_cpu(&self) {}
 
-    fn take_memory(&self) -> Result<MemoryPermit> {
+    fn acquire_memory(&self) -> Result<MemoryPermit> {
         Ok(Arc::new(()))
     }
 
-    fn spare_turn(&self) -> Option<Box<dyn SpareTurn>> {
+    fn try_helper_permit(&self) -> Option<Box<dyn HelperPermit>> {
         let is_free = !self.is_taken.swap(true, Ordering::SeqCst);
-        is_free.then(|| Box::new(self.clone()) as Box<dyn SpareTurn>)
+        is_free.then(|| Box::new(self.clone()) as Box<dyn HelperPermit>)
     }
 }
 
@@ -66,7 +66,7 @@ fn results_have_the_order_of_their_tasks_also_if_the_system_refuses_threads() {
 fn the_error_is_that_of_the_lowest_task_although_a_higher_one_fails_first() {
     let all_begun = Barrier::new(3);
     let has_third_ended = AtomicBool::new(false);
-    let ended = Workers::exactly(3).map(3, |task| -> Result<()> {
+    let result = Workers::exactly(3).map(3, |task| -> Result<()> {
         all_begun.wait();
         match task {
             0 => wait::until("the third task ends", || has_third_ended.load(Ordering::SeqCst)),
@@ -78,34 +78,34 @@ fn the_error_is_that_of_the_lowest_task_although_a_higher_one_fails_first() {
         }
         Err(Error::invalid(format!("task {task}")))
     });
-    assert_eq!(ended.unwrap_err().detail(), "task 0");
+    assert_eq!(result.unwrap_err().detail(), "task 0");
 }
 
 #[test]
-fn a_helper_needs_a_turn_and_leaves_when_another_operation_wants_it() {
-    let turn = OneTurn::default();
-    let both = Barrier::new(2);
+fn a_helper_needs_a_permit_and_exits_when_another_operation_waits_for_it() {
+    let permit = SinglePermit::default();
+    let barrier = Barrier::new(2);
     let count = |done: &mut usize, task: usize| {
         if task < 2 {
-            both.wait();
-            turn.is_wanted.store(true, Ordering::SeqCst);
+            barrier.wait();
+            permit.is_wanted.store(true, Ordering::SeqCst);
         }
         *done += 1;
         Ok(())
     };
     let job = || Workers::exactly(4).fold(100, || 0, count);
-    assert_eq!(supervision::under(Rc::new(turn.clone()), job).unwrap(), [99, 1]);
+    assert_eq!(supervision::with_supervisor(Rc::new(permit.clone()), job).unwrap(), [99, 1]);
 }
 
 #[test]
 fn a_helper_notices_that_the_caller_has_left() {
-    let turn = OneTurn::default();
-    turn.has_caller_left.store(true, Ordering::SeqCst);
-    let both = Barrier::new(2);
+    let permit = SinglePermit::default();
+    permit.has_caller_left.store(true, Ordering::SeqCst);
+    let barrier = Barrier::new(2);
     let task = |_| {
-        both.wait();
+        barrier.wait();
         supervision::check_now()
     };
-    let ended = supervision::under(Rc::new(turn), || Workers::exactly(2).map(2, task));
-    assert_eq!(ended.unwrap_err().detail(), "the caller has left");
+    let result = supervision::with_supervisor(Rc::new(permit), || Workers::exactly(2).map(2, task));
+    assert_eq!(result.unwrap_err().detail(), "the caller has left");
 }

@@ -63,14 +63,15 @@ impl Condvar {
     #[allow(clippy::disallowed_methods, reason = "real threads wait for real time")]
     pub fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Duration) {
         let sleeper = self.enqueue();
-        let begun = Instant::now();
+        let start = Instant::now();
         MutexGuard::unlocked(guard, || {
             while !sleeper.is_woken() {
-                let left = timeout.saturating_sub(begun.elapsed());
-                if left.is_zero() {
-                    return self.change(|queue| queue.retain(|it| !Arc::ptr_eq(it, &sleeper)));
+                let remaining = timeout.saturating_sub(start.elapsed());
+                if remaining.is_zero() {
+                    return self
+                        .update_queue(|queue| queue.retain(|it| !Arc::ptr_eq(it, &sleeper)));
                 }
-                thread::park_timeout(left);
+                thread::park_timeout(remaining);
             }
         });
     }
@@ -78,7 +79,7 @@ impl Condvar {
     /// Wakes the thread that has waited longest.
     pub fn notify_one(&self) {
         if self.has_sleepers.load(Ordering::Relaxed)
-            && let Some(sleeper) = self.change(VecDeque::pop_front)
+            && let Some(sleeper) = self.update_queue(VecDeque::pop_front)
         {
             sleeper.wake();
         }
@@ -87,19 +88,19 @@ impl Condvar {
     /// Wakes all waiting threads.
     pub fn notify_all(&self) {
         if self.has_sleepers.load(Ordering::Relaxed) {
-            self.change(std::mem::take).iter().for_each(|sleeper| sleeper.wake());
+            self.update_queue(std::mem::take).iter().for_each(|sleeper| sleeper.wake());
         }
     }
 
     fn enqueue(&self) -> Arc<Sleeper> {
         let sleeper = Arc::new(Sleeper { thread: thread::current(), is_woken: false.into() });
-        self.change(|queue| queue.push_back(sleeper.clone()));
+        self.update_queue(|queue| queue.push_back(sleeper.clone()));
         sleeper
     }
 
-    fn change<R>(&self, act: impl FnOnce(&mut VecDeque<Arc<Sleeper>>) -> R) -> R {
+    fn update_queue<R>(&self, update: impl FnOnce(&mut VecDeque<Arc<Sleeper>>) -> R) -> R {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        let result = act(&mut queue);
+        let result = update(&mut queue);
         self.has_sleepers.store(!queue.is_empty(), Ordering::Relaxed);
         result
     }

@@ -129,11 +129,11 @@ impl<T> RwLock<T> {
 
 /// A shared pointer. Each use is one step, and other threads can run before it.
 #[derive(Debug, Default)]
-pub struct ArcSwap<T>(Turn, arc_swap::ArcSwap<T>);
+pub struct ArcSwap<T>(SchedulePoint, arc_swap::ArcSwap<T>);
 
 impl<T> ArcSwap<T> {
     pub fn new(value: Arc<T>) -> Self {
-        ArcSwap(Turn::default(), arc_swap::ArcSwap::new(value))
+        ArcSwap(SchedulePoint::default(), arc_swap::ArcSwap::new(value))
     }
 
     pub fn from_pointee(value: T) -> Self {
@@ -141,52 +141,52 @@ impl<T> ArcSwap<T> {
     }
 
     pub fn load(&self) -> Guard<Arc<T>> {
-        self.0.pass();
+        self.0.allow_switch();
         self.1.load()
     }
 
     pub fn load_full(&self) -> Arc<T> {
-        self.0.pass();
+        self.0.allow_switch();
         self.1.load_full()
     }
 
     pub fn store(&self, value: Arc<T>) {
-        self.0.pass();
+        self.0.allow_switch();
         self.1.store(value);
     }
 }
 
 /// A shared pointer that can be empty.
 #[derive(Debug, Default)]
-pub struct ArcSwapOption<T>(Turn, arc_swap::ArcSwapOption<T>);
+pub struct ArcSwapOption<T>(SchedulePoint, arc_swap::ArcSwapOption<T>);
 
 impl<T> ArcSwapOption<T> {
     pub fn empty() -> Self {
-        ArcSwapOption(Turn::default(), arc_swap::ArcSwapOption::empty())
+        ArcSwapOption(SchedulePoint::default(), arc_swap::ArcSwapOption::empty())
     }
 
     pub fn load(&self) -> Guard<Option<Arc<T>>> {
-        self.0.pass();
+        self.0.allow_switch();
         self.1.load()
     }
 
     pub fn load_full(&self) -> Option<Arc<T>> {
-        self.0.pass();
+        self.0.allow_switch();
         self.1.load_full()
     }
 
     pub fn store(&self, value: Option<Arc<T>>) {
-        self.0.pass();
+        self.0.allow_switch();
         self.1.store(value);
     }
 }
 
 /// A point at which the schedule can switch to another thread.
 #[derive(Debug, Default)]
-struct Turn(atomic::AtomicUsize);
+struct SchedulePoint(atomic::AtomicUsize);
 
-impl Turn {
-    fn pass(&self) {
+impl SchedulePoint {
+    fn allow_switch(&self) {
         self.0.load(atomic::Ordering::SeqCst);
     }
 }

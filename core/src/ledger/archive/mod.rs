@@ -16,57 +16,57 @@
 //! Invariants:
 //! - A stub names only objects that this process has read back and compared with the tree.
 //! - An object never changes. It is deleted only after a later generation was read back in the same way.
-//! - Only the owner of the archive creates and deletes objects (`archive/owner.rs`).
+//! - Only the owner of the archive creates and deletes objects (`archive/ownership.rs`).
 //! - The archived segments of a database are its first ones, and its last segment is never among them.
 //!
 //! `docs/internals/format/archive.md` has the bytes.
 
-mod checking;
-mod file;
-mod following;
-mod moving;
+mod backup_copy;
+mod backup_reference;
 mod object;
-mod reference;
-mod removal;
+mod prefix;
+mod refresh;
+mod rewrite;
 mod salvage;
-mod shelf;
 mod stub;
-mod whole;
+mod transfer;
+mod verify;
+mod virtual_file;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::Ledger;
-use super::format::footer::{Trailer, Wanted};
-use super::store::Store;
-use super::view::{Segment, View};
-use crate::archive::{Archive, Place};
+use super::files::LedgerFiles;
+use super::format::footer::{BlockTarget, SegmentTrailer};
+use super::view::{FinishedSegment, LedgerView};
+use crate::archive::{Archive, ArchiveStore};
 use crate::disk::damage::unless_corrupt;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::AtomicBool;
 use crate::proof::Hash;
 
-pub use checking::{Depth, UsedShelf};
-pub use following::Followed;
-pub(super) use following::REPLACED;
-pub use moving::Sending;
-pub use reference::{ArchivedSource, Reference};
-pub use removal::Change;
-pub use shelf::outdated_names;
-pub(super) use stub::Summary;
-pub use whole::WholeObject;
+pub use backup_copy::ArchivedObject;
+pub use backup_reference::{ArchivedSource, SegmentReference};
+pub use prefix::outdated_names;
+pub use refresh::MissingDocuments;
+pub(super) use refresh::OBJECT_REPLACED_MESSAGE;
+pub use rewrite::ObjectRewrite;
+pub(super) use stub::StubSummary;
+pub use transfer::SegmentUploadOptions;
+pub use verify::{CheckDepth, UsedPrefix};
 
 /// The state of a ledger's archived segments in memory.
 #[derive(Debug, Default)]
-pub(super) struct Stubs {
+pub(super) struct StubState {
     /// Locked while objects or stubs change. Lock it before `rewrite_lock`.
-    turn: Mutex<()>,
+    update_lock: Mutex<()>,
     /// Stubs that name newer objects than the stub files do, by segment number. Readers prefer them (`refresh.rs`).
-    followed: Mutex<BTreeMap<u32, Arc<stub::Stub>>>,
+    refreshed: Mutex<BTreeMap<u32, Arc<stub::Stub>>>,
     /// The segments that readers want refreshed. It stays locked during the refresh. Lock it before the appender.
-    replaced: Arc<Mutex<following::Replaced>>,
+    stale_segments: Arc<Mutex<refresh::StaleSegments>>,
     /// Whether the collection is purged. Then no document counts as lost.
     is_purged: AtomicBool,
 }
@@ -74,15 +74,15 @@ pub(super) struct Stubs {
 /// Finds, reads and replaces the stubs and objects of one ledger.
 #[derive(Clone, Copy)]
 pub(super) struct ArchivedSegments<'a> {
-    store: &'a Store,
-    stubs: &'a Stubs,
+    files: &'a LedgerFiles,
+    stubs: &'a StubState,
 }
 
 /// The location to which the segments of one ledger are uploaded.
 #[derive(Clone, Debug)]
-pub struct Destination {
+pub struct ArchiveDestination {
     /// The bucket or folder of the archive.
-    pub place: Arc<Place>,
+    pub object_store: Arc<ArchiveStore>,
     /// The folder with the prefixes of this ledger.
     pub folder: String,
 }
@@ -91,7 +91,7 @@ pub struct Destination {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchivedPart {
     /// The address of the object store that has the oldest segment.
-    pub place: String,
+    pub address: String,
     /// The number of archived segments.
     pub segments: u32,
     /// The number of their leaves.
@@ -106,7 +106,7 @@ pub struct ArchivedPart {
 
 /// The oldest segment that is finished and not archived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OldestLocal {
+pub struct OldestLocalSegment {
     /// Its number.
     pub number: u32,
     /// The position after its last leaf.
@@ -120,120 +120,121 @@ pub struct OldestLocal {
 impl Ledger {
     /// The number of leaves in archived segments.
     pub fn archived_end(&self) -> Result<u64> {
-        Ok(self.store.archived().last_trailer()?.map_or(0, |last| last.end_seq))
+        Ok(self.files.archived().last_trailer()?.map_or(0, |last| last.end_seq))
     }
 
     /// Empties the cache of the archive if this ledger uses it. So a verification that begins now fetches each object
     /// again.
-    pub(super) fn forget_chunks(&self) {
+    pub(super) fn clear_chunk_cache(&self) {
         // The verification itself reports an error.
         let has_chunks = self.archived_end().map_or(true, |end_seq| end_seq > 0);
-        if let Some(archive) = self.store.pool().archive().filter(|_| has_chunks) {
+        if let Some(archive) = self.files.pool().archive().filter(|_| has_chunks) {
             archive.cache().clear();
         }
     }
 
     /// The archived segments. `None` if the ledger has none.
-    pub fn archived(&self) -> Result<Option<ArchivedPart>> {
-        let store = &*self.store;
-        let archived = self.store.archived();
-        store.retrying_unloaded(|view| {
+    pub fn archived_part(&self) -> Result<Option<ArchivedPart>> {
+        let files = &*self.files;
+        let archived = self.files.archived();
+        files.with_view(|view| {
             let Some(last) = archived.last(view)? else { return Ok(None) };
             let outline = archived.outline(last.number)?;
             let mut part = ArchivedPart {
-                place: archived.outline(1)?.place,
+                address: archived.outline(1)?.address,
                 segments: last.number,
                 end_seq: last.trailer.end_seq,
                 bytes: 0,
-                last_time_us: outline.tally.last_time_us,
+                last_time_us: outline.totals.last_time_us,
                 is_purged: true,
             };
-            for place in 0..last.number as usize {
-                let segment = store.segment(view, place)?;
+            for index in 0..last.number as usize {
+                let segment = files.segment(view, index)?;
                 part.bytes += segment.archived.map_or(0, |summary| summary.stored_bytes);
-                part.is_purged &= segment.trailer.purged;
+                part.is_purged &= segment.trailer.is_purged;
             }
             Ok(Some(part))
         })
     }
 
     /// Corrects the stubs with a damaged half. No read fails for them, because it uses the other half.
-    pub fn mend_stubs(&self) -> Result<()> {
-        let store = &*self.store;
-        let archived = self.store.archived();
+    pub fn repair_stubs(&self) -> Result<()> {
+        let files = &*self.files;
+        let archived = self.files.archived();
         for number in 1..self.position().segment {
-            let is_archived = archived.contains(&store.current(), number);
-            let mend = |it: bool| it.then(|| archived.mend_stub(number)).transpose();
+            let is_archived = archived.contains(&files.current_view(), number);
+            let repair = |it: bool| it.then(|| archived.repair_stub(number)).transpose();
             // If both halves are damaged, the reads of this segment report it.
-            unless_corrupt(is_archived.and_then(mend))?;
+            unless_corrupt(is_archived.and_then(repair))?;
         }
         Ok(())
     }
 
     /// The segment that moves to the archive next.
-    pub fn oldest_local(&self) -> Result<Option<OldestLocal>> {
-        let store = &*self.store;
+    pub fn oldest_local(&self) -> Result<Option<OldestLocalSegment>> {
+        let files = &*self.files;
         if self.position().segment < 2 {
             return Ok(None);
         }
-        store.retrying(|view| {
-            let count = store.archived().last(view)?.map_or(0, |last| last.number);
+        files.with_loaded_view(|view| {
+            let count = files.archived().last(view)?.map_or(0, |last| last.number);
             if count + 1 >= view.end.segment {
                 return Ok(None);
             }
             let mut local_bytes = if view.tail.is_some() { view.end.offset } else { 0 };
-            for place in count as usize..view.finished.len() {
-                local_bytes += store.segment(view, place)?.file_bytes();
+            for index in count as usize..view.finished.len() {
+                local_bytes += files.segment(view, index)?.file_bytes();
             }
-            let end_seq = store.segment(view, count as usize)?.trailer.end_seq;
-            let last_time_us = store.find(view, Wanted::Seq(end_seq - 1))?.0.header().timestamp;
-            Ok(Some(OldestLocal { number: count + 1, end_seq, last_time_us, local_bytes }))
+            let end_seq = files.segment(view, count as usize)?.trailer.end_seq;
+            let last_time_us =
+                files.find_block(view, BlockTarget::Seq(end_seq - 1))?.0.header().timestamp;
+            Ok(Some(OldestLocalSegment { number: count + 1, end_seq, last_time_us, local_bytes }))
         })
     }
 
     /// Narrows down the position of the first leaf at or after `time_us`, using only the stubs. The range is within
     /// one chunk, or it begins after all archived segments and ends with `u64::MAX`.
     pub fn seqs_around(&self, time_us: i64) -> Result<Range<u64>> {
-        let store = &*self.store;
-        let archived = self.store.archived();
-        store.retrying_unloaded(|view| {
+        let files = &*self.files;
+        let archived = self.files.archived();
+        files.with_view(|view| {
             let Some(last) = archived.last(view)? else { return Ok(0..u64::MAX) };
-            let is_before = |segment: &Segment| {
+            let is_before = |segment: &FinishedSegment| {
                 segment.archived.is_some_and(|summary| summary.last_time_us < time_us)
             };
             if is_before(last) {
                 return Ok(last.trailer.end_seq..u64::MAX);
             }
-            let place = archived.count_segments(view, last.number as usize, is_before)?;
-            Ok(archived.stub(place as u32 + 1)?.seqs_around(time_us))
+            let index = archived.partition_point(view, last.number as usize, is_before)?;
+            Ok(archived.stub(index as u32 + 1)?.seqs_around(time_us))
         })
     }
 }
 
 impl<'a> ArchivedSegments<'a> {
-    pub(super) fn new(store: &'a Store, stubs: &'a Stubs) -> Self {
-        ArchivedSegments { store, stubs }
+    pub(super) fn new(files: &'a LedgerFiles, stubs: &'a StubState) -> Self {
+        ArchivedSegments { files, stubs }
     }
 
     /// The archive of the database.
     fn archive(&self) -> Result<&'a Arc<Archive>> {
-        self.store.pool().archive().ok_or_else(|| {
-            let detail = format!("{} has archived segments", self.store.dir().display());
+        self.files.pool().archive().ok_or_else(|| {
+            let detail = format!("{} has archived segments", self.files.dir().display());
             Error::new(Code::Unsupported, detail)
         })
     }
 
     /// Finds by binary search how many of the first `count` segments satisfy `is_before`. These must come first.
-    fn count_segments(
+    fn partition_point(
         &self,
-        view: &View,
+        view: &LedgerView,
         count: usize,
-        is_before: impl Fn(&Segment) -> bool,
+        is_before: impl Fn(&FinishedSegment) -> bool,
     ) -> Result<usize> {
         let (mut low, mut high) = (0, count);
         while low < high {
             let middle = low + (high - low) / 2;
-            match is_before(self.store.segment(view, middle)?) {
+            match is_before(self.files.segment(view, middle)?) {
                 true => low = middle + 1,
                 false => high = middle,
             }
@@ -242,40 +243,48 @@ impl<'a> ArchivedSegments<'a> {
     }
 
     /// The last one of the archived segments at the beginning of the ledger.
-    fn last<'v>(&self, view: &'v View) -> Result<Option<&'v Arc<Segment>>> {
+    fn last<'v>(&self, view: &'v LedgerView) -> Result<Option<&'v Arc<FinishedSegment>>> {
         if view.finished.is_empty() {
             return Ok(None);
         }
-        match self.store.segment(view, 0) {
+        match self.files.segment(view, 0) {
             Ok(first) if first.archived.is_some() => {}
             // Reads of this segment report its damage. It must not stop those of others.
             Err(error) if error.code() != Code::Corrupt => return Err(error),
             _ => return Ok(None),
         }
-        let count = self.count_segments(view, view.finished.len(), |it| it.archived.is_some())?;
-        self.store.segment(view, count - 1).map(Some)
+        let count = self.partition_point(view, view.finished.len(), |it| it.archived.is_some())?;
+        self.files.segment(view, count - 1).map(Some)
     }
 
     /// The archived segment that contains leaf `seq`.
-    fn segment_at<'v>(&self, view: &'v View, seq: u64) -> Result<Option<&'v Arc<Segment>>> {
+    fn segment_at<'v>(
+        &self,
+        view: &'v LedgerView,
+        seq: u64,
+    ) -> Result<Option<&'v Arc<FinishedSegment>>> {
         let first = view.tail.as_ref().and_then(|tail| tail.index.as_ref()?.first());
         if first.is_some_and(|first| first.first_seq <= seq) {
             return Ok(None);
         }
         let count = view.finished.len();
-        let place = self.count_segments(view, count, |it| it.trailer.end_seq <= seq);
+        let index = self.partition_point(view, count, |it| it.trailer.end_seq <= seq);
         // The search for the block reports a damaged segment.
-        let place = unless_corrupt(place)?.unwrap_or(count);
-        let segment = (place < count).then(|| self.store.segment(view, place)).transpose()?;
+        let index = unless_corrupt(index)?.unwrap_or(count);
+        let segment = (index < count).then(|| self.files.segment(view, index)).transpose()?;
         Ok(segment.filter(|segment| segment.archived.is_some()))
     }
 
     /// The hashes of the leaves from `seq` to the end of their segment, if it is archived and its stub has them. So
     /// the tree continues after a segment without the archive.
-    pub(super) fn stubbed_hashes(&self, view: &View, seq: u64) -> Result<Option<Vec<Hash>>> {
+    pub(super) fn hashes_from_stub(
+        &self,
+        view: &LedgerView,
+        seq: u64,
+    ) -> Result<Option<Vec<Hash>>> {
         let Some(segment) = self.segment_at(view, seq)? else { return Ok(None) };
         let end_seq = segment.trailer.end_seq;
-        if seq < stub::first_kept_hash(segment.trailer.first_seq..end_seq) {
+        if seq < stub::first_hash_in_stub(segment.trailer.first_seq..end_seq) {
             return Ok(None);
         }
         let mut hashes = self.outline(segment.number)?.last_hashes;
@@ -284,21 +293,23 @@ impl<'a> ArchivedSegments<'a> {
     }
 
     /// The trailer of the last archived segment.
-    pub(super) fn last_trailer(&self) -> Result<Option<Trailer>> {
-        self.store.retrying_unloaded(|view| Ok(self.last(view)?.map(|last| last.trailer)))
+    pub(super) fn last_trailer(&self) -> Result<Option<SegmentTrailer>> {
+        self.files.with_view(|view| Ok(self.last(view)?.map(|last| last.trailer)))
     }
 
     /// The hash of the block that ends with `end_seq`, if it is the last one of an archived segment.
-    pub(super) fn head_at(&self, end_seq: u64) -> Result<Option<Hash>> {
-        self.store.retrying(|view| {
+    pub(super) fn head_hash_at(&self, end_seq: u64) -> Result<Option<Hash>> {
+        self.files.with_loaded_view(|view| {
             let trailer = self.segment_at(view, end_seq - 1)?.map(|segment| segment.trailer);
-            Ok(trailer.filter(|trailer| trailer.end_seq == end_seq).map(|trailer| trailer.head))
+            Ok(trailer
+                .filter(|trailer| trailer.end_seq == end_seq)
+                .map(|trailer| trailer.head_hash))
         })
     }
 
     /// Whether the segment `number` of `view` is archived.
-    pub(super) fn contains(&self, view: &View, number: u32) -> Result<bool> {
-        let place = number as usize - 1;
-        Ok(place < view.finished.len() && self.store.segment(view, place)?.archived.is_some())
+    pub(super) fn contains(&self, view: &LedgerView, number: u32) -> Result<bool> {
+        let index = number as usize - 1;
+        Ok(index < view.finished.len() && self.files.segment(view, index)?.archived.is_some())
     }
 }

@@ -18,9 +18,9 @@ use crate::error::{Code, Error, Result};
 use crate::ledger::LedgerOptions;
 use crate::ledger::erasure::block::BlockEraser;
 use crate::ledger::format::block::BlockHead;
-use crate::ledger::format::leaf::Slot;
-use crate::ledger::inspect::{Inspection, inspect};
-use crate::ledger::read::window::{HOP_BYTES, Window};
+use crate::ledger::format::leaf::BodySlot;
+use crate::ledger::inspect::{BlockInspection, inspect};
+use crate::ledger::read::buffered_file::{FileWindow, HEAD_SCAN_BYTES};
 use crate::proof::{Hash, Positions};
 
 const MAGIC: [u8; 8] = *b"BDBARCH1";
@@ -30,28 +30,28 @@ pub(super) const HEADER_BYTES_MAX: u64 = 512;
 /// erased.
 const OBJECT_BYTES: u64 = 8 << 20;
 /// A full object has at most so many chunks.
-const CHUNKS_OF_OBJECT: u64 = 64;
+const OBJECT_CHUNKS_MAX: u64 = 64;
 /// The last generation. It has no documents.
-pub(super) const PURGED: u32 = u32::MAX;
+pub(super) const PURGED_GENERATION: u32 = u32::MAX;
 
 /// The entry of an object in a stub.
 #[derive(Clone, Debug)]
-pub(super) struct Object {
+pub(super) struct StubObject {
     pub first_seq: u64,
     pub end_seq: u64,
     pub generation: u32,
     /// `None` if it is not encrypted.
     pub key: Option<BackupKey>,
-    /// See [`Facts::digest`].
+    /// See [`ObjectContents::digest`].
     pub digest: Hash,
-    /// The runs of [`Facts::missing`].
+    /// The runs of [`ObjectContents::missing`].
     pub missing: Vec<(u64, u64)>,
-    pub chunks: Vec<Chunk>,
+    pub chunks: Vec<StubChunk>,
 }
 
 /// The entry of a chunk.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Chunk {
+pub(super) struct StubChunk {
     pub first_seq: u64,
     pub first_block: u64,
     /// The time of its last block.
@@ -65,35 +65,35 @@ pub(super) struct Chunk {
 }
 
 fields! {
-    Object { first_seq, end_seq, generation, key, digest, missing, chunks }
-    Chunk { first_seq, first_block, last_time_us, block_bytes, stored_bytes, hash }
+    StubObject { first_seq, end_seq, generation, key, digest, missing, chunks }
+    StubChunk { first_seq, first_block, last_time_us, block_bytes, stored_bytes, hash }
 }
 
 /// A block in memory.
 #[derive(Clone, Debug)]
-pub(super) struct Block {
+pub(super) struct ObjectBlock {
     pub head: BlockHead,
     pub bytes: Bytes,
 }
 
 /// The beginning of an object, and the key that it contains.
 #[derive(Clone, Debug)]
-pub(super) struct Header {
+pub(super) struct ObjectHeader {
     bytes: Bytes,
     pub key: Option<BackupKey>,
 }
 
 /// The decoded parts of an object.
-pub(super) struct Unpacked {
-    pub header: Header,
-    pub chunks: Vec<Chunk>,
-    pub blocks: Vec<Block>,
+pub(super) struct UnpackedObject {
+    pub header: ObjectHeader,
+    pub chunks: Vec<StubChunk>,
+    pub blocks: Vec<ObjectBlock>,
 }
 
 /// Summarizes the blocks of an object: the digest of their leaves, and which leaves still have a document.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Facts {
-    hashes: Sha256,
+pub(super) struct ObjectContents {
+    hasher: Sha256,
     /// The leaves with a document.
     pub present: Positions,
     /// The leaves whose documents are erased.
@@ -102,23 +102,23 @@ pub(super) struct Facts {
     pub missing: Positions,
 }
 
-impl Object {
+impl StubObject {
     pub fn seqs(&self) -> Range<u64> {
         self.first_seq..self.end_seq
     }
 
     /// The length of the object in the archive.
-    pub fn bytes(&self) -> u64 {
+    pub fn stored_bytes(&self) -> u64 {
         self.chunks.iter().map(|chunk| u64::from(chunk.stored_bytes)).sum()
     }
 
     pub fn is_purged(&self) -> bool {
-        self.generation == PURGED
+        self.generation == PURGED_GENERATION
     }
 
     /// Whether `bytes` match the hashes of all chunks.
-    pub fn has_bytes(&self, mut bytes: &[u8]) -> bool {
-        let is_next = |chunk: &Chunk| {
+    pub fn matches_hashes(&self, mut bytes: &[u8]) -> bool {
+        let is_next = |chunk: &StubChunk| {
             bytes
                 .split_off(..chunk.stored_bytes as usize)
                 .is_some_and(|it| Sha256::digest(it)[..] == chunk.hash)
@@ -127,12 +127,13 @@ impl Object {
     }
 
     /// The blocks in the `stored` bytes of one of its chunks. `None` if these differ from the hash.
-    pub fn blocks_of(&self, chunk: &Chunk, stored: &[u8]) -> Option<Bytes> {
+    pub fn decode_chunk(&self, chunk: &StubChunk, stored: &[u8]) -> Option<Bytes> {
         if Sha256::digest(stored)[..] != chunk.hash {
             return None;
         }
-        let added = if self.key.is_some() { BackupKey::ADDED_BYTES } else { 0 };
-        let payload = &stored[stored.len().checked_sub(chunk.block_bytes as usize + added)?..];
+        let overhead_bytes = if self.key.is_some() { BackupKey::OVERHEAD_BYTES } else { 0 };
+        let payload =
+            &stored[stored.len().checked_sub(chunk.block_bytes as usize + overhead_bytes)?..];
         match &self.key {
             Some(key) => key.decrypt(payload).map(Bytes::from),
             // Copy, because a slice would keep all chunks of the same fetch in memory.
@@ -141,12 +142,12 @@ impl Object {
     }
 }
 
-impl Header {
-    fn new(keys: Option<(BackupKey, WrappedKey)>) -> Header {
+impl ObjectHeader {
+    fn new(keys: Option<(BackupKey, WrappedKey)>) -> ObjectHeader {
         let (key, wrapped) = keys.unzip();
         let mut bytes = Vec::new();
         (MAGIC, wrapped).put(&mut bytes);
-        Header { bytes: bytes.into(), key }
+        ObjectHeader { bytes: bytes.into(), key }
     }
 }
 
@@ -158,13 +159,13 @@ fn take_header(object: &mut &[u8], path: &Path) -> Result<Option<WrappedKey>> {
     }
 }
 
-impl Facts {
+impl ObjectContents {
     /// Adds the next block, which has no faults.
-    pub fn add(&mut self, head: &BlockHead, found: &Inspection) {
-        found.hashes.iter().flatten().for_each(|hash| self.hashes.update(hash));
-        self.hashes.update(head.hash());
-        for leaf in &found.leaves {
-            if matches!(leaf.slot, Slot::Live { .. }) {
+    pub fn add(&mut self, head: &BlockHead, inspection: &BlockInspection) {
+        inspection.hashes.iter().flatten().for_each(|hash| self.hasher.update(hash));
+        self.hasher.update(head.hash());
+        for leaf in &inspection.leaves {
+            if matches!(leaf.slot, BodySlot::Live { .. }) {
                 self.present.push_last(leaf.seq);
             } else {
                 self.erased.push_last(leaf.seq);
@@ -178,12 +179,12 @@ impl Facts {
 
     /// The SHA-256 of the hashes of all leaves. It is the same for all generations.
     pub fn digest(&self) -> Hash {
-        self.hashes.clone().finalize().into()
+        self.hasher.clone().finalize().into()
     }
 
     /// Whether one of the leaves in `to_erase` has its document.
-    pub fn has_any(&self, due: &Positions) -> bool {
-        self.present.runs().iter().any(|(first, last)| due.meets(*first, last + 1))
+    pub fn has_any_document(&self, to_erase: &Positions) -> bool {
+        self.present.runs().iter().any(|(first, last)| to_erase.meets(*first, last + 1))
     }
 }
 
@@ -198,11 +199,11 @@ pub(super) struct ObjectCodec<'a> {
 
 impl<'a> ArchivedSegments<'a> {
     pub(super) fn codec(&self) -> ObjectCodec<'a> {
-        let store = self.store;
-        let options = self.store.options();
-        let vfs = &**store.pool().vfs();
-        let first_segment = store.segment_path(1);
-        ObjectCodec { vfs, first_segment, collection: store.collection(), options }
+        let files = self.files;
+        let options = self.files.options();
+        let vfs = &**files.pool().vfs();
+        let first_segment = files.segment_path(1);
+        ObjectCodec { vfs, first_segment, collection: files.collection(), options }
     }
 }
 
@@ -213,14 +214,14 @@ impl ObjectCodec<'_> {
     }
 
     /// The header of a new object. It has a new key if the folder is encrypted.
-    pub fn new_header(&self) -> Result<Header> {
-        Ok(Header::new(self.next_key(None)?))
+    pub fn new_header(&self) -> Result<ObjectHeader> {
+        Ok(ObjectHeader::new(self.next_key(None)?))
     }
 
     /// A header with a new key, if the object at `path` that begins with `start` lacks the master key of the folder.
-    pub fn renewed_header(&self, mut start: &[u8], path: &Path) -> Result<Option<Header>> {
+    pub fn renewed_header(&self, mut start: &[u8], path: &Path) -> Result<Option<ObjectHeader>> {
         let keys = self.next_key(take_header(&mut start, path)?.as_ref())?;
-        Ok(keys.map(|keys| Header::new(Some(keys))))
+        Ok(keys.map(|keys| ObjectHeader::new(Some(keys))))
     }
 
     fn next_key(&self, current: Option<&WrappedKey>) -> Result<Option<(BackupKey, WrappedKey)>> {
@@ -230,14 +231,19 @@ impl ObjectCodec<'_> {
     }
 
     /// The object with these blocks.
-    pub fn pack(&self, archive: &Archive, header: &Header, blocks: &[Block]) -> Result<Bytes> {
+    pub fn pack(
+        &self,
+        archive: &Archive,
+        header: &ObjectHeader,
+        blocks: &[ObjectBlock],
+    ) -> Result<Bytes> {
         let random = archive.random();
-        let chunk_bytes = self.object_bytes() / CHUNKS_OF_OBJECT;
+        let chunk_bytes = self.object_bytes() / OBJECT_CHUNKS_MAX;
         let mut object = header.bytes.to_vec();
         let mut chunk = Vec::new();
-        for (at, block) in blocks.iter().enumerate() {
+        for (index, block) in blocks.iter().enumerate() {
             chunk.extend_from_slice(&block.bytes);
-            if chunk.len() as u64 >= chunk_bytes || at + 1 == blocks.len() {
+            if chunk.len() as u64 >= chunk_bytes || index + 1 == blocks.len() {
                 let plain = std::mem::take(&mut chunk);
                 let payload = match &header.key {
                     Some(key) => key.encrypt(random, plain),
@@ -255,20 +261,21 @@ impl ObjectCodec<'_> {
         &self,
         object: &Bytes,
         path: &Path,
-        known: Option<&BackupKey>,
-    ) -> Result<Unpacked> {
+        known_key: Option<&BackupKey>,
+    ) -> Result<UnpackedObject> {
         let mut rest = &object[..];
-        let malformed = |at: usize| Error::corrupt(path, at as u64, "the object is malformed");
+        let malformed =
+            |offset: usize| Error::corrupt(path, offset as u64, "the object is malformed");
         let wrapped = take_header(&mut rest, path)?;
         let first = <Bytes as Field>::take(&mut &rest[..]).unwrap_or_default();
-        let key = match (wrapped, known.filter(|key| key.decrypt(&first).is_some())) {
+        let key = match (wrapped, known_key.filter(|key| key.decrypt(&first).is_some())) {
             (None, _) => None,
-            (Some(_), Some(known)) => Some(known.clone()),
-            (Some(wrapped), None) => Some(self.open_key(&wrapped, path)?),
+            (Some(_), Some(known_key)) => Some(known_key.clone()),
+            (Some(wrapped), None) => Some(self.unwrap_key(&wrapped, path)?),
         };
-        let header = Header { bytes: object.slice(..object.len() - rest.len()), key };
+        let header = ObjectHeader { bytes: object.slice(..object.len() - rest.len()), key };
         let mut chunks = Vec::new();
-        let mut blocks = Vec::<Block>::new();
+        let mut blocks = Vec::<ObjectBlock>::new();
         let mut start = 0;
         while !rest.is_empty() {
             let length = u32::take(&mut rest).ok_or_else(|| malformed(start))?;
@@ -284,7 +291,7 @@ impl ObjectCodec<'_> {
             split_blocks(&plain, path, &mut blocks).map_err(|_| malformed(start))?;
             let (first, last) =
                 blocks.get(first).zip(blocks.last()).ok_or_else(|| malformed(start))?;
-            chunks.push(Chunk {
+            chunks.push(StubChunk {
                 first_seq: first.head.first_seq(),
                 first_block: first.head.id(),
                 last_time_us: last.head.header().timestamp,
@@ -294,12 +301,12 @@ impl ObjectCodec<'_> {
             });
             start = end;
         }
-        Ok(Unpacked { header, chunks, blocks })
+        Ok(UnpackedObject { header, chunks, blocks })
     }
 
-    fn open_key(&self, wrapped: &WrappedKey, path: &Path) -> Result<BackupKey> {
-        let opened = self.vfs.encryption().map(|it| it.open_backup_key(wrapped));
-        opened.transpose()?.flatten().ok_or_else(|| {
+    fn unwrap_key(&self, wrapped: &WrappedKey, path: &Path) -> Result<BackupKey> {
+        let unwrapped = self.vfs.encryption().map(|it| it.open_backup_key(wrapped));
+        unwrapped.transpose()?.flatten().ok_or_else(|| {
             let detail = format!(
                 "{} is encrypted with the master key {}, which this node lacks; all nodes with one archive need the same master keys",
                 path.display(),
@@ -310,41 +317,50 @@ impl ObjectCodec<'_> {
     }
 
     /// Hashes the blocks of the object at `path`.
-    pub fn examine(&self, blocks: &[Block], path: &Path) -> Result<Facts> {
-        let mut facts = Facts::default();
+    pub fn inspect_blocks(&self, blocks: &[ObjectBlock], path: &Path) -> Result<ObjectContents> {
+        let mut contents = ObjectContents::default();
         for block in blocks {
-            facts.add(&block.head, &self.inspect_block(block, path)?);
+            contents.add(&block.head, &self.inspect_block(block, path)?);
         }
-        Ok(facts)
+        Ok(contents)
     }
 
     /// Reads and hashes one block of the object at `path`.
-    pub fn inspect_block(&self, block: &Block, path: &Path) -> Result<Inspection> {
-        self.inspected(block, &mut window_of(&block.bytes, path)?)
+    pub fn inspect_block(&self, block: &ObjectBlock, path: &Path) -> Result<BlockInspection> {
+        self.inspect_in_window(block, &mut memory_window(&block.bytes, path)?)
     }
 
-    fn inspected(&self, Block { head, .. }: &Block, window: &mut Window) -> Result<Inspection> {
-        let found = inspect(window, 0, head, self.collection);
-        let has_own_hash = head.hash() == head.header().hash(self.collection, head.end_seq() - 1);
-        if found.faults.is_empty() && has_own_hash {
-            return Ok(found);
+    fn inspect_in_window(
+        &self,
+        ObjectBlock { head, .. }: &ObjectBlock,
+        window: &mut FileWindow,
+    ) -> Result<BlockInspection> {
+        let inspection = inspect(window, 0, head, self.collection);
+        let is_hash_valid = head.hash() == head.header().hash(self.collection, head.end_seq() - 1);
+        if inspection.faults.is_empty() && is_hash_valid {
+            return Ok(inspection);
         }
         Err(Error::corrupt(window.path(), 0, format!("block {} is damaged", head.id())))
     }
 
     /// The blocks of the object at `path` without the documents in `to_erase`.
-    pub fn without(&self, blocks: &[Block], path: &Path, due: &Positions) -> Result<Vec<Block>> {
-        let is_due = |seq| due.contains(seq);
+    pub fn erase_documents(
+        &self,
+        blocks: &[ObjectBlock],
+        path: &Path,
+        to_erase: &Positions,
+    ) -> Result<Vec<ObjectBlock>> {
+        let should_erase = |seq| to_erase.contains(seq);
         let mut erased = Vec::new();
-        let mut eraser = BlockEraser::new(self.options.clone(), &is_due);
+        let mut eraser = BlockEraser::new(self.options.clone(), &should_erase);
         for block in blocks {
-            if !due.meets(block.head.first_seq(), block.head.end_seq() - 1) {
+            if !to_erase.meets(block.head.first_seq(), block.head.end_seq() - 1) {
                 erased.push(block.clone());
                 continue;
             }
-            let window = &mut window_of(&block.bytes, path)?;
-            let leaves = self.inspected(block, window)?.leaves;
-            let bytes = eraser.erased(window, 0, &block.head, &leaves)?;
+            let window = &mut memory_window(&block.bytes, path)?;
+            let leaves = self.inspect_in_window(block, window)?.leaves;
+            let bytes = eraser.rebuild_block(window, 0, &block.head, &leaves)?;
             split_blocks(&bytes.into(), path, &mut erased)?;
         }
         Ok(erased)
@@ -352,27 +368,27 @@ impl ObjectCodec<'_> {
 }
 
 /// Adds the blocks in `bytes` to `blocks`.
-fn split_blocks(bytes: &Bytes, path: &Path, blocks: &mut Vec<Block>) -> Result<()> {
-    let mut window = window_of(bytes, path)?;
+fn split_blocks(bytes: &Bytes, path: &Path, blocks: &mut Vec<ObjectBlock>) -> Result<()> {
+    let mut window = memory_window(bytes, path)?;
     let mut start = 0;
     while start < bytes.len() {
-        let head = window.head(start as u64, bytes.len() as u64)?;
+        let head = window.read_head(start as u64, bytes.len() as u64)?;
         let end = start + head.block_bytes() as usize;
-        blocks.push(Block { head, bytes: bytes.slice(start..end) });
+        blocks.push(ObjectBlock { head, bytes: bytes.slice(start..end) });
         start = end;
     }
     Ok(())
 }
 
-fn window_of(bytes: &Bytes, path: &Path) -> Result<Window> {
-    Window::new(Arc::new(InMemory(bytes.clone())), path.to_owned(), HOP_BYTES)
+fn memory_window(bytes: &Bytes, path: &Path) -> Result<FileWindow> {
+    FileWindow::new(Arc::new(BytesFile(bytes.clone())), path.to_owned(), HEAD_SCAN_BYTES)
 }
 
 /// Bytes that are read as a file.
 #[derive(Debug)]
-struct InMemory(Bytes);
+struct BytesFile(Bytes);
 
-impl VfsFile for InMemory {
+impl VfsFile for BytesFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         Ok(copy_from(&self.0, offset, buf))
     }
@@ -396,7 +412,8 @@ impl VfsFile for InMemory {
 
 /// Fills the beginning of `buf` with `bytes` from `offset` on. Returns the number of bytes.
 pub(super) fn copy_from(bytes: &[u8], offset: u64, buf: &mut [u8]) -> usize {
-    let rest = usize::try_from(offset).ok().and_then(|at| bytes.get(at..)).unwrap_or_default();
+    let rest =
+        usize::try_from(offset).ok().and_then(|start| bytes.get(start..)).unwrap_or_default();
     let count = rest.len().min(buf.len());
     buf[..count].copy_from_slice(&rest[..count]);
     count

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use super::stub::Stub;
 use crate::disk::VfsFile;
 use crate::disk::damage::unless_corrupt;
-use crate::disk::found::list_found;
 use crate::disk::header::HEADER_BYTES;
+use crate::disk::if_exists::list_if_exists;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::supervision;
-use crate::ledger::format::footer::{IndexEntry, SparseIndex, Trailer};
-use crate::ledger::read::window::{HOP_BYTES, STREAM_BYTES, Window};
-use crate::ledger::store::Store;
+use crate::ledger::files::LedgerFiles;
+use crate::ledger::format::footer::{BlockIndexEntry, SegmentTrailer, SparseIndex};
+use crate::ledger::read::buffered_file::{FileWindow, HEAD_SCAN_BYTES, STREAM_BYTES};
 use crate::ledger::tree::levels::SegmentKind;
-use crate::ledger::view::View;
+use crate::ledger::view::LedgerView;
 use crate::ledger::{Ledger, LedgerPosition};
 use crate::proof::Positions;
 
@@ -28,28 +28,29 @@ impl Ledger {
     /// local ones. `is_lost` says which errors of the archive mean that its bytes are lost. Purged objects count as
     /// lost too. Returns the leaves of lost chunks.
     pub fn salvage(&self, source: &Ledger, is_lost: &dyn Fn(&Error) -> bool) -> Result<Positions> {
-        let target = &*self.store;
-        let from = &*source.store;
-        let salvage = LedgerSalvage { source: from, target };
-        let archived = from.archived();
-        target.headers.leaf_level.set(from.tree().has_leaf_level()?);
+        let target = &*self.files;
+        let source_files = &*source.files;
+        let salvage = LedgerSalvage { source: source_files, target };
+        let archived = source_files.archived();
+        target.headers.leaf_level.set(source_files.tree().has_leaf_level()?);
         let mut lost = Positions::default();
         for number in 1..=source.position().segment {
             supervision::check_rights()?;
-            let (old, new) = (from.segment_path(number), target.segment_path(number));
-            let is_archived = archived.contains(&from.current(), number);
-            match is_archived.and_then(|it| it.then(|| archived.read_stub(number)).transpose()) {
+            let (old, new) = (source_files.segment_path(number), target.segment_path(number));
+            let is_archived = archived.contains(&source_files.current_view(), number);
+            match is_archived.and_then(|it| it.then(|| archived.effective_stub(number)).transpose())
+            {
                 Ok(Some(stub)) => lost.add(&salvage.copy_archived(number, &stub, is_lost)?),
                 Err(error) if error.code() != Code::Corrupt => return Err(error),
-                Err(_) => salvage.copy_unfinished(number)?,
+                Err(_) => salvage.copy_without_trailer(number)?,
                 Ok(None) => salvage.copy_file(&old, &new, None)?,
             }
         }
         let vfs = target.pool().vfs();
         let tiles = target.tiles_dir();
         vfs.create_dir(&tiles).during("create", &tiles)?;
-        for entry in list_found(&**vfs, &from.tiles_dir())? {
-            let old = from.tiles_dir().join(&entry.name);
+        for entry in list_if_exists(&**vfs, &source_files.tiles_dir())? {
+            let old = source_files.tiles_dir().join(&entry.name);
             salvage.copy_file(&old, &tiles.join(&entry.name), None)?;
         }
         target.sync_dir(&tiles)?;
@@ -58,40 +59,46 @@ impl Ledger {
 
     /// Lets this handle end with its last finished segment, if the unfinished one cannot be read. No file changes.
     pub fn drop_lost_tail(&self) -> Result<()> {
-        let store = &*self.store;
-        if unless_corrupt(store.loaded())?.is_some() {
+        let files = &*self.files;
+        if unless_corrupt(files.loaded_view())?.is_some() {
             return Ok(());
         }
-        let appender = &mut *store.lock();
-        let mut view = View::clone(&store.current());
-        let sound = (0..view.finished.len())
+        let appender = &mut *files.lock_appender();
+        let mut view = LedgerView::clone(&files.current_view());
+        let last_intact = (0..view.finished.len())
             .rev()
-            .find_map(|place| store.segment(&view, place).ok().cloned());
-        view.end = sound.map_or_else(LedgerPosition::default, |segment| {
-            let Trailer { footer_offset: offset, first_block, blocks, end_seq, head, .. } =
-                segment.trailer;
+            .find_map(|index| files.segment(&view, index).ok().cloned());
+        view.end = last_intact.map_or_else(LedgerPosition::default, |segment| {
+            let SegmentTrailer {
+                footer_offset: offset,
+                first_block,
+                blocks,
+                end_seq,
+                head_hash,
+                ..
+            } = segment.trailer;
             LedgerPosition {
                 segment: segment.number,
                 offset,
                 blocks: first_block + blocks,
                 end_seq,
-                head,
+                head_hash,
                 ..view.end
             }
         });
         view.finished = Arc::new(view.finished[..view.end.segment as usize].to_vec());
         (view.tail, view.epoch) = (None, view.epoch + 1);
-        store.publish(view, appender);
+        files.publish(view, appender);
         Ok(())
     }
 
     /// Returns `corrupt` if a segment is missing or cut short. This reads no document.
     pub fn check_segments(&self) -> Result<()> {
-        let view = self.store.loaded()?;
+        let view = self.files.loaded_view()?;
         (0..view.finished.len())
-            .try_for_each(|place| self.store.segment(&view, place).map(drop))?;
+            .try_for_each(|index| self.files.segment(&view, index).map(drop))?;
         let Some(tail) = &view.tail else { return Ok(()) };
-        let window = self.store.window(tail.number, HEADER_BYTES)?;
+        let window = self.files.open_window(tail.number, HEADER_BYTES)?;
         match window.file_bytes() < view.end.offset {
             true => Err(Error::corrupt(
                 window.path(),
@@ -105,24 +112,28 @@ impl Ledger {
 
 /// Copies the files of a damaged ledger to an empty one.
 struct LedgerSalvage<'a> {
-    source: &'a Store,
-    target: &'a Store,
+    source: &'a LedgerFiles,
+    target: &'a LedgerFiles,
 }
 
 impl LedgerSalvage<'_> {
     /// Copies the intact blocks at the beginning of a finished segment that has lost its trailer, and gives them a
     /// new footer.
-    fn copy_unfinished(&self, number: u32) -> Result<()> {
+    fn copy_without_trailer(&self, number: u32) -> Result<()> {
         let LedgerSalvage { source, target } = *self;
         let (from, to) = (source.segment_path(number), target.segment_path(number));
         let mut index = SparseIndex::default();
         let mut offset = HEADER_BYTES as u64;
         let mut last = None;
         let mut walk = || -> Result<()> {
-            let mut window = source.window(number, HOP_BYTES)?;
+            let mut window = source.open_window(number, HEAD_SCAN_BYTES)?;
             loop {
-                let head = window.head(offset, window.file_bytes())?;
-                index.note(IndexEntry { first_seq: head.first_seq(), block: head.id(), offset });
+                let head = window.read_head(offset, window.file_bytes())?;
+                index.add_sparse(BlockIndexEntry {
+                    first_seq: head.first_seq(),
+                    block: head.id(),
+                    offset,
+                });
                 offset += head.block_bytes();
                 last = Some(head);
             }
@@ -131,7 +142,9 @@ impl LedgerSalvage<'_> {
         let trailer =
             last.and_then(|it| index.trailer(offset, it.id() + 1, it.end_seq(), it.hash()));
         match trailer {
-            Some(trailer) => self.copy_file(&from, &to, Some((offset, index.footer(&trailer)))),
+            Some(trailer) => {
+                self.copy_file(&from, &to, Some((offset, index.encode_footer(&trailer))))
+            }
             // Without a file of each number, no segment would be read.
             None => target
                 .create_segment(&to, number, SegmentKind::Plain)?
@@ -143,7 +156,7 @@ impl LedgerSalvage<'_> {
     /// Copies a file. If `footer` is given, the copy ends at its offset, followed by its bytes.
     fn copy_file(&self, from: &Path, to: &Path, footer: Option<(u64, Vec<u8>)>) -> Result<()> {
         // If the file is missing, the copy lacks it too.
-        let Some(old) = unless_corrupt(self.source.existing(from))? else { return Ok(()) };
+        let Some(old) = unless_corrupt(self.source.open_existing(from))? else { return Ok(()) };
         let new = self.target.new_file(to, &[])?;
         let length = old.size().during("size", from)?;
         let (length, footer) = footer.unwrap_or((length, Vec::new()));
@@ -173,7 +186,7 @@ impl LedgerSalvage<'_> {
         let LedgerSalvage { source, target } = *self;
         let (from, to) = (source.segment_path(number), target.segment_path(number));
         let (old, new) =
-            (source.existing(&from)?, target.create_segment(&to, number, SegmentKind::Plain)?);
+            (source.open_existing(&from)?, target.create_segment(&to, number, SegmentKind::Plain)?);
         let mut offset = HEADER_BYTES as u64;
         let mut lost = Positions::default();
         for object in &stub.objects {
@@ -193,14 +206,14 @@ impl LedgerSalvage<'_> {
         if lost.is_empty() {
             // An intact segment needs the index of a local one, which follows from the heads of its blocks.
             drop(new);
-            let window = Window::new(old, from, STREAM_BYTES)?;
+            let window = FileWindow::new(old, from, STREAM_BYTES)?;
             return target
                 .archived()
                 .write_blocks(number, window, stub.outline.trailer, &to, &|| Ok(()))
                 .map(|_| lost);
         }
         let mut stub = stub.clone();
-        stub.outline.trailer.purged = false;
+        stub.outline.trailer.is_purged = false;
         let written = new.write_all_at(&stub.footer(), offset);
         written.and_then(|()| new.sync_data()).during("write", &to).map(|()| lost)
     }

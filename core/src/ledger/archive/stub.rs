@@ -6,17 +6,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::ArchivedSegments;
-use super::object::Object;
+use super::object::StubObject;
 use crate::disk::damage::unless_corrupt;
 use crate::disk::fields::{Field, fields};
 use crate::disk::header::HEADER_BYTES;
-use crate::disk::{Access, VfsFile};
+use crate::disk::{FileAccess, VfsFile};
 use crate::error::{Code, Error, Reason, Result, Storage};
-use crate::ledger::format::footer::{IndexEntry, SparseIndex, Trailer};
-use crate::ledger::format::leaf::Tally;
+use crate::ledger::format::footer::{BlockIndexEntry, SegmentTrailer, SparseIndex};
+use crate::ledger::format::leaf::LeafTotals;
 use crate::ledger::tree::levels::SegmentKind;
-use crate::ledger::tree::tiles::HALF_WIDTH;
-use crate::ledger::view::{Segment, View};
+use crate::ledger::tree::tiles::HALF_TILE_WIDTH;
+use crate::ledger::view::{FinishedSegment, LedgerView};
 use crate::ledger::write::append::Appender;
 use crate::proof::{Hash, Positions};
 
@@ -25,18 +25,18 @@ const PREFIX_BYTES: u64 = 8;
 
 /// The metadata of the whole segment in a stub.
 #[derive(Clone, Debug)]
-pub(super) struct Outline {
+pub(super) struct StubOutline {
     /// The trailer that readers see. Its index has one entry for each chunk.
-    pub trailer: Trailer,
+    pub trailer: SegmentTrailer,
     /// The hash of the block before the segment.
     pub previous_hash: Hash,
-    pub tally: Tally,
-    /// The hashes of the leaves from [`first_kept_hash`] on.
+    pub totals: LeafTotals,
+    /// The hashes of the leaves from [`first_hash_in_stub`] on.
     pub last_hashes: Vec<Hash>,
     /// The address to which the objects were sent.
-    pub place: String,
+    pub address: String,
     /// The folder of the objects in that object store.
-    pub shelf: String,
+    pub prefix: String,
     /// The length of the objects.
     pub stored_bytes: u64,
 }
@@ -45,14 +45,14 @@ pub(super) struct Outline {
 #[derive(Clone, Debug)]
 pub(super) struct Stub {
     /// The summary of the segment, which can be read without the list of the objects.
-    pub outline: Outline,
+    pub outline: StubOutline,
     /// The objects that hold the blocks of the segment, in their order.
-    pub objects: Vec<Object>,
+    pub objects: Vec<StubObject>,
 }
 
 /// What a ledger keeps in memory of an archived segment.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::ledger) struct Summary {
+pub(in crate::ledger) struct StubSummary {
     /// The length of the stub.
     pub stub_bytes: u64,
     /// The length of the objects.
@@ -62,42 +62,42 @@ pub(in crate::ledger) struct Summary {
 }
 
 fields! {
-    Trailer { footer_offset, entries, first_block, blocks, first_seq, end_seq, head, purged }
-    Tally { records, keys, body_bytes, last_time_us, raw_bytes }
-    Outline { trailer, previous_hash, tally, last_hashes, place, shelf, stored_bytes }
+    SegmentTrailer { footer_offset, entries, first_block, blocks, first_seq, end_seq, head_hash, is_purged }
+    LeafTotals { records, keys, body_bytes, last_time_us, raw_bytes }
+    StubOutline { trailer, previous_hash, totals, last_hashes, address, prefix, stored_bytes }
     Stub { outline, objects }
 }
 
 /// The sequence number from which the stub of a segment with the leaves `seqs` stores leaf hashes. These last leaves
 /// do not fill a subtree, so no tile has their root until more leaves are added.
-pub(super) fn first_kept_hash(seqs: Range<u64>) -> u64 {
-    (seqs.end - seqs.end % HALF_WIDTH).max(seqs.start)
+pub(super) fn first_hash_in_stub(seqs: Range<u64>) -> u64 {
+    (seqs.end - seqs.end % HALF_TILE_WIDTH).max(seqs.start)
 }
 
-impl Outline {
-    fn summary(&self, stub_bytes: u64) -> Summary {
-        Summary {
+impl StubOutline {
+    fn summary(&self, stub_bytes: u64) -> StubSummary {
+        StubSummary {
             stub_bytes,
             stored_bytes: self.stored_bytes,
-            last_time_us: self.tally.last_time_us,
+            last_time_us: self.totals.last_time_us,
         }
     }
 
     /// Reads only the outline of the stub in `file`.
-    pub fn read(file: &dyn VfsFile, path: &Path) -> Result<Outline> {
-        from_either_half(file, path, |mut offset| read_part(file, path, &mut offset))
+    pub fn read(file: &dyn VfsFile, path: &Path) -> Result<StubOutline> {
+        read_either_half(file, path, |mut offset| read_part(file, path, &mut offset))
     }
 }
 
 impl Stub {
     /// The stub of a segment with these objects. It completes the parts of `outline` that follow from them.
-    pub fn new(mut outline: Outline, objects: Vec<Object>) -> Stub {
+    pub fn new(mut outline: StubOutline, objects: Vec<StubObject>) -> Stub {
         let chunks = || objects.iter().flat_map(|object| &object.chunks);
         let block_bytes: u64 = chunks().map(|chunk| u64::from(chunk.block_bytes)).sum();
         outline.trailer.footer_offset = HEADER_BYTES as u64 + block_bytes;
         outline.trailer.entries = chunks().count() as u64;
-        outline.trailer.purged = objects.iter().all(Object::is_purged);
-        outline.stored_bytes = objects.iter().map(Object::bytes).sum();
+        outline.trailer.is_purged = objects.iter().all(StubObject::is_purged);
+        outline.stored_bytes = objects.iter().map(StubObject::stored_bytes).sum();
         Stub { outline, objects }
     }
 
@@ -106,10 +106,14 @@ impl Stub {
         let mut index = SparseIndex::default();
         let mut offset = HEADER_BYTES as u64;
         for chunk in self.objects.iter().flat_map(|object| &object.chunks) {
-            index.add(IndexEntry { first_seq: chunk.first_seq, block: chunk.first_block, offset });
+            index.add_always(BlockIndexEntry {
+                first_seq: chunk.first_seq,
+                block: chunk.first_block,
+                offset,
+            });
             offset += u64::from(chunk.block_bytes);
         }
-        index.footer(&self.outline.trailer)
+        index.encode_footer(&self.outline.trailer)
     }
 
     /// The leaves whose documents are in no object.
@@ -121,9 +125,9 @@ impl Stub {
     pub fn seqs_around(&self, time_us: i64) -> Range<u64> {
         let chunks = self.objects.iter().flat_map(|object| &object.chunks);
         let later = chunks.skip_while(|chunk| chunk.last_time_us < time_us);
-        let mut firsts = later.map(|chunk| chunk.first_seq);
+        let mut first_seqs = later.map(|chunk| chunk.first_seq);
         let end_seq = self.outline.trailer.end_seq;
-        firsts.next().unwrap_or(end_seq)..firsts.next().unwrap_or(end_seq)
+        first_seqs.next().unwrap_or(end_seq)..first_seqs.next().unwrap_or(end_seq)
     }
 
     fn encode(&self, header: &[u8]) -> Vec<u8> {
@@ -135,7 +139,7 @@ impl Stub {
 
     /// Reads the stub in `file`.
     pub fn read(file: &dyn VfsFile, path: &Path) -> Result<Stub> {
-        from_either_half(file, path, |offset| Stub::read_half(file, path, offset))
+        read_either_half(file, path, |offset| Stub::read_half(file, path, offset))
     }
 
     fn read_half(file: &dyn VfsFile, path: &Path, mut offset: u64) -> Result<Stub> {
@@ -151,7 +155,7 @@ fn put_part(value: &impl Field, out: &mut Vec<u8>) {
     out.extend_from_slice(&body);
 }
 
-fn damaged_at(path: &Path, offset: u64) -> Error {
+fn damaged_stub_error(path: &Path, offset: u64) -> Error {
     Error::corrupt(path, offset, "the stub of an archived segment is damaged")
         .with_reason(Reason::StubDamaged)
 }
@@ -159,14 +163,14 @@ fn damaged_at(path: &Path, offset: u64) -> Error {
 /// Reads the part at `offset`, and advances `offset` to its end.
 fn read_part<T: Field>(file: &dyn VfsFile, path: &Path, offset: &mut u64) -> Result<T> {
     let start = *offset;
-    let damaged = || damaged_at(path, start);
-    let read = |bytes: &mut [u8], at: u64| match file.read_exact_at(bytes, at) {
+    let damaged = || damaged_stub_error(path, start);
+    let read = |bytes: &mut [u8], position: u64| match file.read_exact_at(bytes, position) {
         Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Err(damaged()),
         read => read.during("read", path),
     };
     let mut prefix = [0; PREFIX_BYTES as usize];
     read(&mut prefix, start)?;
-    let (length, sum) = <(u32, u32)>::take(&mut &prefix[..]).ok_or_else(damaged)?;
+    let (length, checksum) = <(u32, u32)>::take(&mut &prefix[..]).ok_or_else(damaged)?;
     *offset += PREFIX_BYTES + u64::from(length);
     if *offset > file.size().during("size", path)? {
         return Err(damaged());
@@ -174,30 +178,30 @@ fn read_part<T: Field>(file: &dyn VfsFile, path: &Path, offset: &mut u64) -> Res
     let mut body = vec![0; length as usize];
     read(&mut body, start + PREFIX_BYTES)?;
     let mut rest = &body[..];
-    let value = (crc32c::crc32c(&body) == sum).then(|| T::take(&mut rest)).flatten();
+    let value = (crc32c::crc32c(&body) == checksum).then(|| T::take(&mut rest)).flatten();
     value.filter(|_| rest.is_empty()).ok_or_else(damaged)
 }
 
 /// The offsets of the two halves.
-fn halves(file: &dyn VfsFile, path: &Path) -> Result<[u64; 2]> {
+fn half_offsets(file: &dyn VfsFile, path: &Path) -> Result<[u64; 2]> {
     let first = HEADER_BYTES as u64;
     Ok([first, first + file.size().during("size", path)?.saturating_sub(first) / 2])
 }
 
-fn from_either_half<T>(
+fn read_either_half<T>(
     file: &dyn VfsFile,
     path: &Path,
     read: impl Fn(u64) -> Result<T>,
 ) -> Result<T> {
-    let [first, second] = halves(file, path)?;
+    let [first, second] = half_offsets(file, path)?;
     unless_corrupt(read(first))?.map_or_else(|| read(second), Ok)
 }
 
 impl ArchivedSegments<'_> {
     /// The file of segment `number` as it is on disk.
     fn open_stub(&self, number: u32) -> Result<(Arc<dyn VfsFile>, std::path::PathBuf)> {
-        let path = self.store.segment_path(number);
-        Ok((self.store.pool().vfs().open(&path, Access::Read).during("open", &path)?, path))
+        let path = self.files.segment_path(number);
+        Ok((self.files.pool().vfs().open(&path, FileAccess::Read).during("open", &path)?, path))
     }
 
     /// The stub of the archived segment `number`.
@@ -207,58 +211,68 @@ impl ArchivedSegments<'_> {
     }
 
     /// Reads the outline of the archived segment `number`.
-    pub(super) fn outline(&self, number: u32) -> Result<Outline> {
+    pub(super) fn outline(&self, number: u32) -> Result<StubOutline> {
         let (file, path) = self.open_stub(number)?;
-        Outline::read(&*file, &path)
+        StubOutline::read(&*file, &path)
     }
 
     /// Reads the summary of the archived segment `number`.
-    pub(in crate::ledger) fn summary(&self, number: u32) -> Result<Summary> {
+    pub(in crate::ledger) fn summary(&self, number: u32) -> Result<StubSummary> {
         let (file, path) = self.open_stub(number)?;
-        Ok(Outline::read(&*file, &path)?.summary(file.size().during("size", &path)?))
+        Ok(StubOutline::read(&*file, &path)?.summary(file.size().during("size", &path)?))
     }
 
     /// Returns `corrupt` unless both halves of the stub of segment `number` are intact, and nothing follows them.
     pub(in crate::ledger) fn check_stub(&self, number: u32) -> Result<()> {
         let (file, path) = self.open_stub(number)?;
-        let [first, second] = halves(&*file, &path)?;
+        let [first, second] = half_offsets(&*file, &path)?;
         Stub::read_half(&*file, &path, first)?;
         let expected =
             Stub::read_half(&*file, &path, second)?.encode(&[0; HEADER_BYTES]).len() as u64;
         match file.size().during("size", &path)? == expected {
             true => Ok(()),
-            false => Err(damaged_at(&path, expected)),
+            false => Err(damaged_stub_error(&path, expected)),
         }
     }
 
     /// Writes the stub of segment `number` again if one half is damaged. Returns the offset of the damage.
-    pub(in crate::ledger) fn mend_stub(&self, number: u32) -> Result<Option<u64>> {
+    pub(in crate::ledger) fn repair_stub(&self, number: u32) -> Result<Option<u64>> {
         let Err(error) = self.check_stub(number) else { return Ok(None) };
         let Some((_, offset)) = error.place().filter(|_| error.code() == Code::Corrupt) else {
             return Err(error);
         };
         // The caller may have `rewrite_lock`. No other writer uses a file that it cannot read.
-        self.put_stub(number, &self.stub(number)?)?;
+        self.install_stub(number, &self.stub(number)?)?;
         Ok(offset)
     }
 
     /// Writes and syncs the stub of segment `number` as the file `path`. Returns the segment that it will be.
-    pub(super) fn write_stub(&self, path: &Path, number: u32, stub: &Stub) -> Result<Segment> {
-        let bytes = stub.encode(&self.store.segment_header(number, SegmentKind::Stub)?);
-        let write = || self.store.new_file(path, &bytes)?.sync_data().during("write", path);
-        let archive = self.store.pool().archive();
-        archive.map_or_else(write, |archive| archive.despite_full_disk(write))?;
-        Ok(self.segment_of(number, stub, bytes.len() as u64))
+    pub(super) fn write_stub(
+        &self,
+        path: &Path,
+        number: u32,
+        stub: &Stub,
+    ) -> Result<FinishedSegment> {
+        let bytes = stub.encode(&self.files.segment_header(number, SegmentKind::Stub)?);
+        let write = || self.files.new_file(path, &bytes)?.sync_data().during("write", path);
+        let archive = self.files.pool().archive();
+        archive.map_or_else(write, |archive| archive.retry_without_ballast(write))?;
+        Ok(self.segment_from_stub(number, stub, bytes.len() as u64))
     }
 
     /// The segment `number` that readers see through `stub`.
-    pub(super) fn segment_of(&self, number: u32, stub: &Stub, stub_bytes: u64) -> Segment {
-        let segment = self.store.new_segment(number, stub.outline.trailer);
-        Segment { archived: Some(stub.outline.summary(stub_bytes)), ..segment }
+    pub(super) fn segment_from_stub(
+        &self,
+        number: u32,
+        stub: &Stub,
+        stub_bytes: u64,
+    ) -> FinishedSegment {
+        let segment = self.files.new_segment(number, stub.outline.trailer);
+        FinishedSegment { archived: Some(stub.outline.summary(stub_bytes)), ..segment }
     }
 
     /// Replaces the file of the finished segment `number` by `stub`.
-    pub(super) fn put_stub(&self, number: u32, stub: &Stub) -> Result<()> {
+    pub(super) fn install_stub(&self, number: u32, stub: &Stub) -> Result<()> {
         self.replace_finished(number, |temporary| self.write_stub(temporary, number, stub))
     }
 
@@ -266,35 +280,37 @@ impl ArchivedSegments<'_> {
     pub(super) fn replace_finished(
         &self,
         number: u32,
-        write: impl FnOnce(&Path) -> Result<Segment>,
+        write: impl FnOnce(&Path) -> Result<FinishedSegment>,
     ) -> Result<()> {
-        let temporary = self.store.temporary_path(number);
+        let temporary = self.files.temporary_path(number);
         let segment = write(&temporary).inspect_err(|_| {
             // If this fails too, the next open removes the file.
-            let _ = self.store.pool().vfs().unlink(&temporary);
+            let _ = self.files.pool().vfs().unlink(&temporary);
         })?;
-        let appender = &mut *self.store.lock();
-        let _replacing = self.store.replacing.lock();
-        self.store.rename_segment(&temporary, number)?;
-        if self.stubs.followed.lock().remove(&number).is_some() {
+        let appender = &mut *self.files.lock_appender();
+        let _replace_guard = self.files.replace_lock.lock();
+        self.files.rename_segment(&temporary, number)?;
+        if self.stubs.refreshed.lock().remove(&number).is_some() {
             // A reader may have opened the new file through that stub.
-            self.store.pool().forget(&self.store.segment_path(number));
+            self.files.pool().forget(&self.files.segment_path(number));
         }
         // The old file is gone, so the new view is needed also if this fails.
-        let synced = self.store.sync_dir(self.store.dir());
-        appender.note_dir(synced.is_err());
+        let synced = self.files.sync_dir(self.files.dir());
+        appender.mark_dir_dirty(synced.is_err());
         self.publish_replaced(segment, appender);
         synced
     }
 
     /// Publishes a view with `segment` in the place of the one with its number. The caller has `replace_lock`.
-    pub(super) fn publish_replaced(&self, segment: Segment, appender: &mut Appender) {
-        let mut view = View::clone(&self.store.current());
-        let old = view.finished[segment.number as usize - 1].get().map(|old| old.file_id);
-        let outdated: Vec<u64> = old.into_iter().chain([self.store.rows_id()]).collect();
-        view.replace(segment);
+    pub(super) fn publish_replaced(&self, segment: FinishedSegment, appender: &mut Appender) {
+        let mut view = LedgerView::clone(&self.files.current_view());
+        let old_file_id =
+            view.finished[segment.number as usize - 1].get().map(|old_file_id| old_file_id.file_id);
+        let stale_cache_ids: Vec<u64> =
+            old_file_id.into_iter().chain([self.files.row_cache_id()]).collect();
+        view.replace_segment(segment);
         view.epoch += 1;
-        self.store.publish(view, appender);
-        self.store.cache().forget(&outdated);
+        self.files.publish(view, appender);
+        self.files.cache().evict_files(&stale_cache_ids);
     }
 }

@@ -1,5 +1,5 @@
 //! Erased records whose documents are still in files. From the moment of the erasure, every reader gets
-//! [`Slot::Erased`](crate::ledger::format::leaf::Slot::Erased) for them, as if the files had been rewritten already.
+//! [`Slot::Erased`](crate::ledger::format::leaf::BodySlot::Erased) for them, as if the files had been rewritten already.
 //!
 //! ```text
 //!   hide ──▶ readers see no document ──▶ `rewrite.rs` rewrites the segments ──▶ unhide
@@ -12,36 +12,36 @@
 use crate::error::{Error, Result};
 use crate::host::sync::RwLock;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
-use crate::ledger::store::Store;
+use crate::ledger::files::LedgerFiles;
 use crate::proof::Positions;
 
 /// The records of one ledger whose documents must not be returned.
 #[derive(Debug, Default)]
-pub(in crate::ledger) struct Hidden {
+pub(in crate::ledger) struct HiddenRecords {
     /// Whether records are hidden or lost. Usually there are none, and reads need only this flag.
-    is_used: AtomicBool,
+    has_any: AtomicBool,
     /// The sequence numbers of the hidden records. `update` writes them, `lost` and `has_any` under
     /// both locks.
     positions: RwLock<Positions>,
-    /// Records whose documents an object lacks without an erasure (`archive/following.rs`). Lock it after `positions`.
+    /// Records whose documents an object lacks without an erasure (`archive/refresh.rs`). Lock it after `positions`.
     lost: RwLock<Positions>,
 }
 
-impl Hidden {
+impl HiddenRecords {
     /// Whether a record is hidden or lost.
-    pub fn is_used(&self) -> bool {
-        self.is_used.load(Ordering::Acquire)
+    pub fn has_any(&self) -> bool {
+        self.has_any.load(Ordering::Acquire)
     }
 
     /// Whether the record at `seq` is hidden.
     #[inline]
     pub fn contains(&self, seq: u64) -> bool {
-        self.is_used() && self.positions.read().contains(seq)
+        self.has_any() && self.positions.read().contains(seq)
     }
 
     /// Whether a record from `first_seq` up to, but not including, `end_seq` is hidden.
-    pub fn meets(&self, first_seq: u64, end_seq: u64) -> bool {
-        self.is_used() && self.positions.read().meets(first_seq, end_seq)
+    pub fn overlaps(&self, first_seq: u64, end_seq: u64) -> bool {
+        self.has_any() && self.positions.read().meets(first_seq, end_seq)
     }
 
     /// The hidden records.
@@ -52,56 +52,56 @@ impl Hidden {
     /// The first lost record from `first_seq` up to, but not including, `end_seq`.
     #[inline]
     pub fn first_lost(&self, first_seq: u64, end_seq: u64) -> Option<u64> {
-        self.is_used().then(|| self.lost.read().first_from(first_seq))?.filter(|seq| *seq < end_seq)
+        self.has_any().then(|| self.lost.read().first_from(first_seq))?.filter(|seq| *seq < end_seq)
     }
 
     /// Hides more records.
     pub fn hide(&self, positions: &Positions) {
-        self.change(|hidden, _| hidden.add(positions));
+        self.update(|hidden, _| hidden.add(positions));
     }
 
     /// Ends the hiding of records whose documents are in no file any more.
-    pub fn show(&self, positions: &Positions) {
-        self.change(|hidden, _| hidden.remove(positions));
+    pub fn unhide(&self, positions: &Positions) {
+        self.update(|hidden, _| hidden.remove(positions));
     }
 
     /// Marks these records as lost, unless they are hidden.
-    pub fn lose(&self, positions: &Positions) {
-        self.change(|_, lost| lost.add(positions));
+    pub fn mark_lost(&self, positions: &Positions) {
+        self.update(|_, lost| lost.add(positions));
     }
 
     /// Accepts that the documents of all lost records are missing.
-    pub fn forget_lost(&self) {
-        self.change(|_, lost| *lost = Positions::default());
+    pub fn clear_lost(&self) {
+        self.update(|_, lost| *lost = Positions::default());
     }
 
-    fn change(&self, change: impl FnOnce(&mut Positions, &mut Positions)) {
+    fn update(&self, change: impl FnOnce(&mut Positions, &mut Positions)) {
         let mut hidden = self.positions.write();
         let mut lost = self.lost.write();
         change(&mut hidden, &mut lost);
         lost.remove(&hidden);
-        self.is_used.store(!hidden.is_empty() || !lost.is_empty(), Ordering::Release);
+        self.has_any.store(!hidden.is_empty() || !lost.is_empty(), Ordering::Release);
     }
 }
 
-impl Store {
+impl LedgerFiles {
     /// Whether the document at `seq`, which was read with a view of `epoch`, is hidden. Returns `corrupt` if files
     /// were replaced since. The caller then reads again, as after any other error for this reason.
     #[inline]
     pub fn is_hidden(&self, seq: u64, epoch: u64) -> Result<bool> {
-        if self.hidden.is_used() {
+        if self.hidden.has_any() {
             if self.hidden.contains(seq) {
                 return Ok(true);
             }
             self.archived().check_not_lost(seq, seq + 1)?;
         }
         // A new view is visible a moment before its epoch, so the caller's view can be the newer one.
-        if self.epoch() > epoch { Err(self.replaced()) } else { Ok(false) }
+        if self.epoch() > epoch { Err(self.replaced_error()) } else { Ok(false) }
     }
 
     /// The error for data from a file that was replaced.
     #[cold]
-    pub fn replaced(&self) -> Error {
+    pub fn replaced_error(&self) -> Error {
         Error::corrupt(self.dir(), 0, "the files were replaced while they were read")
     }
 }

@@ -2,7 +2,7 @@
 //! their leaves stay.
 
 pub(super) mod block;
-mod damaged;
 pub(super) mod hidden;
 mod purge;
 mod rewrite;
+mod segment_rewrite;

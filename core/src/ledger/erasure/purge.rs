@@ -4,11 +4,11 @@
 //! crash, every segment is either completely old or completely new, and the next purge continues.
 //!
 //! A purge also finishes the last segment, even if it is not full. Its trailer contains the flag
-//! `purged`. An older restart point is still valid for it if sequence number and head at the end
+//! `is_purged`. An older restart point is still valid for it if sequence number and head at the end
 //! are equal.
 //!
 //! Each block is hashed and compared with its header and the tiles before its bodies are erased.
-//! Otherwise damaged bodies would become commitments that cannot be verified. `damaged.rs` describes
+//! Otherwise damaged bodies would become commitments that cannot be verified. `segment_rewrite.rs` describes
 //! what happens to a segment that fails this check.
 //!
 //! Some leaf frames contain commitments (`tree/leaf_hashes.rs`). The erased slots of these leaves have the
@@ -16,112 +16,125 @@
 
 use std::path::Path;
 
-use super::damaged::SegmentRewrite;
+use super::segment_rewrite::SegmentRewrite;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result, Storage};
 use crate::ledger::Ledger;
 use crate::ledger::format::block::BlockHead;
-use crate::ledger::format::footer::{IndexEntry, SparseIndex, Trailer};
+use crate::ledger::format::footer::{BlockIndexEntry, SegmentTrailer, SparseIndex};
+use crate::ledger::read::buffered_file::{FileWindow, STREAM_BYTES};
 use crate::ledger::read::locate::read_trailer;
-use crate::ledger::read::window::{STREAM_BYTES, Window};
 use crate::ledger::tree::levels::SegmentKind;
-use crate::ledger::view::View;
+use crate::ledger::view::LedgerView;
 
 impl Ledger {
     /// For a dropped collection: erases the body of every record, segment by segment, and keeps all
     /// leaves, roots and proofs. It can be repeated after a crash. Returns `corrupt` if a segment keeps
-    /// its bodies (`erasure/damaged.rs` lists the causes). Other segments are erased.
+    /// its bodies (`erasure/segment_rewrite.rs` lists the causes). Other segments are erased.
     pub fn purge_bodies(&self) -> Result<()> {
-        self.purge_bodies_with(&|| {})
+        self.purge_with_progress(&|| {})
     }
 
     /// [`Ledger::purge_bodies`], with a call of `on_segment_done` after each segment.
-    pub fn purge_bodies_with(&self, finished: &dyn Fn()) -> Result<()> {
+    pub fn purge_with_progress(&self, on_segment_done: &dyn Fn()) -> Result<()> {
         if self.sealed_end_seq() != self.position().end_seq {
             let detail = "blocks are sealed and not yet appended; append or unseal them first";
             return Err(Error::new(Code::Internal, detail));
         }
-        let store = &*self.store;
-        let _turn = store.rewriting.lock();
-        store.load_tail(&mut store.lock())?;
-        let count = store.current().segment_count();
-        SegmentRewrite::each(store, count, &|_| true, finished, SegmentRewrite::purge)
+        let files = &*self.files;
+        let _guard = files.rewrite_lock.lock();
+        files.load_tail(&mut files.lock_appender())?;
+        let count = files.current_view().segment_count();
+        SegmentRewrite::for_each_segment(
+            files,
+            count,
+            &|_| true,
+            on_segment_done,
+            SegmentRewrite::purge,
+        )
     }
 }
 
 impl SegmentRewrite<'_> {
     fn purge(mut self) -> Result<()> {
-        let store = self.store;
+        let files = self.files;
         let number = self.number;
-        let appender = &mut *store.lock();
-        store.load_tail(appender)?;
-        let mut view = View::clone(&store.current());
-        let mut window = store.window(number, STREAM_BYTES)?;
-        let limit = store.blocks_end(&view, number)?;
-        if window.is_archived() || read_trailer(&mut window)?.is_some_and(|trailer| trailer.purged)
+        let appender = &mut *files.lock_appender();
+        files.load_tail(appender)?;
+        let mut view = LedgerView::clone(&files.current_view());
+        let mut window = files.open_window(number, STREAM_BYTES)?;
+        let limit = files.blocks_end(&view, number)?;
+        if window.is_archived()
+            || read_trailer(&mut window)?.is_some_and(|trailer| trailer.is_purged)
         {
             // An earlier attempt may have renamed the file without making that durable.
             if appender.is_dir_unsynced() {
-                store.sync_dir(store.dir())?;
+                files.sync_dir(files.dir())?;
             }
             return Ok(());
         }
-        let temporary = store.temporary_path(number);
+        let temporary = files.temporary_path(number);
         let trailer = self.write_purged(&mut window, limit, &temporary);
         let trailer = trailer.inspect_err(|_| {
             // If this fails too, the next open removes the file.
-            let _ = store.pool().vfs().unlink(&temporary);
+            let _ = files.pool().vfs().unlink(&temporary);
         })?;
         // Windows refuses to replace open files on some volumes.
         drop(window);
-        let _replacing = store.replacing.lock();
-        store.rename_segment(&temporary, number)?;
+        let _replace_guard = files.replace_lock.lock();
+        files.rename_segment(&temporary, number)?;
         // The old file is gone, so readers need the new offsets even if the sync fails.
-        let synced = store.sync_dir(store.dir());
-        appender.note_dir(synced.is_err());
-        view.replace(store.new_segment(number, trailer));
+        let synced = files.sync_dir(files.dir());
+        appender.mark_dir_dirty(synced.is_err());
+        view.replace_segment(files.new_segment(number, trailer));
         view.epoch += 1;
-        store.publish(view, appender);
+        files.publish(view, appender);
         synced
     }
 
     /// Writes and syncs the erased copy of a segment whose blocks end at `limit`.
-    fn write_purged(&mut self, window: &mut Window, limit: u64, path: &Path) -> Result<Trailer> {
-        let file = self.store.create_segment(path, self.number, SegmentKind::Plain)?;
+    fn write_purged(
+        &mut self,
+        window: &mut FileWindow,
+        limit: u64,
+        path: &Path,
+    ) -> Result<SegmentTrailer> {
+        let file = self.files.create_segment(path, self.number, SegmentKind::Plain)?;
         let mut offset = HEADER_BYTES as u64;
-        let mut target = HEADER_BYTES as u64;
+        let mut write_offset = HEADER_BYTES as u64;
         let mut index = SparseIndex::default();
         let mut last = None::<BlockHead>;
         let mut tree = None;
         while offset < limit {
-            let after = last.as_ref().map(BlockHead::id);
-            let (start, head) = window.next_head(offset, limit, after, self.at_damage)?;
-            let bytes = self.block(window, start, &head, &mut tree)?;
+            let previous_block = last.as_ref().map(BlockHead::id);
+            let (start, head) = window.next_head(offset, limit, previous_block, self.on_damage)?;
+            let bytes = self.rewrite_block(window, start, &head, &mut tree)?;
             // Blocks whose heads are damaged become zeros.
-            let entry = IndexEntry {
+            let entry = BlockIndexEntry {
                 first_seq: head.first_seq(),
                 block: head.id(),
-                offset: target + (start - offset),
+                offset: write_offset + (start - offset),
             };
             if start > offset {
-                file.write_all_at(&vec![0; (start - offset) as usize], target)
+                file.write_all_at(&vec![0; (start - offset) as usize], write_offset)
                     .during("write", path)?;
-                index.add(entry);
+                index.add_always(entry);
             } else {
-                index.note(entry);
+                index.add_sparse(entry);
             }
-            target = entry.offset;
-            file.write_all_at(&bytes, target).during("write", path)?;
+            write_offset = entry.offset;
+            file.write_all_at(&bytes, write_offset).during("write", path)?;
             offset = start + head.block_bytes();
-            target += bytes.len() as u64;
+            write_offset += bytes.len() as u64;
             last = Some(head);
         }
-        let trailer =
-            last.and_then(|last| index.trailer(target, last.id() + 1, last.end_seq(), last.hash()));
+        let trailer = last.and_then(|last| {
+            index.trailer(write_offset, last.id() + 1, last.end_seq(), last.hash())
+        });
         let trailer = trailer
             .ok_or_else(|| Error::corrupt(window.path(), offset, "the segment has no block"))?;
-        let trailer = Trailer { purged: true, ..trailer };
-        file.write_all_at(&index.footer(&trailer), target).during("write", path)?;
+        let trailer = SegmentTrailer { is_purged: true, ..trailer };
+        file.write_all_at(&index.encode_footer(&trailer), write_offset).during("write", path)?;
         file.sync_data().during("write", path)?;
         Ok(trailer)
     }

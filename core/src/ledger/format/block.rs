@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-use super::frame::{BodyFrame, LeafFrame};
+use super::frame::{BodyFrameBuilder, LeafFrameBuilder};
 use crate::disk::compression::Compression;
 use crate::error::{Error, Result};
 use crate::proof::{BlockHeader, Hash, LeafRef};
@@ -56,7 +56,7 @@ pub(in crate::ledger) struct FrameRef {
 
 impl FrameRef {
     /// Whether leaf `leaf` of the block is in the frame.
-    pub fn holds(&self, leaf: u64) -> bool {
+    pub fn contains(&self, leaf: u64) -> bool {
         leaf >= self.first_leaf && leaf - self.first_leaf < self.count as u64
     }
 }
@@ -77,24 +77,24 @@ impl BlockHead {
     }
 
     /// The length of a head, computed from its first [`HEAD_FIXED_BYTES`] bytes.
-    pub fn head_bytes(fixed: &[u8]) -> Result<usize, &'static str> {
-        if fixed.len() < HEAD_FIXED_BYTES || &fixed[4..8] != MAGIC {
+    pub fn head_bytes(fixed_part: &[u8]) -> Result<usize, &'static str> {
+        if fixed_part.len() < HEAD_FIXED_BYTES || &fixed_part[4..8] != MAGIC {
             return Err("no block begins here: wrong magic");
         }
-        let frames = u64::from(u32_at(fixed, 16)) + u64::from(u32_at(fixed, 20));
+        let frames = u64::from(u32_at(fixed_part, 16)) + u64::from(u32_at(fixed_part, 20));
         let expected = HEAD_FIXED_BYTES as u64 + frames * ENTRY_BYTES as u64;
-        let head_bytes = u32_at(fixed, 8);
-        if u64::from(head_bytes) != expected || head_bytes > u32_at(fixed, 12) {
+        let head_bytes = u32_at(fixed_part, 8);
+        if u64::from(head_bytes) != expected || head_bytes > u32_at(fixed_part, 12) {
             return Err("the sizes in the block head are inconsistent");
         }
         Ok(head_bytes as usize)
     }
 
     /// The lengths that a head with one wrong byte can have, computed from its first bytes.
-    pub fn possible_lengths(fixed: &[u8]) -> impl Iterator<Item = usize> + use<> {
-        let frames = u64::from(u32_at(fixed, 16)) + u64::from(u32_at(fixed, 20));
+    pub fn possible_lengths(fixed_part: &[u8]) -> impl Iterator<Item = usize> + use<> {
+        let frames = u64::from(u32_at(fixed_part, 16)) + u64::from(u32_at(fixed_part, 20));
         let computed = HEAD_FIXED_BYTES as u64 + frames * ENTRY_BYTES as u64;
-        let stored = u64::from(u32_at(fixed, 8));
+        let stored = u64::from(u32_at(fixed_part, 8));
         let lengths = [Some(stored), Some(computed).filter(|length| *length != stored)];
         let lengths =
             lengths.into_iter().flatten().filter_map(|length| usize::try_from(length).ok());
@@ -123,7 +123,7 @@ impl BlockHead {
     }
 
     /// A head from the cache, which was validated before.
-    pub fn cached(bytes: Bytes) -> Self {
+    pub fn from_cache(bytes: Bytes) -> Self {
         BlockHead { bytes }
     }
 
@@ -133,19 +133,19 @@ impl BlockHead {
     }
 
     fn check_frames(&self, kind: FrameKind, start: u64) -> Result<u64, &'static str> {
-        let wrong = "the directory of the block's frames is inconsistent";
+        let message = "the directory of the block's frames is inconsistent";
         let mut offset = start;
         let mut first_leaf = None;
         for index in 0..self.frame_count(kind) {
-            let at = self.entry_at(kind, index);
-            let first = u32_at(&self.bytes, at);
-            let end = u64::from(u32_at(&self.bytes, at + 4));
-            let raw_bytes = u32_at(&self.bytes, at + 8);
-            let known = Compression::from_number(self.bytes[at + 16]).is_some();
-            let ascends = first_leaf.map_or(first == 0, |previous| first > previous)
+            let entry_offset = self.entry_offset(kind, index);
+            let first = u32_at(&self.bytes, entry_offset);
+            let end = u64::from(u32_at(&self.bytes, entry_offset + 4));
+            let raw_bytes = u32_at(&self.bytes, entry_offset + 8);
+            let is_known_codec = Compression::from_number(self.bytes[entry_offset + 16]).is_some();
+            let is_ascending = first_leaf.map_or(first == 0, |previous| first > previous)
                 && u64::from(first) < self.count();
-            if !known || !ascends || end <= offset {
-                return Err(wrong);
+            if !is_known_codec || !is_ascending || end <= offset {
+                return Err(message);
             }
             // Each leaf needs two bytes in the offset table. This check limits how much memory
             // readers allocate for a damaged directory.
@@ -155,12 +155,12 @@ impl BlockHead {
                 FrameKind::Bodies => FRAME_RAW_BYTES_MAX,
             };
             if raw_bytes > max || count > u64::from(raw_bytes) / 2 {
-                return Err(wrong);
+                return Err(message);
             }
             first_leaf = Some(first);
             offset = end;
         }
-        first_leaf.map(|_| offset).ok_or(wrong)
+        first_leaf.map(|_| offset).ok_or(message)
     }
 
     /// The length of the whole block.
@@ -215,51 +215,53 @@ impl BlockHead {
         u32_at(&self.bytes, if kind == FrameKind::Leaves { 16 } else { 20 }) as usize
     }
 
-    fn entry_at(&self, kind: FrameKind, index: usize) -> usize {
-        let before = match kind {
+    fn entry_offset(&self, kind: FrameKind, index: usize) -> usize {
+        let entries_before = match kind {
             FrameKind::Leaves => 0,
             FrameKind::Bodies => self.frame_count(FrameKind::Leaves),
         };
-        HEAD_FIXED_BYTES + (before + index) * ENTRY_BYTES
+        HEAD_FIXED_BYTES + (entries_before + index) * ENTRY_BYTES
     }
 
     /// Frame `index` of `kind`.
     pub fn frame(&self, kind: FrameKind, index: usize) -> FrameRef {
-        let at = self.entry_at(kind, index);
-        let first_leaf = u64::from(u32_at(&self.bytes, at));
+        let entry_offset = self.entry_offset(kind, index);
+        let first_leaf = u64::from(u32_at(&self.bytes, entry_offset));
         let end_leaf = match index + 1 < self.frame_count(kind) {
-            true => u64::from(u32_at(&self.bytes, at + ENTRY_BYTES)),
+            true => u64::from(u32_at(&self.bytes, entry_offset + ENTRY_BYTES)),
             false => self.count(),
         };
-        let offset = match at {
+        let offset = match entry_offset {
             HEAD_FIXED_BYTES => self.bytes.len() as u64,
-            _ => u64::from(u32_at(&self.bytes, at + 4 - ENTRY_BYTES)),
+            _ => u64::from(u32_at(&self.bytes, entry_offset + 4 - ENTRY_BYTES)),
         };
-        let end = u64::from(u32_at(&self.bytes, at + 4));
+        let end = u64::from(u32_at(&self.bytes, entry_offset + 4));
         FrameRef {
             index,
             first_leaf,
             count: end_leaf.saturating_sub(first_leaf) as usize,
             offset,
             stored_bytes: end.saturating_sub(offset) as usize,
-            raw_bytes: u32_at(&self.bytes, at + 8) as usize,
-            crc: u32_at(&self.bytes, at + 12),
-            codec: Compression::from_number(self.bytes[at + 16]).unwrap_or(Compression::None),
+            raw_bytes: u32_at(&self.bytes, entry_offset + 8) as usize,
+            crc: u32_at(&self.bytes, entry_offset + 12),
+            codec: Compression::from_number(self.bytes[entry_offset + 16])
+                .unwrap_or(Compression::None),
         }
     }
 
-    /// [`BlockHead::frame_of`] for a scan, which expects frame `next`.
-    pub fn frame_near(&self, kind: FrameKind, leaf: u64, next: usize) -> FrameRef {
+    /// [`BlockHead::frame_containing`] for a scan, which expects frame `next`.
+    pub fn frame_with_hint(&self, kind: FrameKind, leaf: u64, next: usize) -> FrameRef {
         let next = (next < self.frame_count(kind)).then(|| self.frame(kind, next));
-        next.filter(|frame| frame.holds(leaf)).unwrap_or_else(|| self.frame_of(kind, leaf))
+        next.filter(|frame| frame.contains(leaf))
+            .unwrap_or_else(|| self.frame_containing(kind, leaf))
     }
 
     /// The frame of `kind` that contains leaf `leaf` of the block.
-    pub fn frame_of(&self, kind: FrameKind, leaf: u64) -> FrameRef {
+    pub fn frame_containing(&self, kind: FrameKind, leaf: u64) -> FrameRef {
         let (mut low, mut high) = (0, self.frame_count(kind));
         while high - low > 1 {
             let middle = low + (high - low) / 2;
-            match u64::from(u32_at(&self.bytes, self.entry_at(kind, middle))) <= leaf {
+            match u64::from(u32_at(&self.bytes, self.entry_offset(kind, middle))) <= leaf {
                 true => low = middle,
                 false => high = middle,
             }
@@ -268,16 +270,16 @@ impl BlockHead {
     }
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+fn u32_at(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
 }
 
-fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
+fn u64_at(bytes: &[u8], offset: usize) -> u64 {
+    u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight bytes"))
 }
 
-fn hash_at(bytes: &[u8], at: usize) -> Hash {
-    bytes[at..at + 32].try_into().expect("32 bytes")
+fn hash_at(bytes: &[u8], offset: usize) -> Hash {
+    bytes[offset..offset + 32].try_into().expect("32 bytes")
 }
 
 /// A directory entry whose position in the block is not yet known.
@@ -292,12 +294,12 @@ pub(in crate::ledger) struct BuiltFrame {
 
 /// The stored frames of one kind, concatenated.
 #[derive(Debug, Default)]
-struct FrameRun {
+struct FrameBuffer {
     stored: Vec<u8>,
     frames: Vec<BuiltFrame>,
 }
 
-impl FrameRun {
+impl FrameBuffer {
     fn add(&mut self, first_leaf: u32, raw: &[u8], compression: Compression) {
         let start = self.stored.len();
         let codec = compression.compress(raw, &mut self.stored);
@@ -321,16 +323,16 @@ impl FrameRun {
 /// Builds blocks from leaves. Its buffers are reused for every block.
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct BlockBuilder {
-    leaves: FrameRun,
-    bodies: FrameRun,
-    leaf_frame: LeafFrame,
-    body_frame: BodyFrame,
+    leaves: FrameBuffer,
+    bodies: FrameBuffer,
+    leaf_frame: LeafFrameBuilder,
+    body_frame: BodyFrameBuilder,
     leaf_count: u32,
     body_count: u32,
 }
 
 /// Buffer memory kept between blocks. It is sufficient for a block of the default size (4 MiB).
-const SCRATCH_BYTES_KEPT: usize = 6 << 20;
+const SCRATCH_BYTES_MAX: usize = 6 << 20;
 
 impl BlockBuilder {
     /// Adds only the next leaf, with or without its commitment. Its slot is added by `push_slot` or
@@ -353,12 +355,12 @@ impl BlockBuilder {
 
     /// Adds only the next slot.
     pub fn push_slot(&mut self, slot: SlotRef<'_>, frame_bytes: usize, compression: Compression) {
-        let added = 16
+        let slot_bytes = 16
             + match slot {
                 SlotRef::Live(_, body) => body.len(),
                 SlotRef::Erased(_) => 32,
             };
-        if self.body_frame.count() > 0 && self.body_frame.raw_bytes() + added > frame_bytes {
+        if self.body_frame.count() > 0 && self.body_frame.raw_bytes() + slot_bytes > frame_bytes {
             self.close_bodies(compression);
         }
         self.body_frame.push(slot);
@@ -367,12 +369,12 @@ impl BlockBuilder {
 
     /// Copies a stored frame of another block unchanged.
     pub fn push_stored(&mut self, kind: FrameKind, frame: &FrameRef, stored: &[u8]) {
-        let run = match kind {
+        let buffer = match kind {
             FrameKind::Leaves => &mut self.leaves,
             FrameKind::Bodies => &mut self.bodies,
         };
-        run.stored.extend_from_slice(stored);
-        run.frames.push(BuiltFrame {
+        buffer.stored.extend_from_slice(stored);
+        buffer.frames.push(BuiltFrame {
             first_leaf: frame.first_leaf as u32,
             stored_bytes: frame.stored_bytes as u32,
             raw_bytes: frame.raw_bytes as u32,
@@ -426,8 +428,8 @@ impl BlockBuilder {
 
     /// Discards all collected data.
     pub fn clear(&mut self) {
-        self.leaves.clear(SCRATCH_BYTES_KEPT);
-        self.bodies.clear(SCRATCH_BYTES_KEPT);
+        self.leaves.clear(SCRATCH_BYTES_MAX);
+        self.bodies.clear(SCRATCH_BYTES_MAX);
         self.leaf_frame.clear();
         self.body_frame.clear();
         self.leaf_count = 0;
@@ -445,8 +447,8 @@ impl BlockBuilder {
         let mut bytes = Vec::with_capacity(block_bytes);
         bytes.extend_from_slice(&[0; 4]);
         bytes.extend_from_slice(MAGIC);
-        let runs = [self.leaves.frames.len(), self.bodies.frames.len()];
-        for size in [head_bytes, block_bytes, runs[0], runs[1]] {
+        let frame_counts = [self.leaves.frames.len(), self.bodies.frames.len()];
+        for size in [head_bytes, block_bytes, frame_counts[0], frame_counts[1]] {
             bytes.extend_from_slice(&(size as u32).to_le_bytes());
         }
         bytes.resize(HEAD_FIXED_BYTES, 0);

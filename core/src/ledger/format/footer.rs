@@ -24,41 +24,41 @@ const PAGE_ENTRIES: u64 = 128;
 
 /// The position of an indexed block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::ledger) struct IndexEntry {
+pub(in crate::ledger) struct BlockIndexEntry {
     pub first_seq: u64,
     pub block: u64,
     pub offset: u64,
 }
-fields!(IndexEntry { first_seq, block, offset });
+fields!(BlockIndexEntry { first_seq, block, offset });
 
 /// The sparse index of one segment. Clones share their data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::ledger) struct SparseIndex {
-    entries: Vector<IndexEntry>,
+    entries: Vector<BlockIndexEntry>,
 }
 
 /// The target of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::ledger) enum Wanted {
+pub(in crate::ledger) enum BlockTarget {
     /// The block that contains a sequence number.
     Seq(u64),
     /// The block with an id.
     Block(u64),
 }
 
-impl Wanted {
+impl BlockTarget {
     /// Whether the target is at or after the start of an item that begins with this sequence number and block.
-    pub fn reached(self, first_seq: u64, block: u64) -> bool {
+    pub fn is_at_or_after(self, first_seq: u64, block: u64) -> bool {
         match self {
-            Wanted::Seq(seq) => first_seq <= seq,
-            Wanted::Block(id) => block <= id,
+            BlockTarget::Seq(seq) => first_seq <= seq,
+            BlockTarget::Block(id) => block <= id,
         }
     }
 }
 
 impl SparseIndex {
     /// Adds a block, if it needs an entry. Blocks must be added in order.
-    pub fn note(&mut self, entry: IndexEntry) {
+    pub fn add_sparse(&mut self, entry: BlockIndexEntry) {
         let last = self.entries.last().map(|last| last.offset);
         if last.is_none_or(|last| entry.offset - last >= INDEX_STRIDE_BYTES) {
             self.entries.push_back(entry);
@@ -66,22 +66,22 @@ impl SparseIndex {
     }
 
     /// Adds a block that must be found without the one before, because that is damaged or in another chunk.
-    pub fn add(&mut self, entry: IndexEntry) {
+    pub fn add_always(&mut self, entry: BlockIndexEntry) {
         self.entries.push_back(entry);
     }
 
     /// The first block.
-    pub fn first(&self) -> Option<IndexEntry> {
+    pub fn first(&self) -> Option<BlockIndexEntry> {
         self.entries.front().copied()
     }
 
     /// The last indexed block at or before the target.
-    pub fn find(&self, wanted: Wanted) -> Option<IndexEntry> {
+    pub fn find(&self, target: BlockTarget) -> Option<BlockIndexEntry> {
         let (mut low, mut high) = (0, self.entries.len());
         while low < high {
             let middle = low + (high - low) / 2;
             let entry = self.entries.get(middle)?;
-            match wanted.reached(entry.first_seq, entry.block) {
+            match target.is_at_or_after(entry.first_seq, entry.block) {
                 true => low = middle + 1,
                 false => high = middle,
             }
@@ -96,26 +96,26 @@ impl SparseIndex {
         footer_offset: u64,
         next_block: u64,
         end_seq: u64,
-        head: Hash,
-    ) -> Option<Trailer> {
-        let IndexEntry { first_seq, block: first_block, .. } = self.first()?;
+        head_hash: Hash,
+    ) -> Option<SegmentTrailer> {
+        let BlockIndexEntry { first_seq, block: first_block, .. } = self.first()?;
         let entries = self.len();
         let blocks = next_block - first_block;
-        let purged = false;
-        Some(Trailer {
+        let is_purged = false;
+        Some(SegmentTrailer {
             footer_offset,
             entries,
             first_block,
             blocks,
             first_seq,
             end_seq,
-            head,
-            purged,
+            head_hash,
+            is_purged,
         })
     }
 
     /// Encodes the index pages, the root page and the trailer.
-    pub fn footer(&self, trailer: &Trailer) -> Vec<u8> {
+    pub fn encode_footer(&self, trailer: &SegmentTrailer) -> Vec<u8> {
         let mut out = Vec::with_capacity(trailer.footer_bytes() as usize);
         let mut root = Vec::new();
         let mut page = Vec::new();
@@ -125,11 +125,11 @@ impl SparseIndex {
             }
             entry.put(&mut page);
             if (index as u64 + 1).is_multiple_of(PAGE_ENTRIES) {
-                close(&mut page, &mut out);
+                finish_page(&mut page, &mut out);
             }
         }
-        close(&mut page, &mut out);
-        close(&mut root, &mut out);
+        finish_page(&mut page, &mut out);
+        finish_page(&mut root, &mut out);
         out.extend_from_slice(&trailer.encode());
         out
     }
@@ -140,7 +140,7 @@ impl SparseIndex {
     }
 }
 
-fn close(page: &mut Vec<u8>, out: &mut Vec<u8>) {
+fn finish_page(page: &mut Vec<u8>, out: &mut Vec<u8>) {
     if !page.is_empty() {
         out.extend_from_slice(page);
         out.extend_from_slice(&crc32c::crc32c(page).to_le_bytes());
@@ -150,7 +150,7 @@ fn close(page: &mut Vec<u8>, out: &mut Vec<u8>) {
 
 /// The last bytes of a finished segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::ledger) struct Trailer {
+pub(in crate::ledger) struct SegmentTrailer {
     /// The end of the blocks, where the footer starts.
     pub footer_offset: u64,
     /// The number of indexed blocks.
@@ -160,45 +160,46 @@ pub(in crate::ledger) struct Trailer {
     pub first_seq: u64,
     pub end_seq: u64,
     /// Hash of the last block.
-    pub head: Hash,
+    pub head_hash: Hash,
     /// Whether the bodies of all records were erased.
-    pub purged: bool,
+    pub is_purged: bool,
 }
 
-impl Trailer {
+impl SegmentTrailer {
     /// The bytes on disk.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(TRAILER_BYTES);
         (self.footer_offset, self.entries, self.first_block, self.blocks).put(&mut bytes);
-        (self.first_seq, self.end_seq, self.head).put(&mut bytes);
-        let flags: u32 = if self.purged { FLAG_PURGED } else { 0 };
+        (self.first_seq, self.end_seq, self.head_hash).put(&mut bytes);
+        let flags: u32 = if self.is_purged { FLAG_PURGED } else { 0 };
         (flags, *TRAILER_MAGIC).put(&mut bytes);
         crc32c::crc32c(&bytes).put(&mut bytes);
         bytes
     }
 
     /// Decodes the trailer of a file of `file_bytes`. Returns `None` if it is invalid.
-    pub fn decode(bytes: &[u8; TRAILER_BYTES], file_bytes: u64) -> Option<Trailer> {
-        let number =
-            |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
+    pub fn decode(bytes: &[u8; TRAILER_BYTES], file_bytes: u64) -> Option<SegmentTrailer> {
+        let number = |offset: usize| {
+            u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight bytes"))
+        };
         let flags = u32::from_le_bytes(bytes[80..84].try_into().expect("four bytes"));
-        let trailer = Trailer {
+        let trailer = SegmentTrailer {
             footer_offset: number(0),
             entries: number(8),
             first_block: number(16),
             blocks: number(24),
             first_seq: number(32),
             end_seq: number(40),
-            head: bytes[48..80].try_into().expect("32 bytes"),
-            purged: flags & FLAG_PURGED != 0,
+            head_hash: bytes[48..80].try_into().expect("32 bytes"),
+            is_purged: flags & FLAG_PURGED != 0,
         };
-        let whole = trailer.encode() == *bytes
+        let is_valid = trailer.encode() == *bytes
             && trailer.entries > 0
             && trailer.entries <= trailer.blocks
             && trailer.blocks <= trailer.end_seq
             && trailer.entries < file_bytes
             && trailer.footer_offset.checked_add(trailer.footer_bytes()) == Some(file_bytes);
-        whole.then_some(trailer)
+        is_valid.then_some(trailer)
     }
 
     /// The number of index pages, without the root page.
@@ -212,7 +213,7 @@ impl Trailer {
     }
 
     /// Offset and length of the root page; `None` if there is a single index page.
-    pub fn root(&self) -> Option<(u64, usize)> {
+    pub fn root_extent(&self) -> Option<(u64, usize)> {
         let pages = self.pages();
         let bytes = pages * ROOT_ENTRY_BYTES as u64 + CRC_BYTES as u64;
         let end = self.footer_offset + self.footer_bytes() - TRAILER_BYTES as u64;
@@ -220,11 +221,11 @@ impl Trailer {
     }
 
     /// Offset and length of index page `page`.
-    pub fn page(&self, page: u64) -> (u64, usize) {
-        let full = PAGE_ENTRIES * ENTRY_BYTES as u64 + CRC_BYTES as u64;
+    pub fn page_extent(&self, page: u64) -> (u64, usize) {
+        let full_page_bytes = PAGE_ENTRIES * ENTRY_BYTES as u64 + CRC_BYTES as u64;
         let entries = (self.entries - page * PAGE_ENTRIES).min(PAGE_ENTRIES);
         let bytes = entries as usize * ENTRY_BYTES + CRC_BYTES;
-        (self.footer_offset + page * full, bytes)
+        (self.footer_offset + page * full_page_bytes, bytes)
     }
 }
 
@@ -237,24 +238,24 @@ pub(in crate::ledger) fn footer_bytes(entries: u64) -> u64 {
 }
 
 /// Searches a root page for the index page that contains the target.
-pub(in crate::ledger) fn find_page(root: &[u8], wanted: Wanted) -> Option<u64> {
-    find(root, ROOT_ENTRY_BYTES, wanted).map(|index| index as u64)
+pub(in crate::ledger) fn find_page(root: &[u8], target: BlockTarget) -> Option<u64> {
+    search_page(root, ROOT_ENTRY_BYTES, target).map(|index| index as u64)
 }
 
 /// Searches one index page for the last indexed block at or before the target.
-pub(in crate::ledger) fn find_entry(page: &[u8], wanted: Wanted) -> Option<IndexEntry> {
-    let at = find(page, ENTRY_BYTES, wanted)? * ENTRY_BYTES;
-    IndexEntry::take(&mut page.get(at..)?)
+pub(in crate::ledger) fn find_entry(page: &[u8], target: BlockTarget) -> Option<BlockIndexEntry> {
+    let offset = search_page(page, ENTRY_BYTES, target)? * ENTRY_BYTES;
+    BlockIndexEntry::take(&mut page.get(offset..)?)
 }
 
 /// Searches a page of `stride`-byte entries, which ends with a checksum, for the last entry at or
 /// before the target.
-fn find(page: &[u8], stride: usize, wanted: Wanted) -> Option<usize> {
+fn search_page(page: &[u8], stride: usize, target: BlockTarget) -> Option<usize> {
     let (mut low, mut high) = (0, page.len().saturating_sub(CRC_BYTES) / stride);
     while low < high {
         let middle = low + (high - low) / 2;
-        let at = middle * stride;
-        match wanted.reached(number_at(page, at)?, number_at(page, at + 8)?) {
+        let offset = middle * stride;
+        match target.is_at_or_after(u64_at(page, offset)?, u64_at(page, offset + 8)?) {
             true => low = middle + 1,
             false => high = middle,
         }
@@ -262,12 +263,12 @@ fn find(page: &[u8], stride: usize, wanted: Wanted) -> Option<usize> {
     low.checked_sub(1)
 }
 
-fn number_at(bytes: &[u8], at: usize) -> Option<u64> {
-    Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?))
+fn u64_at(bytes: &[u8], offset: usize) -> Option<u64> {
+    Some(u64::from_le_bytes(bytes.get(offset..offset + 8)?.try_into().ok()?))
 }
 
 /// Whether a page matches the checksum at its end.
-pub(in crate::ledger) fn page_is_whole(page: &[u8]) -> bool {
+pub(in crate::ledger) fn is_page_intact(page: &[u8]) -> bool {
     page.split_last_chunk::<CRC_BYTES>()
         .is_some_and(|(entries, crc)| crc32c::crc32c(entries).to_le_bytes() == *crc)
 }

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::leaf::{BorrowedBody, BorrowedLeaf, Slot, StoredLeaf, is_encodable};
+use super::leaf::{BodySlot, BorrowedBody, BorrowedLeaf, StoredLeaf, is_encodable};
 use crate::disk::varint;
 use crate::ledger::format::block::SlotRef;
 use crate::proof::{Hash, LeafKind, LeafRef};
@@ -20,7 +20,7 @@ const HAS_KEY: u8 = 1 << 3;
 const HAS_REVISION: u8 = 1 << 4;
 const HAS_PREV_SEQ: u8 = 1 << 5;
 const HAS_SCHEMA: u8 = 1 << 6;
-const HAS_MORE: u8 = 1 << 7;
+const HAS_EXTRA_FLAGS: u8 = 1 << 7;
 const KIND_MASK: u8 = 7;
 const HAS_TXN: u8 = 1;
 const HAS_ACTOR: u8 = 1 << 1;
@@ -36,13 +36,13 @@ const HASH_BYTES: usize = 32;
 
 /// Builds one leaf frame.
 #[derive(Debug, Default)]
-pub(in crate::ledger) struct LeafFrame {
+pub(in crate::ledger) struct LeafFrameBuilder {
     raw: Vec<u8>,
     offsets: Vec<u16>,
     base_time_us: i64,
 }
 
-impl LeafFrame {
+impl LeafFrameBuilder {
     /// The number of leaves added.
     pub fn count(&self) -> usize {
         self.offsets.len()
@@ -62,7 +62,7 @@ impl LeafFrame {
         }
         self.offsets.push(self.raw.len() as u16);
         let out = &mut self.raw;
-        let more = flag(leaf.txn.is_some(), HAS_TXN)
+        let extra_flags = flag(leaf.txn.is_some(), HAS_TXN)
             | flag(leaf.actor.is_some(), HAS_ACTOR)
             | flag(with_commitment, HAS_COMMITMENT);
         out.push(
@@ -71,10 +71,10 @@ impl LeafFrame {
                 | flag(leaf.revision.is_some(), HAS_REVISION)
                 | flag(leaf.prev_seq.is_some(), HAS_PREV_SEQ)
                 | flag(leaf.schema.is_some(), HAS_SCHEMA)
-                | flag(more != 0, HAS_MORE),
+                | flag(extra_flags != 0, HAS_EXTRA_FLAGS),
         );
-        if more != 0 {
-            out.push(more);
+        if extra_flags != 0 {
+            out.push(extra_flags);
         }
         varint::put(out, varint::zigzag(leaf.time_us.wrapping_sub(self.base_time_us)));
         varint::put(out, leaf.body_len);
@@ -141,7 +141,7 @@ pub(in crate::ledger) fn borrow_leaf(
     let mut rest = find_entry(raw, count, index)?;
     let base_time_us = i64::from_le_bytes(raw.get(..BASE_TIME_BYTES)?.try_into().ok()?);
     let flags = take_byte(&mut rest)?;
-    let more = if flags & HAS_MORE != 0 { take_byte(&mut rest)? } else { 0 };
+    let extra_flags = if flags & HAS_EXTRA_FLAGS != 0 { take_byte(&mut rest)? } else { 0 };
     let delta = varint::unzigzag(varint::take(&mut rest)?);
     let body_len = varint::take(&mut rest)?;
     let number = |rest: &mut &[u8], bit: u8| match flags & bit {
@@ -152,11 +152,12 @@ pub(in crate::ledger) fn borrow_leaf(
     let prev_delta = number(&mut rest, HAS_PREV_SEQ)?;
     let schema = number(&mut rest, HAS_SCHEMA)?;
     let key = take_text(&mut rest, flags & HAS_KEY != 0)?;
-    let txn = take_text(&mut rest, more & HAS_TXN != 0)?;
-    let actor = take_text(&mut rest, more & HAS_ACTOR != 0)?;
-    let texts = [key, txn, actor].map(|text| text.map(<[u8]>::len));
-    let commitment_bytes = if more & HAS_COMMITMENT != 0 { HASH_BYTES } else { 0 };
-    if rest.len() != commitment_bytes || more & !(HAS_TXN | HAS_ACTOR | HAS_COMMITMENT) != 0 {
+    let txn = take_text(&mut rest, extra_flags & HAS_TXN != 0)?;
+    let actor = take_text(&mut rest, extra_flags & HAS_ACTOR != 0)?;
+    let text_lengths = [key, txn, actor].map(|text| text.map(<[u8]>::len));
+    let commitment_bytes = if extra_flags & HAS_COMMITMENT != 0 { HASH_BYTES } else { 0 };
+    if rest.len() != commitment_bytes || extra_flags & !(HAS_TXN | HAS_ACTOR | HAS_COMMITMENT) != 0
+    {
         return None;
     }
     let leaf = BorrowedLeaf {
@@ -172,16 +173,20 @@ pub(in crate::ledger) fn borrow_leaf(
         body_len,
         body: BorrowedBody::Missing,
     };
-    if is_encodable(leaf.kind, leaf.revision, leaf.schema, texts) { Some(leaf) } else { None }
+    if is_encodable(leaf.kind, leaf.revision, leaf.schema, text_lengths) {
+        Some(leaf)
+    } else {
+        None
+    }
 }
 
 /// The commitment in entry `index` of `count` of a raw leaf frame, if the entry has one. The caller
 /// must have read the leaf, which validates the entry.
-pub(in crate::ledger) fn commitment_in(raw: &[u8], count: usize, index: usize) -> Option<Hash> {
+pub(in crate::ledger) fn read_commitment(raw: &[u8], count: usize, index: usize) -> Option<Hash> {
     let entry = find_entry(raw, count, index)?;
     let flags = *entry.first()?;
-    let more = *entry.get(1)?;
-    match flags & HAS_MORE != 0 && more & HAS_COMMITMENT != 0 {
+    let extra_flags = *entry.get(1)?;
+    match flags & HAS_EXTRA_FLAGS != 0 && extra_flags & HAS_COMMITMENT != 0 {
         true => entry.last_chunk().copied(),
         false => None,
     }
@@ -190,10 +195,11 @@ pub(in crate::ledger) fn commitment_in(raw: &[u8], count: usize, index: usize) -
 /// The bytes of entry `index` of `count` in a raw leaf frame.
 #[inline(always)]
 fn find_entry(raw: &[u8], count: usize, index: usize) -> Option<&[u8]> {
-    let table = raw.len().checked_sub(count.checked_mul(2)?)?;
-    let start = offset_at(raw, table, index, 2)?;
-    let end = if index + 1 < count { offset_at(raw, table, index + 1, 2)? } else { table };
-    if start < BASE_TIME_BYTES || end > table {
+    let table_offset = raw.len().checked_sub(count.checked_mul(2)?)?;
+    let start = offset_at(raw, table_offset, index, 2)?;
+    let end =
+        if index + 1 < count { offset_at(raw, table_offset, index + 1, 2)? } else { table_offset };
+    if start < BASE_TIME_BYTES || end > table_offset {
         return None;
     }
     raw.get(start..end)
@@ -219,9 +225,9 @@ fn take_text<'a>(input: &mut &'a [u8], present: bool) -> Option<Option<&'a [u8]>
 }
 
 #[inline(always)]
-fn offset_at(raw: &[u8], table: usize, index: usize, width: usize) -> Option<usize> {
-    let at = table.checked_add(index.checked_mul(width)?)?;
-    let bytes = raw.get(at..at.checked_add(width)?)?;
+fn offset_at(raw: &[u8], table_offset: usize, index: usize, width: usize) -> Option<usize> {
+    let position = table_offset.checked_add(index.checked_mul(width)?)?;
+    let bytes = raw.get(position..position.checked_add(width)?)?;
     Some(match width {
         2 => usize::from(u16::from_le_bytes(bytes.try_into().ok()?)),
         _ => u32::from_le_bytes(bytes.try_into().ok()?) as usize,
@@ -230,14 +236,14 @@ fn offset_at(raw: &[u8], table: usize, index: usize, width: usize) -> Option<usi
 
 /// Builds one body frame.
 #[derive(Debug, Default)]
-pub(in crate::ledger) struct BodyFrame {
+pub(in crate::ledger) struct BodyFrameBuilder {
     raw: Vec<u8>,
     payload: Vec<u8>,
-    states: Vec<u8>,
+    erased_bitmap: Vec<u8>,
     offsets: Vec<u32>,
 }
 
-impl BodyFrame {
+impl BodyFrameBuilder {
     /// The number of slots added.
     pub fn count(&self) -> usize {
         self.offsets.len()
@@ -256,9 +262,9 @@ impl BodyFrame {
         };
         let index = self.offsets.len();
         if index.is_multiple_of(8) {
-            self.states.push(0);
+            self.erased_bitmap.push(0);
         }
-        self.states[index / 8] |= u8::from(erased) << (index % 8);
+        self.erased_bitmap[index / 8] |= u8::from(erased) << (index % 8);
         self.offsets.push(self.payload.len() as u32);
         self.raw.extend_from_slice(salt);
         self.payload.extend_from_slice(payload);
@@ -267,10 +273,10 @@ impl BodyFrame {
     /// Returns the finished frame. Call `clear` before the next one.
     pub fn finish(&mut self) -> &[u8] {
         self.raw.extend_from_slice(&self.payload);
-        self.raw.extend_from_slice(&self.states);
-        let narrow = self.raw.len() + 2 * self.offsets.len() <= NARROW_BYTES_MAX;
+        self.raw.extend_from_slice(&self.erased_bitmap);
+        let is_narrow = self.raw.len() + 2 * self.offsets.len() <= NARROW_BYTES_MAX;
         for offset in self.offsets.drain(..) {
-            match narrow {
+            match is_narrow {
                 true => self.raw.extend_from_slice(&(offset as u16).to_le_bytes()),
                 false => self.raw.extend_from_slice(&offset.to_le_bytes()),
             }
@@ -282,7 +288,7 @@ impl BodyFrame {
     pub fn clear(&mut self) {
         self.raw.clear();
         self.payload.clear();
-        self.states.clear();
+        self.erased_bitmap.clear();
         self.offsets.clear();
         self.raw.shrink_to(NARROW_BYTES_MAX);
         self.payload.shrink_to(NARROW_BYTES_MAX);
@@ -292,13 +298,13 @@ impl BodyFrame {
 /// Reads slot `index` of `count` from a raw body frame. Returns `None` if the bytes are invalid. The
 /// body is a slice of the frame.
 #[inline]
-pub(in crate::ledger) fn read_slot(raw: &Bytes, count: usize, index: usize) -> Option<Slot> {
-    slot_with(raw, count, index, |body| raw.slice(body))
+pub(in crate::ledger) fn read_slot(raw: &Bytes, count: usize, index: usize) -> Option<BodySlot> {
+    decode_slot(raw, count, index, |body| raw.slice(body))
 }
 
 /// Like [`read_slot`], but copies the body, so that the frame's memory can be reused.
-pub(in crate::ledger) fn copy_slot(raw: &[u8], count: usize, index: usize) -> Option<Slot> {
-    slot_with(raw, count, index, |body| Bytes::copy_from_slice(&raw[body]))
+pub(in crate::ledger) fn copy_slot(raw: &[u8], count: usize, index: usize) -> Option<BodySlot> {
+    decode_slot(raw, count, index, |body| Bytes::copy_from_slice(&raw[body]))
 }
 
 /// Borrows the body of slot `index` of `count` from a raw body frame. Returns `None` if the bytes are
@@ -309,45 +315,45 @@ pub(in crate::ledger) fn borrow_body(
     count: usize,
     index: usize,
 ) -> Option<BorrowedBody<'_>> {
-    let (place, is_live) = find_slot(raw, count, index)?;
+    let (range, is_live) = find_slot(raw, count, index)?;
     match is_live {
-        true => Some(BorrowedBody::Live { owner: raw, body: raw.get(place)? }),
+        true => Some(BorrowedBody::Live { owner: raw, body: raw.get(range)? }),
         false => read_slot(raw, count, index).map(|_| BorrowedBody::Erased),
     }
 }
 
-fn slot_with(
+fn decode_slot(
     raw: &[u8],
     count: usize,
     index: usize,
     take_body: impl FnOnce(Range<usize>) -> Bytes,
-) -> Option<Slot> {
-    let (place, is_live) = find_slot(raw, count, index)?;
+) -> Option<BodySlot> {
+    let (range, is_live) = find_slot(raw, count, index)?;
     let salt = raw.get(index * SALT_BYTES..(index + 1) * SALT_BYTES)?.try_into().ok()?;
     if is_live {
-        return Some(Slot::Live { salt, body: take_body(place) });
+        return Some(BodySlot::Live { salt, body: take_body(range) });
     }
-    if place.len() != HASH_BYTES || salt != [0; SALT_BYTES] {
+    if range.len() != HASH_BYTES || salt != [0; SALT_BYTES] {
         return None;
     }
-    Some(Slot::Erased(raw[place].try_into().ok()?))
+    Some(BodySlot::Erased(raw[range].try_into().ok()?))
 }
 
 /// The position of the body or commitment in slot `index` of `count`, and whether it is a body.
 #[inline(always)]
 fn find_slot(raw: &[u8], count: usize, index: usize) -> Option<(Range<usize>, bool)> {
     let width = if raw.len() <= NARROW_BYTES_MAX { 2 } else { 4 };
-    let table = raw.len().checked_sub(count.checked_mul(width)?)?;
-    let states = table.checked_sub(count.div_ceil(8))?;
-    let payload = count.checked_mul(SALT_BYTES)?;
-    let start = payload.checked_add(offset_at(raw, table, index, width)?)?;
+    let table_offset = raw.len().checked_sub(count.checked_mul(width)?)?;
+    let bitmap_offset = table_offset.checked_sub(count.div_ceil(8))?;
+    let payload_offset = count.checked_mul(SALT_BYTES)?;
+    let start = payload_offset.checked_add(offset_at(raw, table_offset, index, width)?)?;
     let end = match index + 1 < count {
-        true => payload.checked_add(offset_at(raw, table, index + 1, width)?)?,
-        false => states,
+        true => payload_offset.checked_add(offset_at(raw, table_offset, index + 1, width)?)?,
+        false => bitmap_offset,
     };
-    if start > end || end > states {
+    if start > end || end > bitmap_offset {
         return None;
     }
-    let is_live = raw.get(states + index / 8)? >> (index % 8) & 1 == 0;
+    let is_live = raw.get(bitmap_offset + index / 8)? >> (index % 8) & 1 == 0;
     Some((start..end, is_live))
 }

@@ -32,14 +32,14 @@ pub(in crate::ledger) fn is_encodable(
     kind: LeafKind,
     revision: Option<u64>,
     schema: Option<u64>,
-    texts: [Option<usize>; 3],
+    text_lengths: [Option<usize>; 3],
 ) -> bool {
-    let complete = match kind {
+    let is_complete = match kind {
         LeafKind::Record => revision.is_some() && schema.is_some(),
         LeafKind::BlockHeader => false,
         _ => true,
     };
-    complete && texts.into_iter().flatten().sum::<usize>() <= TEXT_BYTES_MAX
+    is_complete && text_lengths.into_iter().flatten().sum::<usize>() <= TEXT_BYTES_MAX
 }
 
 /// One leaf to seal, with borrowed data.
@@ -92,7 +92,7 @@ impl<'a> PendingLeaf<'a> {
 
 /// The state of a leaf's body.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Slot {
+pub enum BodySlot {
     /// The body and its salt.
     Live {
         /// The commitment's salt.
@@ -136,7 +136,7 @@ pub struct StoredLeaf {
     /// Length of the body, as in the leaf. It is known even if the body was erased.
     pub body_len: u64,
     /// The document or its state.
-    pub slot: Slot,
+    pub slot: BodySlot,
 }
 
 /// The body of a [`BorrowedLeaf`].
@@ -184,9 +184,9 @@ pub struct BorrowedLeaf<'a> {
 }
 
 impl BorrowedLeaf<'_> {
-    /// Takes the key out of the body, like [`StoredLeaf::take_key`].
+    /// Takes the key out of the body, like [`StoredLeaf::extract_key`].
     #[inline]
-    pub(in crate::ledger) fn take_key(&mut self) -> bool {
+    pub(in crate::ledger) fn extract_key(&mut self) -> bool {
         if self.key.is_some() || self.kind != LeafKind::Record {
             return true;
         }
@@ -198,7 +198,7 @@ impl BorrowedLeaf<'_> {
     }
 
     /// The leaf that closes a block. All its fields follow from the header.
-    pub(in crate::ledger) fn of_header(header: &BlockHeader) -> BorrowedLeaf<'static> {
+    pub(in crate::ledger) fn from_header(header: &BlockHeader) -> BorrowedLeaf<'static> {
         BorrowedLeaf {
             seq: header.first_seq + header.count,
             kind: LeafKind::BlockHeader,
@@ -217,34 +217,34 @@ impl BorrowedLeaf<'_> {
     /// Converts the leaf into an owned one without a body. `to_owned` copies or slices the key and the transaction
     /// id.
     #[inline]
-    pub(in crate::ledger) fn into_stored(self, keep: impl Fn(&[u8]) -> Bytes) -> StoredLeaf {
+    pub(in crate::ledger) fn into_stored(self, to_owned: impl Fn(&[u8]) -> Bytes) -> StoredLeaf {
         StoredLeaf {
             seq: self.seq,
             kind: self.kind,
-            key: self.key.map(&keep),
+            key: self.key.map(&to_owned),
             is_key_in_body: false,
             revision: self.revision,
             prev_seq: self.prev_seq,
             time_us: self.time_us,
             schema: self.schema,
-            txn: self.txn.map(&keep),
+            txn: self.txn.map(&to_owned),
             actor: self.actor.map(str::to_owned),
             commit_alg: COMMITMENT_SHA256,
             body_len: self.body_len,
-            slot: Slot::Skipped,
+            slot: BodySlot::Skipped,
         }
     }
 }
 
 impl StoredLeaf {
     /// The leaf that closes a block. All its fields follow from the header.
-    pub(in crate::ledger) fn of_header(header: BlockHeader) -> StoredLeaf {
-        let leaf = BorrowedLeaf::of_header(&header).into_stored(Bytes::copy_from_slice);
-        StoredLeaf { slot: Slot::Header(Box::new(header)), ..leaf }
+    pub(in crate::ledger) fn from_header(header: BlockHeader) -> StoredLeaf {
+        let leaf = BorrowedLeaf::from_header(&header).into_stored(Bytes::copy_from_slice);
+        StoredLeaf { slot: BodySlot::Header(Box::new(header)), ..leaf }
     }
 
     /// The leaf with borrowed texts and body.
-    pub fn borrowed(&self) -> BorrowedLeaf<'_> {
+    pub fn as_borrowed(&self) -> BorrowedLeaf<'_> {
         BorrowedLeaf {
             seq: self.seq,
             kind: self.kind,
@@ -257,38 +257,38 @@ impl StoredLeaf {
             actor: self.actor.as_deref(),
             body_len: self.body_len,
             body: match &self.slot {
-                Slot::Live { body, .. } => BorrowedBody::Live { owner: body, body },
-                Slot::Erased(_) => BorrowedBody::Erased,
-                Slot::Header(_) | Slot::Skipped => BorrowedBody::Missing,
+                BodySlot::Live { body, .. } => BorrowedBody::Live { owner: body, body },
+                BodySlot::Erased(_) => BorrowedBody::Erased,
+                BodySlot::Header(_) | BodySlot::Skipped => BorrowedBody::Missing,
             },
         }
     }
 
     /// Whether the document was erased.
     pub fn is_erased(&self) -> bool {
-        matches!(self.slot, Slot::Erased(_))
+        matches!(self.slot, BodySlot::Erased(_))
     }
 
     /// Returns the document of a record. `None` for other leaves, and if the document is erased or was not read.
     pub fn record_document(&self) -> Option<Document> {
-        let (LeafKind::Record, Slot::Live { body, .. }) = (self.kind, &self.slot) else {
+        let (LeafKind::Record, BodySlot::Live { body, .. }) = (self.kind, &self.slot) else {
             return None;
         };
         Some(Document::from_trusted(body.clone()))
     }
 
     /// The leaf without salt and document. If the key was in the body, it is removed too.
-    pub fn erased(mut self) -> StoredLeaf {
+    pub fn into_erased(mut self) -> StoredLeaf {
         self.erase();
         self
     }
 
-    /// Replaces the leaf by [`StoredLeaf::erased`].
+    /// Replaces the leaf by [`StoredLeaf::into_erased`].
     pub(in crate::ledger) fn erase(&mut self) {
-        if let Slot::Live { .. } = self.slot
+        if let BodySlot::Live { .. } = self.slot
             && let Some(commitment) = self.commitment()
         {
-            self.slot = Slot::Erased(commitment);
+            self.slot = BodySlot::Erased(commitment);
             if std::mem::take(&mut self.is_key_in_body) {
                 self.key = None;
             }
@@ -304,12 +304,12 @@ impl StoredLeaf {
     /// Takes the key out of the body, if it is there, so that readers get key and document. Returns false if the body
     /// is malformed.
     #[inline]
-    pub(in crate::ledger) fn take_key(&mut self) -> bool {
+    pub(in crate::ledger) fn extract_key(&mut self) -> bool {
         !self.lacks_key() || self.split_body()
     }
 
     fn split_body(&mut self) -> bool {
-        let Slot::Live { body, .. } = &mut self.slot else { return true };
+        let BodySlot::Live { body, .. } = &mut self.slot else { return true };
         let Some((key, document)) = split_keyed(body) else { return false };
         let key = body.slice_ref(key);
         let document = body.slice_ref(document);
@@ -322,13 +322,13 @@ impl StoredLeaf {
     /// The body as it was hashed: as stored for a record, encoded again for a header, `None` if erased or skipped.
     pub fn body(&self) -> Option<Bytes> {
         match (&self.slot, &self.key) {
-            (Slot::Live { body, .. }, Some(key)) if self.is_key_in_body => {
+            (BodySlot::Live { body, .. }, Some(key)) if self.is_key_in_body => {
                 let (head, head_bytes) = keyed_head(key.len() as u16);
                 Some(Bytes::from([&head[..head_bytes], key, body].concat()))
             }
-            (Slot::Live { body, .. }, _) => Some(body.clone()),
-            (Slot::Header(header), _) => Some(Bytes::from(header.body())),
-            (Slot::Erased(_) | Slot::Skipped, _) => None,
+            (BodySlot::Live { body, .. }, _) => Some(body.clone()),
+            (BodySlot::Header(header), _) => Some(Bytes::from(header.body())),
+            (BodySlot::Erased(_) | BodySlot::Skipped, _) => None,
         }
     }
 
@@ -336,30 +336,30 @@ impl StoredLeaf {
     /// erased. `None` if the body was skipped.
     pub fn commitment(&self) -> Option<Hash> {
         match (&self.slot, &self.key) {
-            (Slot::Live { salt, body }, Some(key)) if self.is_key_in_body => {
+            (BodySlot::Live { salt, body }, Some(key)) if self.is_key_in_body => {
                 Some(keyed_commitment(salt, key, body))
             }
-            (Slot::Live { salt, body }, _) => Some(commitment(salt, body)),
-            (Slot::Erased(commitment), _) => Some(*commitment),
-            (Slot::Header(header), _) => Some(commitment(&HEADER_SALT, &header.body())),
-            (Slot::Skipped, _) => None,
+            (BodySlot::Live { salt, body }, _) => Some(commitment(salt, body)),
+            (BodySlot::Erased(commitment), _) => Some(*commitment),
+            (BodySlot::Header(header), _) => Some(commitment(&HEADER_SALT, &header.body())),
+            (BodySlot::Skipped, _) => None,
         }
     }
 
     /// Appends the encoded leaf of `collection`, whose hash is in the Merkle log. Returns
     /// `invalid_argument` if the leaf was read without its body.
     pub fn encode(&self, collection: [u8; 16], out: &mut Vec<u8>) -> Result<()> {
-        if let Slot::Header(header) = &self.slot {
+        if let BodySlot::Header(header) = &self.slot {
             out.extend_from_slice(&header.leaf(collection, self.seq));
             return Ok(());
         }
-        let commitment = self.commitment().ok_or_else(StoredLeaf::lacks_body)?;
+        let commitment = self.commitment().ok_or_else(StoredLeaf::missing_body_error)?;
         encode_leaf(&self.leaf_ref(collection, commitment), out);
         Ok(())
     }
 
     /// The error for a leaf that was read without its body although the body is needed.
-    pub(in crate::ledger) fn lacks_body() -> Error {
+    pub(in crate::ledger) fn missing_body_error() -> Error {
         Error::new(Code::InvalidArgument, "the leaf was read without its body")
     }
 
@@ -389,7 +389,7 @@ impl StoredLeaf {
 
 /// The amount that a group of leaves adds to a [`crate::ledger::LedgerPosition`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::ledger) struct Tally {
+pub(in crate::ledger) struct LeafTotals {
     pub records: u64,
     pub keys: u64,
     pub body_bytes: u64,
@@ -398,7 +398,7 @@ pub(in crate::ledger) struct Tally {
     pub raw_bytes: u64,
 }
 
-impl Tally {
+impl LeafTotals {
     /// Counts one leaf.
     pub fn add(&mut self, kind: LeafKind, revision: Option<u64>, time_us: i64, body_bytes: u64) {
         if kind == LeafKind::Record {
@@ -410,7 +410,7 @@ impl Tally {
     }
 
     /// Counts the leaves of `other`.
-    pub fn add_all(&mut self, other: &Tally) {
+    pub fn merge(&mut self, other: &LeafTotals) {
         self.records += other.records;
         self.keys += other.keys;
         self.body_bytes += other.body_bytes;

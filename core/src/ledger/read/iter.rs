@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::window::{STREAM_BYTES, Window};
+use super::buffered_file::{FileWindow, STREAM_BYTES};
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result};
+use crate::ledger::files::{LedgerFiles, slot_len_matches};
 use crate::ledger::format::block::{BlockHead, FrameKind, FrameRef};
-use crate::ledger::format::footer::Wanted;
+use crate::ledger::format::footer::BlockTarget;
 use crate::ledger::format::frame::{read_leaf, read_slot};
-use crate::ledger::format::leaf::{Slot, StoredLeaf};
-use crate::ledger::store::{Store, slot_fits};
-use crate::ledger::view::View;
+use crate::ledger::format::leaf::{BodySlot, StoredLeaf};
+use crate::ledger::view::LedgerView;
 
 /// Limit for the bodies of one batch of leaves, because a batch is held in memory.
 const BATCH_BODY_BYTES: u64 = 1 << 20;
@@ -22,9 +22,9 @@ const BATCH_BODY_BYTES: u64 = 1 << 20;
 /// Leaves in sequence order, including header leaves. After an error, the iterator ends.
 #[derive(Debug)]
 pub struct LedgerIter {
-    store: Arc<Store>,
-    view: Option<Arc<View>>,
-    seq: u64,
+    files: Arc<LedgerFiles>,
+    view: Option<Arc<LedgerView>>,
+    next_seq: u64,
     with_bodies: bool,
     /// Whether bodies are returned as they were hashed, also if they contain the key.
     is_for_hashing: bool,
@@ -36,18 +36,18 @@ pub struct LedgerIter {
 /// The current block. Its leaf frames and body frames are read in parallel.
 #[derive(Debug)]
 struct OpenBlock {
-    number: u32,
+    segment: u32,
     offset: u64,
     head: BlockHead,
     /// One window for leaf frames and one for body frames, because they are in different parts of
     /// the block. The second reads nothing if bodies are not needed.
-    windows: [Window; 2],
+    windows: [FileWindow; 2],
     frames: [Option<(FrameRef, Bytes)>; 2],
 }
 
 impl LedgerIter {
     pub(in crate::ledger) fn new(
-        store: Arc<Store>,
+        files: Arc<LedgerFiles>,
         from_seq: u64,
         with_bodies: bool,
     ) -> LedgerIter {
@@ -55,7 +55,15 @@ impl LedgerIter {
         let block = None;
         let failed_seq = None;
         let is_for_hashing = false;
-        LedgerIter { store, view, seq: from_seq, with_bodies, is_for_hashing, block, failed_seq }
+        LedgerIter {
+            files,
+            view,
+            next_seq: from_seq,
+            with_bodies,
+            is_for_hashing,
+            block,
+            failed_seq,
+        }
     }
 
     /// Leaves the key of a record in its body if it is there. This is faster for callers that hash the leaves.
@@ -78,65 +86,67 @@ impl LedgerIter {
     /// After an error: continues after the leaves that cannot be read. Returns these leaves: one if only its document
     /// is damaged, and otherwise all of a damaged frame or block.
     pub fn skip_damage(&mut self) -> Result<Range<u64>> {
-        let Some(seq) = self.failed_seq.take() else { return Ok(self.seq..self.seq) };
-        let view = self.store.loaded()?;
-        let next = match self.store.find(&view, Wanted::Seq(seq)) {
-            Ok((head, place)) => {
-                let leaf = seq - head.first_seq();
-                let frame = head.frame_of(FrameKind::Leaves, leaf);
-                let raw = self.store.frame(place, &frame);
-                match raw.and_then(|raw| self.store.leaf_in(&raw, &frame, place, seq, leaf)) {
+        let Some(seq) = self.failed_seq.take() else { return Ok(self.next_seq..self.next_seq) };
+        let view = self.files.loaded_view()?;
+        let next = match self.files.find_block(&view, BlockTarget::Seq(seq)) {
+            Ok((head, address)) => {
+                let leaf_index = seq - head.first_seq();
+                let frame = head.frame_containing(FrameKind::Leaves, leaf_index);
+                let raw = self.files.cached_frame(address, &frame);
+                match raw
+                    .and_then(|raw| self.files.decode_leaf(&raw, &frame, address, seq, leaf_index))
+                {
                     Ok(_) => seq + 1,
                     Err(error) if error.code() != Code::Corrupt => return Err(error),
                     Err(_) => head.first_seq() + frame.first_leaf + frame.count as u64,
                 }
             }
             Err(error) if error.code() != Code::Corrupt => return Err(error),
-            Err(_) => self.store.next_block_after(&view, seq)?.unwrap_or(view.end.end_seq),
+            Err(_) => self.files.next_block_after(&view, seq)?.unwrap_or(view.end.end_seq),
         };
         let next = next.max(seq + 1);
         self.view = Some(view);
         self.block = None;
-        self.seq = next;
+        self.next_seq = next;
         Ok(seq..next)
     }
 
-    fn step(&mut self) -> Result<Option<StoredLeaf>> {
+    fn try_next(&mut self) -> Result<Option<StoredLeaf>> {
         loop {
-            let view = self.view.take().map_or_else(|| self.store.loaded(), Ok)?;
+            let view = self.view.take().map_or_else(|| self.files.loaded_view(), Ok)?;
             match self.read(&view) {
                 // The files were replaced. The leaf is in the new ones.
-                Err(error) if self.store.is_outdated(&error, view.epoch) => self.block = None,
+                Err(error) if self.files.should_retry(&error, view.epoch) => self.block = None,
                 result => {
                     self.view = Some(view);
-                    let note = |error: &_| self.store.pool().damages().note(error);
-                    return result.inspect_err(note);
+                    let record_damage = |error: &_| self.files.pool().damages().report(error);
+                    return result.inspect_err(record_damage);
                 }
             }
         }
     }
 
-    fn read(&mut self, view: &View) -> Result<Option<StoredLeaf>> {
-        if self.seq >= view.end.end_seq {
+    fn read(&mut self, view: &LedgerView) -> Result<Option<StoredLeaf>> {
+        if self.next_seq >= view.end.end_seq {
             return Ok(None);
         }
         // A block is large, so it is only moved at its end.
         let block = match &mut self.block {
-            Some(block) if self.seq < block.head.end_seq() => block,
-            place => {
-                let block = match place.take() {
-                    Some(block) => block.next(&self.store, view)?,
-                    None => OpenBlock::find(&self.store, view, self.seq)?,
+            Some(block) if self.next_seq < block.head.end_seq() => block,
+            current => {
+                let block = match current.take() {
+                    Some(block) => block.next(&self.files, view)?,
+                    None => OpenBlock::find(&self.files, view, self.next_seq)?,
                 };
-                place.insert(block)
+                current.insert(block)
             }
         };
-        let mut leaf = block.leaf(self.seq, self.with_bodies, !self.is_for_hashing)?;
-        let has_body = self.with_bodies || !matches!(leaf.slot, Slot::Skipped);
-        if has_body && self.store.is_hidden(leaf.seq, view.epoch)? {
-            leaf = leaf.erased();
+        let mut leaf = block.leaf(self.next_seq, self.with_bodies, !self.is_for_hashing)?;
+        let has_body = self.with_bodies || !matches!(leaf.slot, BodySlot::Skipped);
+        if has_body && self.files.is_hidden(leaf.seq, view.epoch)? {
+            leaf = leaf.into_erased();
         }
-        self.seq += 1;
+        self.next_seq += 1;
         Ok(Some(leaf))
     }
 }
@@ -145,79 +155,79 @@ impl Iterator for LedgerIter {
     type Item = Result<StoredLeaf>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let step = self.step();
-        if step.is_err() {
-            self.failed_seq = Some(self.seq);
-            self.seq = u64::MAX;
+        let result = self.try_next();
+        if result.is_err() {
+            self.failed_seq = Some(self.next_seq);
+            self.next_seq = u64::MAX;
         }
-        step.transpose()
+        result.transpose()
     }
 }
 
 impl OpenBlock {
-    fn find(store: &Store, view: &View, seq: u64) -> Result<OpenBlock> {
-        let (head, place) = store.find(view, Wanted::Seq(seq))?;
-        let number = place.number;
-        let offset = place.offset;
-        let windows = store.window(number, STREAM_BYTES)?.twice();
-        Ok(OpenBlock { number, offset, head, windows, frames: [None, None] })
+    fn find(files: &LedgerFiles, view: &LedgerView, seq: u64) -> Result<OpenBlock> {
+        let (head, address) = files.find_block(view, BlockTarget::Seq(seq))?;
+        let segment = address.segment;
+        let offset = address.offset;
+        let windows = files.open_window(segment, STREAM_BYTES)?.into_pair();
+        Ok(OpenBlock { segment, offset, head, windows, frames: [None, None] })
     }
 
-    fn next(self, store: &Store, view: &View) -> Result<OpenBlock> {
-        let OpenBlock { mut number, mut offset, head, mut windows, .. } = self;
+    fn next(self, files: &LedgerFiles, view: &LedgerView) -> Result<OpenBlock> {
+        let OpenBlock { mut segment, mut offset, head, mut windows, .. } = self;
         let expected = (head.id() + 1, head.end_seq());
         offset += head.block_bytes();
-        let mut limit = store.blocks_end(view, number)?;
+        let mut limit = files.blocks_end(view, segment)?;
         if offset >= limit {
-            number += 1;
+            segment += 1;
             offset = HEADER_BYTES as u64;
-            limit = store.blocks_end(view, number)?;
-            windows = store.window(number, STREAM_BYTES)?.twice();
+            limit = files.blocks_end(view, segment)?;
+            windows = files.open_window(segment, STREAM_BYTES)?.into_pair();
         }
-        let head = windows[0].head(offset, limit)?;
+        let head = windows[0].read_head(offset, limit)?;
         if (head.id(), head.first_seq()) != expected {
-            let path = store.segment_path(number);
+            let path = files.segment_path(segment);
             return Err(Error::corrupt(&path, offset, "the block does not follow the last"));
         }
-        Ok(OpenBlock { number, offset, head, windows, frames: [None, None] })
+        Ok(OpenBlock { segment, offset, head, windows, frames: [None, None] })
     }
 
     /// Reads a leaf. With `extracts_key`, also takes the key out of its body.
-    fn leaf(&mut self, seq: u64, with_body: bool, takes_key: bool) -> Result<StoredLeaf> {
-        let leaf = seq - self.head.first_seq();
-        if leaf == self.head.count() {
-            return Ok(StoredLeaf::of_header(self.head.header()));
+    fn leaf(&mut self, seq: u64, with_body: bool, extracts_key: bool) -> Result<StoredLeaf> {
+        let leaf_index = seq - self.head.first_seq();
+        if leaf_index == self.head.count() {
+            return Ok(StoredLeaf::from_header(self.head.header()));
         }
-        let (frame, raw) = self.frame(FrameKind::Leaves, leaf)?;
-        let mut stored = read_leaf(raw, frame.count, (leaf - frame.first_leaf) as usize, seq);
-        let needs_body = |stored: &&mut StoredLeaf| with_body || takes_key && stored.lacks_key();
+        let (frame, raw) = self.frame(FrameKind::Leaves, leaf_index)?;
+        let mut stored = read_leaf(raw, frame.count, (leaf_index - frame.first_leaf) as usize, seq);
+        let needs_body = |stored: &&mut StoredLeaf| with_body || extracts_key && stored.lacks_key();
         if let Some(stored) = stored.as_mut().filter(needs_body) {
-            let (frame, raw) = self.frame(FrameKind::Bodies, leaf)?;
-            let slot = read_slot(raw, frame.count, (leaf - frame.first_leaf) as usize)
-                .filter(|slot| slot_fits(slot, stored.body_len));
+            let (frame, raw) = self.frame(FrameKind::Bodies, leaf_index)?;
+            let slot = read_slot(raw, frame.count, (leaf_index - frame.first_leaf) as usize)
+                .filter(|slot| slot_len_matches(slot, stored.body_len));
             stored.slot = match slot {
                 Some(slot) => slot,
-                None => return Err(self.malformed(FrameKind::Bodies, leaf)),
+                None => return Err(self.malformed_error(FrameKind::Bodies, leaf_index)),
             };
-            if takes_key && !stored.take_key() {
-                return Err(self.malformed(FrameKind::Bodies, leaf));
+            if extracts_key && !stored.extract_key() {
+                return Err(self.malformed_error(FrameKind::Bodies, leaf_index));
             }
         }
-        stored.ok_or_else(|| self.malformed(FrameKind::Leaves, leaf))
+        stored.ok_or_else(|| self.malformed_error(FrameKind::Leaves, leaf_index))
     }
 
-    fn malformed(&self, kind: FrameKind, leaf: u64) -> Error {
-        let offset = self.offset + self.head.frame_of(kind, leaf).offset;
+    fn malformed_error(&self, kind: FrameKind, leaf_index: u64) -> Error {
+        let offset = self.offset + self.head.frame_containing(kind, leaf_index).offset;
         Error::corrupt(self.windows[0].path(), offset, "the frame's content is malformed")
     }
 
-    fn frame(&mut self, kind: FrameKind, leaf: u64) -> Result<&(FrameRef, Bytes)> {
-        let held = &mut self.frames[kind as usize];
-        if held.as_ref().is_none_or(|(frame, _)| !frame.holds(leaf)) {
-            let frame = self.head.frame_of(kind, leaf);
-            let raw = self.windows[kind as usize].frame(self.offset, &frame)?;
-            *held = Some((frame, raw));
+    fn frame(&mut self, kind: FrameKind, leaf_index: u64) -> Result<&(FrameRef, Bytes)> {
+        let current = &mut self.frames[kind as usize];
+        if current.as_ref().is_none_or(|(frame, _)| !frame.contains(leaf_index)) {
+            let frame = self.head.frame_containing(kind, leaf_index);
+            let raw = self.windows[kind as usize].read_frame(self.offset, &frame)?;
+            *current = Some((frame, raw));
         }
-        Ok(held.as_ref().expect("filled above"))
+        Ok(current.as_ref().expect("filled above"))
     }
 }

@@ -4,12 +4,12 @@ use super::*;
 use crate::cases::sample;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error};
-use crate::ledger::FaultKind;
+use crate::ledger::LedgerFaultKind;
 use crate::proof::inclusion_path;
 
 /// Reads all data in every possible way. Returns the number of failed calls.
-fn read_everything(bench: &Bench, position: LedgerPosition) -> usize {
-    let ledger = bench.open(position);
+fn read_everything(fixture: &LedgerFixture, position: LedgerPosition) -> usize {
+    let ledger = fixture.open(position);
     let mut failed = 0;
     let mut check = |result: Result<()>| {
         if let Err(error) = result {
@@ -25,78 +25,89 @@ fn read_everything(bench: &Bench, position: LedgerPosition) -> usize {
     }
     for seq in 0..position.end_seq {
         check(ledger.tiles().tile(0, seq, 1).map(|_| ()));
-        check(inclusion_path(&ledger.tiles().path(), seq, position.end_seq).map(|_| ()));
+        check(inclusion_path(&ledger.tiles().proof_source(), seq, position.end_seq).map(|_| ()));
     }
     check(ledger.iter(0, true).try_for_each(|leaf| leaf.map(|_| ())));
-    check(bench.open(position).extend_from_disk().map(|_| ()));
+    check(fixture.open(position).extend_from_disk().map(|_| ()));
     failed
 }
 
-fn assert_every_flip_is_found(bench: &Bench, position: LedgerPosition, step: usize, read: bool) {
-    assert_sound(&bench.open(position));
-    let ledger = bench.open(position);
-    for path in bench.disk.files() {
-        let size = bench.disk.read_file(&path).len();
+fn assert_every_flip_is_found(
+    fixture: &LedgerFixture,
+    position: LedgerPosition,
+    step: usize,
+    read: bool,
+) {
+    assert_verifies(&fixture.open(position));
+    let ledger = fixture.open(position);
+    for path in fixture.disk.files() {
+        let size = fixture.disk.read_file(&path).len();
         let offsets = (0..size as u64).step_by(step);
         let flips = offsets.flat_map(|offset| [0x01, 0x80, 0xff].map(|mask| (offset, mask)));
         for (offset, mask) in sample(20, flips) {
-            bench.disk.flip(&path, offset, mask);
+            fixture.disk.flip_bits(&path, offset, mask);
             let (_, faults, _) = verify_all(&ledger, 1);
-            let named = faults
+            let is_reported = faults
                 .iter()
                 .any(|fault| fault.path == path && fault.offset.abs_diff(offset) < 4096);
-            assert!(named, "{} at {offset} ^ {mask:#x}: {faults:?}", path.display());
-            let others = faults.iter().any(|fault| fault.path != path);
-            assert!(!others, "{} at {offset} ^ {mask:#x}: {faults:?}", path.display());
+            assert!(is_reported, "{} at {offset} ^ {mask:#x}: {faults:?}", path.display());
+            let blames_other_file = faults.iter().any(|fault| fault.path != path);
+            assert!(!blames_other_file, "{} at {offset} ^ {mask:#x}: {faults:?}", path.display());
             if read {
-                read_everything(bench, position);
+                read_everything(fixture, position);
             }
-            bench.disk.flip(&path, offset, mask);
+            fixture.disk.flip_bits(&path, offset, mask);
         }
     }
 }
 
 #[test]
 fn every_flipped_byte_of_a_small_ledger_is_reported_where_it_is() {
-    for has_leaf_level in HAS_LEAF_LEVEL {
-        let bench = Bench::new(900, 256);
-        let ledger = bench.create(has_leaf_level);
+    for has_leaf_level in LEAF_LEVEL_CASES {
+        let fixture = LedgerFixture::new(900, 256);
+        let ledger = fixture.create(has_leaf_level);
         for count in [3, 2, 4, 5] {
-            add(&ledger, count, |seq| Sample::record(seq, 40));
+            append_block(&ledger, count, |seq| SampleLeaf::record(seq, 40));
         }
-        add(&ledger, 1, |seq| Sample { txn: Some(vec![3; 16]), ..Sample::record(seq, 300) });
+        append_block(&ledger, 1, |seq| SampleLeaf {
+            txn: Some(vec![3; 16]),
+            ..SampleLeaf::record(seq, 300)
+        });
         assert!(ledger.position().segment > 1 && ledger.position().end_seq > 16);
-        assert_every_flip_is_found(&bench, ledger.position(), 1, true);
+        assert_every_flip_is_found(&fixture, ledger.position(), 1, true);
     }
 }
 
 #[test]
 fn flipped_bytes_of_a_ledger_with_two_tile_levels_are_reported_where_they_are() {
-    for has_leaf_level in HAS_LEAF_LEVEL {
-        let bench = Bench::new(9_000, 512);
-        let ledger = bench.create(has_leaf_level);
+    for has_leaf_level in LEAF_LEVEL_CASES {
+        let fixture = LedgerFixture::new(9_000, 512);
+        let ledger = fixture.create(has_leaf_level);
         for count in [3, 200, 90, 4, 5, 300] {
             // Some documents are long, so that their commitments are stored twice after the purge.
             let bytes = |seq| if seq % 50 == 7 { 1_200 } else { 40 };
-            add(&ledger, count, |seq| Sample::record(seq, bytes(seq)));
+            append_block(&ledger, count, |seq| SampleLeaf::record(seq, bytes(seq)));
         }
-        assert_every_flip_is_found(&bench, ledger.position(), 131, false);
+        assert_every_flip_is_found(&fixture, ledger.position(), 131, false);
         ledger.purge_bodies().expect("a sound ledger");
-        assert_every_flip_is_found(&bench, ledger.position(), 173, false);
+        assert_every_flip_is_found(&fixture, ledger.position(), 173, false);
     }
 }
 
 #[test]
-fn a_finished_segment_with_many_index_pages_is_whole_and_watched() {
+fn a_segment_with_many_index_pages_is_readable_and_their_damage_is_reported() {
     // A block gets an index entry if it starts at least 16 KiB after the last indexed one. A page has 128 entries.
     // Every second block is large, so 5 MiB give three pages, and each entry leads to two blocks.
-    let mut bench = Bench::new(5 << 20, 64);
-    bench.options.compression = Compression::None;
-    let ledger = bench.open(LedgerPosition::default());
+    let mut fixture = LedgerFixture::new(5 << 20, 64);
+    fixture.options.compression = Compression::None;
+    let ledger = fixture.open(LedgerPosition::default());
     let mut sizes = [17_000, 100].into_iter().cycle();
     while ledger.position().segment < 2 {
         let bytes = sizes.next().expect("it never ends");
-        add(&ledger, 1, |seq| Sample { body: vec![seq as u8; bytes], ..Sample::record(seq, 0) });
+        append_block(&ledger, 1, |seq| SampleLeaf {
+            body: vec![seq as u8; bytes],
+            ..SampleLeaf::record(seq, 0)
+        });
     }
     let position = ledger.position();
     for seq in (0..position.end_seq).step_by(2) {
@@ -106,107 +117,111 @@ fn a_finished_segment_with_many_index_pages_is_whole_and_watched() {
     for id in 0..position.blocks {
         ledger.header(id).expect("readable").expect("below the end");
     }
-    assert_sound(&ledger);
-    let path = ledger.store.segment_path(1);
-    let size = bench.disk.read_file(&path).len();
+    assert_verifies(&ledger);
+    let path = ledger.files.segment_path(1);
+    let size = fixture.disk.read_file(&path).len();
     // The pages have about 7,100 bytes, and the root page and the trailer after them 148.
     for offset in sample(4, (size - 6800..size - 200).step_by(709)) {
-        bench.disk.flip(&path, offset as u64, 4);
+        fixture.disk.flip_bits(&path, offset as u64, 4);
         assert_eq!(verify_all(&ledger, 1).1.len(), 1);
-        bench.disk.flip(&path, offset as u64, 4);
+        fixture.disk.flip_bits(&path, offset as u64, 4);
     }
 }
 
 #[test]
 fn a_damaged_block_costs_its_own_leaves_only() {
-    let bench = Bench::new(1 << 20, 512);
-    let ledger = bench.open(LedgerPosition::default());
+    let fixture = LedgerFixture::new(1 << 20, 512);
+    let ledger = fixture.open(LedgerPosition::default());
     for _ in 0..6 {
-        add(&ledger, 20, |seq| Sample::record(seq, 100));
+        append_block(&ledger, 20, |seq| SampleLeaf::record(seq, 100));
     }
     let position = ledger.position();
-    let root = assert_sound(&ledger).root;
-    let path = ledger.store.segment_path(1);
-    let bytes = bench.disk.read_file(&path);
+    let root = assert_verifies(&ledger).root;
+    let path = ledger.files.segment_path(1);
+    let bytes = fixture.disk.read_file(&path);
     let heads: Vec<usize> =
         (64..bytes.len() - 8).filter(|at| &bytes[at + 4..at + 8] == b"BLCK").collect();
     assert_eq!(heads.len(), 6);
-    bench.disk.flip(&path, heads[2] as u64 + 70, 0xff);
-    let (summary, faults, seen) = verify_all(&ledger, 2);
-    assert_eq!((summary.blocks, seen, summary.leaves), (5, 5 * 21, position.end_seq));
+    fixture.disk.flip_bits(&path, heads[2] as u64 + 70, 0xff);
+    let (summary, faults, leaf_count) = verify_all(&ledger, 2);
+    assert_eq!((summary.blocks, leaf_count, summary.leaves), (5, 5 * 21, position.end_seq));
     assert_eq!(summary.root, root, "the lost leaves' hashes are in the tiles");
     let kinds: Vec<_> = faults.iter().map(|fault| (fault.kind, fault.seq)).collect();
-    assert_eq!(kinds, [(FaultKind::Damaged, None), (FaultKind::Missing, Some(42))]);
+    assert_eq!(kinds, [(LedgerFaultKind::Damaged, None), (LedgerFaultKind::Missing, Some(42))]);
 }
 
 #[test]
 fn a_long_scan_returns_every_record_before_a_missing_end() {
-    let mut bench = Bench::new(1 << 20, 512);
-    bench.options.compression = Compression::None;
-    let ledger = bench.open(LedgerPosition::default());
+    let mut fixture = LedgerFixture::new(1 << 20, 512);
+    fixture.options.compression = Compression::None;
+    let ledger = fixture.open(LedgerPosition::default());
     // Each record has a frame of its own. All frames together are longer than one piece of a long scan.
-    add(&ledger, 400, |seq| Sample::record(seq, 400));
+    append_block(&ledger, 400, |seq| SampleLeaf::record(seq, 400));
     let position = ledger.position();
-    let path = ledger.store.segment_path(1);
-    let mut bytes = bench.disk.read_file(&path);
+    let path = ledger.files.segment_path(1);
+    let mut bytes = fixture.disk.read_file(&path);
     bytes.pop();
-    bench.disk.write_file(&path, bytes);
-    let mut reader = bench.open(position).reader();
+    fixture.disk.write_file(&path, bytes);
+    let mut reader = fixture.open(position).reader();
     for seq in 0..399 {
         let leaf = reader.read(seq).expect("its frame is whole").expect("below the end");
-        Sample::record(seq, 400).assert_is(&leaf);
+        SampleLeaf::record(seq, 400).assert_matches(&leaf);
     }
     assert_eq!(reader.read(399).expect_err("its frame is cut short").code(), Code::Corrupt);
 }
 
 #[test]
 fn missing_unknown_and_later_files_are_reported() {
-    let bench = Bench::new(3_000, 512);
-    let ledger = bench.open(LedgerPosition::default());
+    let fixture = LedgerFixture::new(3_000, 512);
+    let ledger = fixture.open(LedgerPosition::default());
     for _ in 0..9 {
-        add(&ledger, 20, |seq| Sample::record(seq, 100));
+        append_block(&ledger, 20, |seq| SampleLeaf::record(seq, 100));
     }
     let position = ledger.position();
     assert!(position.segment > 4);
-    let kinds = |bench: &Bench| -> Vec<FaultKind> {
-        let (_, faults, _) = verify_all(&bench.open(position), 2);
+    let kinds = |fixture: &LedgerFixture| -> Vec<LedgerFaultKind> {
+        let (_, faults, _) = verify_all(&fixture.open(position), 2);
         faults.into_iter().map(|fault| fault.kind).collect()
     };
-    let copy = || Bench::on(bench.disk.process_crash_image(), 3_000, 512);
+    let copy = || LedgerFixture::on_disk(fixture.disk.process_crash_image(), 3_000, 512);
     for number in 1..=position.segment {
-        let bench = copy();
-        bench.disk.unlink(&ledger.store.segment_path(number)).expect("there");
-        assert_eq!(kinds(&bench), [FaultKind::Missing, FaultKind::Missing], "file, then leaves");
+        let fixture = copy();
+        fixture.disk.unlink(&ledger.files.segment_path(number)).expect("there");
+        assert_eq!(
+            kinds(&fixture),
+            [LedgerFaultKind::Missing, LedgerFaultKind::Missing],
+            "file, then leaves"
+        );
     }
-    let bench = copy();
-    bench.disk.unlink(&dir().join("tiles/0.half.dat")).expect("there");
-    assert_eq!(kinds(&bench), [FaultKind::Missing]);
+    let fixture = copy();
+    fixture.disk.unlink(&dir().join("tiles/0.half.dat")).expect("there");
+    assert_eq!(kinds(&fixture), [LedgerFaultKind::Missing]);
     for name in ["blockchain_1.dat", "tiles/x.dat", "tiles/01.dat"] {
-        let bench = copy();
-        bench.disk.write_file(dir().join(name), b"?");
-        assert_eq!(kinds(&bench), [FaultKind::Unknown], "{name}");
+        let fixture = copy();
+        fixture.disk.write_file(dir().join(name), b"?");
+        assert_eq!(kinds(&fixture), [LedgerFaultKind::Unknown], "{name}");
     }
     let later =
         ["blockchain_000099.dat", "blockchain_000001.dat.tmp", "tiles/0.dat", "tiles/3.dat"];
     for name in later {
-        let bench = copy();
-        bench.disk.write_file(dir().join(name), b"?");
-        assert_eq!(kinds(&bench), [FaultKind::Trailing], "{name}");
+        let fixture = copy();
+        fixture.disk.write_file(dir().join(name), b"?");
+        assert_eq!(kinds(&fixture), [LedgerFaultKind::Trailing], "{name}");
     }
-    for path in bench.disk.files() {
-        let bench = copy();
-        let mut bytes = bench.disk.read_file(&path);
+    for path in fixture.disk.files() {
+        let fixture = copy();
+        let mut bytes = fixture.disk.read_file(&path);
         bytes.push(0);
-        bench.disk.write_file(&path, bytes);
-        let found = kinds(&bench);
+        fixture.disk.write_file(&path, bytes);
+        let found = kinds(&fixture);
         assert!(!found.is_empty(), "{} has a byte too many", path.display());
     }
 }
 
 /// Changes the body of leaf `seq`, which must have two digits, and corrects all checksums, like an
 /// attacker who does not change the tiles.
-fn forge_body(bench: &Bench, path: &std::path::Path, seq: u64) {
-    let mut bytes = bench.disk.read_file(path);
+fn forge_body(fixture: &LedgerFixture, path: &std::path::Path, seq: u64) {
+    let mut bytes = fixture.disk.read_file(path);
     let text = format!("\"number\":{seq}");
     let at = bytes.windows(11).rposition(|bytes| bytes == text.as_bytes()).expect("a body");
     let head = (64..at).rfind(|at| &bytes[at + 4..at + 8] == b"BLCK").expect("its block");
@@ -225,7 +240,7 @@ fn forge_body(bench: &Bench, path: &std::path::Path, seq: u64) {
     }
     let crc = crc32c::crc32c(&bytes[head + 4..head + number(&bytes, head + 8)]);
     bytes[head..head + 4].copy_from_slice(&crc.to_le_bytes());
-    bench.disk.write_file(path, bytes);
+    fixture.disk.write_file(path, bytes);
 }
 
 #[test]
@@ -233,70 +248,71 @@ fn a_forged_body_under_good_checksums_is_found_by_the_tree() {
     // Leaf 48 has a commitment in its leaf frame, because the leaves from 48 to 63 are in two blocks. The
     // leaves from 16 to 31 are in one block. Without a leaf level, the tree shows only that one of them is
     // wrong.
-    for (has_leaf_level, forged, named) in
+    for (has_leaf_level, forged, reported_seq) in
         [(true, 20, 20), (true, 48, 48), (false, 20, 16), (false, 48, 48)]
     {
-        let mut bench = Bench::new(1 << 20, 512);
-        bench.options.compression = Compression::None;
-        let ledger = bench.create(has_leaf_level);
+        let mut fixture = LedgerFixture::new(1 << 20, 512);
+        fixture.options.compression = Compression::None;
+        let ledger = fixture.create(has_leaf_level);
         for count in [5, 45, 5] {
-            add(&ledger, count, |seq| Sample::record(seq, 60));
+            append_block(&ledger, count, |seq| SampleLeaf::record(seq, 60));
         }
-        let root = assert_sound(&ledger).root;
-        let path = ledger.store.segment_path(1);
-        forge_body(&bench, &path, forged);
+        let root = assert_verifies(&ledger).root;
+        let path = ledger.files.segment_path(1);
+        forge_body(&fixture, &path, forged);
         let (summary, faults, _) = verify_all(&ledger, 1);
         assert_eq!(faults.len(), 1, "{faults:?}");
-        assert_eq!((&faults[0].path, faults[0].seq), (&path, Some(named)));
+        assert_eq!((&faults[0].path, faults[0].seq), (&path, Some(reported_seq)));
         assert_eq!(summary.root, root, "the tree has the right hashes");
     }
 }
 
 #[test]
 fn a_run_from_a_block_whose_position_is_lost_reads_all_blocks() {
-    let bench = Bench::new(900, 256);
-    let ledger = bench.create(false);
+    let fixture = LedgerFixture::new(900, 256);
+    let ledger = fixture.create(false);
     for count in [3, 2, 4, 5] {
-        add(&ledger, count, |seq| Sample::record(seq, 40));
+        append_block(&ledger, count, |seq| SampleLeaf::record(seq, 40));
     }
     let position = ledger.position();
-    let path = ledger.store.segment_path(position.segment);
+    let path = ledger.files.segment_path(position.segment);
     // The first block head of the unfinished segment is directly after the file header.
-    bench.disk.flip(&path, 70, 0xff);
-    let workers = crate::host::parallel::Workers::one();
-    let scope = VerifyScope { from_block: position.blocks - 1, ..VerifyScope::whole(&workers) };
+    fixture.disk.flip_bits(&path, 70, 0xff);
+    let workers = crate::host::parallel::Workers::single();
+    let scope =
+        VerifyScope { from_block: position.blocks - 1, ..VerifyScope::all_blocks(&workers) };
     let mut faults = Vec::new();
-    let each = &mut |_: &[StoredLeaf]| Ok(());
+    let on_block = &mut |_: &[StoredLeaf]| Ok(());
     let found = &mut |fault| faults.push(fault);
-    let summary = verify(&bench.open(position), &scope, each, found, &|_| ());
+    let summary = verify(&fixture.open(position), &scope, on_block, found, &|_| ());
     assert_eq!(summary.expect("a working disk").from_seq, 0);
-    assert!(faults.iter().any(|fault: &Fault| fault.path == path), "{faults:?}");
+    assert!(faults.iter().any(|fault: &LedgerFault| fault.path == path), "{faults:?}");
     // A run can be stopped before it reaches the damage.
-    assert!(faults[0].what.starts_with("the position of block 3 is unknown"), "{faults:?}");
+    assert!(faults[0].detail.starts_with("the position of block 3 is unknown"), "{faults:?}");
 }
 
 #[test]
 fn blocks_in_a_wrong_order_are_not_corrected() {
-    let bench = Bench::new(9_000, 256);
-    let ledger = bench.create(false);
+    let fixture = LedgerFixture::new(9_000, 256);
+    let ledger = fixture.create(false);
     for _ in 0..60 {
-        add(&ledger, 1, |seq| Sample::record(seq, 40));
+        append_block(&ledger, 1, |seq| SampleLeaf::record(seq, 40));
     }
     assert!(ledger.position().segment > 1);
-    let path = ledger.store.segment_path(1);
-    let whole = bench.disk.read_file(&path);
+    let path = ledger.files.segment_path(1);
+    let original = fixture.disk.read_file(&path);
     let mut blocks = Vec::new();
     let mut at = HEADER_BYTES;
-    while whole[at + 4..at + 8] == *b"BLCK" {
-        let length = u32::from_le_bytes(*whole[at + 12..].first_chunk().expect("a block head"));
-        blocks.push(&whole[at..at + length as usize]);
+    while original[at + 4..at + 8] == *b"BLCK" {
+        let length = u32::from_le_bytes(*original[at + 12..].first_chunk().expect("a block head"));
+        blocks.push(&original[at..at + length as usize]);
         at += length as usize;
     }
     assert!(blocks.len() > 1);
     blocks.reverse();
-    let mixed = [&whole[..HEADER_BYTES], &blocks.concat(), &whole[at..]].concat();
-    bench.disk.write_file(&path, &mixed);
+    let mixed = [&original[..HEADER_BYTES], &blocks.concat(), &original[at..]].concat();
+    fixture.disk.write_file(&path, &mixed);
     let damage = Error::corrupt(&path, 0, "its blocks are exchanged");
-    assert!(!bench.open(ledger.position()).mend(&damage).expect("a working disk"));
-    assert_eq!(bench.disk.read_file(&path), mixed);
+    assert!(!fixture.open(ledger.position()).correct_damage(&damage).expect("a working disk"));
+    assert_eq!(fixture.disk.read_file(&path), mixed);
 }

@@ -1,13 +1,13 @@
 //! Tests of the ledger, and their common parts: an in-memory disk, leaves derived from their
 //! sequence number, and a direct implementation of the tree of RFC 6962.
 
-mod copying;
+mod copy;
 mod crash;
 mod damage;
-mod erasing;
+mod erasure;
 mod levels;
 mod proofs;
-mod purging;
+mod purge;
 mod recovery;
 mod roundtrip;
 mod speed;
@@ -17,8 +17,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::{
-    Fault, Ledger, LedgerOptions, LedgerPosition, PendingLeaf, SealedBlock, Slot, StoredLeaf,
-    VerifyScope, VerifySummary, verify,
+    BodySlot, Ledger, LedgerFault, LedgerOptions, LedgerPosition, PendingLeaf, SealedBlock,
+    StoredLeaf, VerifyScope, VerifySummary, verify,
 };
 use crate::disk::Vfs;
 use crate::disk::compression::Compression;
@@ -31,11 +31,11 @@ use crate::proof::{Hash, LeafKind, commitment, hash_leaf, hash_node};
 const COLLECTION: [u8; 16] = *b"collection-0001!";
 
 /// Whether a ledger stores the hashes of its leaves. New ledgers do not, those of earlier versions do.
-const HAS_LEAF_LEVEL: [bool; 2] = [false, true];
+const LEAF_LEVEL_CASES: [bool; 2] = [false, true];
 
 /// An owned leaf that is derived from its number.
 #[derive(Clone, Debug)]
-struct Sample {
+struct SampleLeaf {
     kind: LeafKind,
     key: Option<Vec<u8>>,
     revision: Option<u64>,
@@ -48,13 +48,13 @@ struct Sample {
     body: Vec<u8>,
 }
 
-impl Sample {
+impl SampleLeaf {
     /// A record with a body of `body_bytes`.
-    fn record(seq: u64, body_bytes: usize) -> Sample {
+    fn record(seq: u64, body_bytes: usize) -> SampleLeaf {
         let mut salt = [0x5a; 16];
         salt[..8].copy_from_slice(&seq.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
         let text = format!("{{\"number\":{seq},\"text\":\"the quick brown fox\"}}");
-        Sample {
+        SampleLeaf {
             kind: LeafKind::Record,
             key: Some(format!("key-{seq:08}").into_bytes()),
             revision: Some(1),
@@ -69,8 +69,8 @@ impl Sample {
     }
 
     /// A leaf of any kind.
-    fn any(seq: u64) -> Sample {
-        let mut sample = Sample::record(seq, (seq as usize * 37) % 190);
+    fn mixed(seq: u64) -> SampleLeaf {
+        let mut sample = SampleLeaf::record(seq, (seq as usize * 37) % 190);
         match seq % 11 {
             0 => {
                 sample.kind = LeafKind::Genesis;
@@ -92,7 +92,7 @@ impl Sample {
         sample
     }
 
-    fn pending(&self) -> PendingLeaf<'_> {
+    fn as_pending(&self) -> PendingLeaf<'_> {
         PendingLeaf {
             kind: self.kind,
             key: self.key.as_deref(),
@@ -108,7 +108,7 @@ impl Sample {
         }
     }
 
-    fn assert_is(&self, stored: &StoredLeaf) {
+    fn assert_matches(&self, stored: &StoredLeaf) {
         let seq = stored.seq;
         assert_eq!(stored.kind, self.kind, "{seq}");
         assert_eq!(stored.key.as_deref(), self.key.as_deref(), "{seq}");
@@ -120,32 +120,32 @@ impl Sample {
         assert_eq!(stored.actor, self.actor, "{seq}");
         assert_eq!(stored.body_len, self.body.len() as u64, "{seq}");
         match &stored.slot {
-            Slot::Live { salt, body } => {
+            BodySlot::Live { salt, body } => {
                 assert_eq!((salt, &body[..]), (&self.salt, &self.body[..]))
             }
-            Slot::Erased(hash) => assert_eq!(*hash, self.pending().commitment),
+            BodySlot::Erased(hash) => assert_eq!(*hash, self.as_pending().commitment),
             slot => panic!("leaf {seq} has {slot:?}"),
         }
     }
 }
 
 /// A disk with the folder of one ledger.
-struct Bench {
+struct LedgerFixture {
     disk: SimDisk,
     options: LedgerOptions,
 }
 
-impl Bench {
-    fn new(segment_bytes: u64, frame_bytes: usize) -> Bench {
+impl LedgerFixture {
+    fn new(segment_bytes: u64, frame_bytes: usize) -> LedgerFixture {
         let disk = SimDisk::new();
         disk.create_dir(&dir()).expect("an empty disk");
         disk.sync_dir(std::path::Path::new("/")).expect("an empty disk");
-        Bench::on(disk, segment_bytes, frame_bytes)
+        LedgerFixture::on_disk(disk, segment_bytes, frame_bytes)
     }
 
-    fn on(disk: SimDisk, segment_bytes: u64, frame_bytes: usize) -> Bench {
+    fn on_disk(disk: SimDisk, segment_bytes: u64, frame_bytes: usize) -> LedgerFixture {
         let compression = Compression::Lz4;
-        Bench { disk, options: LedgerOptions { segment_bytes, frame_bytes, compression } }
+        LedgerFixture { disk, options: LedgerOptions { segment_bytes, frame_bytes, compression } }
     }
 
     fn open(&self, position: LedgerPosition) -> Ledger {
@@ -157,7 +157,7 @@ impl Bench {
     /// An empty ledger that stores its leaf level or not.
     fn create(&self, has_leaf_level: bool) -> Ledger {
         let ledger = self.open(LedgerPosition::default());
-        ledger.store.headers.leaf_level.set(has_leaf_level);
+        ledger.files.headers.leaf_level.set(has_leaf_level);
         ledger
     }
 
@@ -173,16 +173,16 @@ fn dir() -> PathBuf {
 }
 
 /// Seals and appends the next `count` leaves. `make` gets their sequence numbers.
-fn add(ledger: &Ledger, count: u64, make: impl Fn(u64) -> Sample) {
+fn append_block(ledger: &Ledger, count: u64, make: impl Fn(u64) -> SampleLeaf) {
     let block = seal(ledger, count, make).expect("a seal of good leaves");
     ledger.append(block).expect("a working disk");
 }
 
-fn seal(ledger: &Ledger, count: u64, make: impl Fn(u64) -> Sample) -> Result<SealedBlock> {
+fn seal(ledger: &Ledger, count: u64, make: impl Fn(u64) -> SampleLeaf) -> Result<SealedBlock> {
     let first = ledger.sealed_end_seq();
-    let samples: Vec<Sample> = (first..first + count).map(make).collect();
+    let samples: Vec<SampleLeaf> = (first..first + count).map(make).collect();
     let timestamp = 1_700_000_000_000_000 + first as i64;
-    ledger.seal(timestamp, &mut samples.iter().map(Sample::pending), count)
+    ledger.seal(timestamp, &mut samples.iter().map(SampleLeaf::as_pending), count)
 }
 
 fn is_header(ledger: &Ledger, seq: u64) -> bool {
@@ -219,23 +219,23 @@ fn naive_root(leaves: &[Hash]) -> Hash {
     }
 }
 
-fn verify_all(ledger: &Ledger, threads: usize) -> (VerifySummary, Vec<Fault>, u64) {
+fn verify_all(ledger: &Ledger, threads: usize) -> (VerifySummary, Vec<LedgerFault>, u64) {
     let mut faults = Vec::new();
-    let mut seen = 0;
-    let each = &mut |leaves: &[StoredLeaf]| {
-        seen += leaves.len() as u64;
+    let mut leaf_count = 0;
+    let on_block = &mut |leaves: &[StoredLeaf]| {
+        leaf_count += leaves.len() as u64;
         Ok(())
     };
     let workers = crate::host::parallel::Workers::exactly(threads);
-    let scope = VerifyScope::whole(&workers);
-    let summary = verify(ledger, &scope, each, &mut |fault| faults.push(fault), &|_| ());
-    (summary.expect("a working disk"), faults, seen)
+    let scope = VerifyScope::all_blocks(&workers);
+    let summary = verify(ledger, &scope, on_block, &mut |fault| faults.push(fault), &|_| ());
+    (summary.expect("a working disk"), faults, leaf_count)
 }
 
-fn assert_sound(ledger: &Ledger) -> VerifySummary {
-    let (summary, faults, seen) = verify_all(ledger, 1);
+fn assert_verifies(ledger: &Ledger) -> VerifySummary {
+    let (summary, faults, leaf_count) = verify_all(ledger, 1);
     assert_eq!(faults, []);
-    assert_eq!(seen, summary.leaves);
+    assert_eq!(leaf_count, summary.leaves);
     assert_eq!(summary.leaves, ledger.position().end_seq);
     summary
 }

@@ -5,7 +5,7 @@ use super::*;
 use crate::cases::sample;
 use crate::error::Code;
 use crate::ledger::format::block::FrameKind;
-use crate::ledger::format::footer::Wanted;
+use crate::ledger::format::footer::BlockTarget;
 use crate::proof::{consistency_path, inclusion_path, root_at, verify_consistency};
 
 /// A direct implementation of RFC 6962 section 2.1.1.
@@ -25,10 +25,11 @@ fn naive_path(leaves: &[Hash], index: usize) -> Vec<Hash> {
 /// Compares the proofs of the first `size` leaves.
 fn assert_proofs(ledger: &Ledger, leaves: &[Hash], size: usize) {
     let tiles = ledger.tiles();
-    let whole = size as u64;
-    assert_eq!(root_at(&tiles, whole).expect("readable"), naive_root(&leaves[..size]));
+    let tree_size = size as u64;
+    assert_eq!(root_at(&tiles, tree_size).expect("readable"), naive_root(&leaves[..size]));
     for index in [0, size / 2, size * 5 % 7 * size / 7, size - 1] {
-        let path = inclusion_path(&tiles.path(), index as u64, whole).expect("readable");
+        let path =
+            inclusion_path(&tiles.proof_source(), index as u64, tree_size).expect("readable");
         assert_eq!(path, naive_path(&leaves[..size], index), "leaf {index} of {size}");
     }
 }
@@ -45,11 +46,11 @@ fn proofs_of_every_size_are_those_of_a_plain_tree_for_small_long_mixed_and_erase
     for (body_bytes, is_purged) in
         [(SMALL, false), (LONG, false), (MIXED, false), (SMALL, true), (MIXED, true)]
     {
-        let bench = Bench::new(60_000, 4096);
-        let writer = bench.open(LedgerPosition::default());
+        let fixture = LedgerFixture::new(60_000, 4096);
+        let writer = fixture.open(LedgerPosition::default());
         let mut leaves = Vec::new();
         for count in [1, 2, 3, 1, 1, 17, 1, 40, 5, 2, 100, 31, 1, 1, 64] {
-            add(&writer, count, |seq| Sample::record(seq, body_bytes(seq)));
+            append_block(&writer, count, |seq| SampleLeaf::record(seq, body_bytes(seq)));
             leaves.extend(leaf_hashes_from(&writer, leaves.len() as u64));
             // The last half tile has another width after each block.
             assert_proofs(&writer, &leaves, leaves.len());
@@ -58,7 +59,7 @@ fn proofs_of_every_size_are_those_of_a_plain_tree_for_small_long_mixed_and_erase
             writer.purge_bodies().expect("a sound ledger");
         }
         // This ledger has nothing in its cache.
-        let ledger = bench.open(writer.position());
+        let ledger = fixture.open(writer.position());
         for size in sample(4, 1..=leaves.len()) {
             assert_proofs(&ledger, &leaves, size);
         }
@@ -73,30 +74,31 @@ fn proofs_of_every_size_are_those_of_a_plain_tree_for_small_long_mixed_and_erase
 }
 
 /// Damages every body frame of a ledger with one segment.
-fn damage_bodies(bench: &Bench, ledger: &Ledger, position: LedgerPosition) {
-    let path = ledger.store.segment_path(position.segment);
-    let view = ledger.store.loaded().expect("readable");
+fn damage_bodies(fixture: &LedgerFixture, ledger: &Ledger, position: LedgerPosition) {
+    let path = ledger.files.segment_path(position.segment);
+    let view = ledger.files.loaded_view().expect("readable");
     for id in 0..position.blocks {
-        let (head, place) = ledger.store.find(&view, Wanted::Block(id)).expect("readable");
+        let (head, address) =
+            ledger.files.find_block(&view, BlockTarget::Block(id)).expect("readable");
         for index in 0..head.frame_count(FrameKind::Bodies) {
             let frame = head.frame(FrameKind::Bodies, index);
-            let last = place.offset + frame.offset + frame.stored_bytes as u64 - 1;
-            bench.disk.flip(&path, last, 1);
+            let last = address.offset + frame.offset + frame.stored_bytes as u64 - 1;
+            fixture.disk.flip_bits(&path, last, 1);
         }
     }
 }
 
 #[test]
 fn a_proof_reads_no_long_document() {
-    let bench = Bench::new(1 << 20, 4096);
-    let ledger = bench.open(LedgerPosition::default());
+    let fixture = LedgerFixture::new(1 << 20, 4096);
+    let ledger = fixture.open(LedgerPosition::default());
     for count in [3, 40, 7] {
-        add(&ledger, count, |seq| Sample::record(seq, LONG(seq)));
+        append_block(&ledger, count, |seq| SampleLeaf::record(seq, LONG(seq)));
     }
     let leaves = leaf_hashes(&ledger);
     let position = ledger.position();
-    damage_bodies(&bench, &ledger, position);
-    let ledger = bench.open(position);
+    damage_bodies(&fixture, &ledger, position);
+    let ledger = fixture.open(position);
     ledger.read(5).expect_err("its document is damaged");
     (1..=leaves.len()).for_each(|size| assert_proofs(&ledger, &leaves, size));
 }
@@ -104,19 +106,19 @@ fn a_proof_reads_no_long_document() {
 #[test]
 fn damaged_documents_do_not_prevent_new_blocks() {
     for count in 1..35 {
-        let bench = Bench::new(1 << 20, 512);
-        let ledger = bench.open(LedgerPosition::default());
+        let fixture = LedgerFixture::new(1 << 20, 512);
+        let ledger = fixture.open(LedgerPosition::default());
         for count in [count, 2] {
-            add(&ledger, count, |seq| Sample::record(seq, SMALL(seq)));
+            append_block(&ledger, count, |seq| SampleLeaf::record(seq, SMALL(seq)));
         }
         let leaves = leaf_hashes(&ledger);
         let position = ledger.position();
-        damage_bodies(&bench, &ledger, position);
-        let ledger = bench.open(position);
-        ledger.cut().expect("whole files");
+        damage_bodies(&fixture, &ledger, position);
+        let ledger = fixture.open(position);
+        ledger.truncate().expect("whole files");
         let root = ledger.root().expect("the last leaves have their commitments");
         assert_eq!(root, naive_root(&leaves));
-        add(&ledger, 3, |seq| Sample::record(seq, SMALL(seq)));
+        append_block(&ledger, 3, |seq| SampleLeaf::record(seq, SMALL(seq)));
         let added = leaf_hashes_from(&ledger, position.end_seq);
         let root = naive_root(&[leaves, added].concat());
         assert_eq!(ledger.root().expect("readable"), root);
@@ -126,19 +128,19 @@ fn damaged_documents_do_not_prevent_new_blocks() {
 /// A signer needs these proofs. If they failed, nothing could be written any more.
 #[test]
 fn damaged_documents_do_not_prevent_consistency_proofs_between_the_ends_of_blocks() {
-    let bench = Bench::new(1 << 20, 512);
-    let ledger = bench.open(LedgerPosition::default());
+    let fixture = LedgerFixture::new(1 << 20, 512);
+    let ledger = fixture.open(LedgerPosition::default());
     let mut ends = Vec::new();
     for count in [3, 40, 20, 1, 33, 64] {
-        add(&ledger, count, |seq| Sample::record(seq, SMALL(seq)));
+        append_block(&ledger, count, |seq| SampleLeaf::record(seq, SMALL(seq)));
         ends.push(ledger.position().end_seq);
     }
     let leaves = leaf_hashes(&ledger);
     let position = ledger.position();
-    damage_bodies(&bench, &ledger, position);
-    let ledger = bench.open(position);
-    for (place, new) in ends.iter().enumerate() {
-        for old in &ends[..place] {
+    damage_bodies(&fixture, &ledger, position);
+    let ledger = fixture.open(position);
+    for (index, new) in ends.iter().enumerate() {
+        for old in &ends[..index] {
             let path = consistency_path(&ledger.tiles(), *old, *new).expect("it needs no document");
             let [old_root, root] = [old, new].map(|size| naive_root(&leaves[..*size as usize]));
             verify_consistency(*old, &old_root, *new, &root, &path).expect("a proof");
@@ -148,10 +150,10 @@ fn damaged_documents_do_not_prevent_consistency_proofs_between_the_ends_of_block
 
 #[test]
 fn a_wrong_hash_of_any_leaf_is_found_before_it_is_exported() {
-    for has_leaf_level in HAS_LEAF_LEVEL {
-        let ledger = Bench::new(1 << 20, 512).create(has_leaf_level);
+    for has_leaf_level in LEAF_LEVEL_CASES {
+        let ledger = LedgerFixture::new(1 << 20, 512).create(has_leaf_level);
         for count in [20, 1, 28] {
-            add(&ledger, count, |seq| Sample::record(seq, SMALL(seq)));
+            append_block(&ledger, count, |seq| SampleLeaf::record(seq, SMALL(seq)));
             let mut hashes = leaf_hashes(&ledger);
             let tiles = ledger.tiles();
             for seq in 0..hashes.len() {

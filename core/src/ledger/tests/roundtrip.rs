@@ -6,15 +6,15 @@ use crate::ledger::format::leaf::BorrowedBody;
 
 #[test]
 fn leaves_of_every_kind_come_back_by_number_and_in_sequence() {
-    let bench = Bench::new(20_000, 512);
-    let ledger = bench.open(LedgerPosition::default());
+    let fixture = LedgerFixture::new(20_000, 512);
+    let ledger = fixture.open(LedgerPosition::default());
     for count in [1, 2, 3, 40, 17, 1, 90, 64] {
-        add(&ledger, count, Sample::any);
+        append_block(&ledger, count, SampleLeaf::mixed);
     }
     let position = ledger.sync().expect("a working disk");
     assert_eq!(position, ledger.position());
     assert!(position.segment > 3, "the segments did not roll: {position:?}");
-    for ledger in [ledger, bench.open(position)] {
+    for ledger in [ledger, fixture.open(position)] {
         let streamed: Vec<_> = ledger.iter(0, true).collect::<Result<_>>().expect("readable");
         assert_eq!(streamed.len() as u64, position.end_seq);
         let mut reader = ledger.reader();
@@ -23,29 +23,29 @@ fn leaves_of_every_kind_come_back_by_number_and_in_sequence() {
             assert_eq!(ledger.read(seq).expect("readable").as_ref(), Some(leaf));
             match is_header(&ledger, seq) {
                 true => assert_eq!(leaf.kind, LeafKind::BlockHeader),
-                false => Sample::any(seq).assert_is(leaf),
+                false => SampleLeaf::mixed(seq).assert_matches(leaf),
             }
             assert_eq!(reader.read(seq).expect("readable").as_ref(), Some(leaf));
-            let borrowed = reader.borrowed(seq).expect("readable");
+            let borrowed = reader.borrowed_leaf(seq).expect("readable");
             match (&borrowed.body, &leaf.slot) {
-                (BorrowedBody::Live { body, .. }, Slot::Live { body: same, .. }) => {
-                    assert_eq!(body, same)
+                (BorrowedBody::Live { body, .. }, BodySlot::Live { body: expected, .. }) => {
+                    assert_eq!(body, expected)
                 }
-                (BorrowedBody::Missing, Slot::Header(_)) => {}
+                (BorrowedBody::Missing, BodySlot::Header(_)) => {}
                 (body, slot) => panic!("{body:?} and not {slot:?}"),
             }
-            let without_body = StoredLeaf { slot: Slot::Skipped, ..leaf.clone() };
+            let without_body = StoredLeaf { slot: BodySlot::Skipped, ..leaf.clone() };
             assert_eq!(borrowed.into_stored(bytes::Bytes::copy_from_slice), without_body);
-            let bare = ledger.read_leaf(seq).expect("readable").expect("below the end");
-            let same = StoredLeaf { slot: bare.slot.clone(), ..leaf.clone() };
-            assert_eq!(bare, same);
+            let leaf_only = ledger.read_leaf(seq).expect("readable").expect("below the end");
+            let expected = StoredLeaf { slot: leaf_only.slot.clone(), ..leaf.clone() };
+            assert_eq!(leaf_only, expected);
         }
         assert_eq!(ledger.read(position.end_seq).expect("no fault"), None);
         assert_eq!(ledger.header(position.blocks).expect("no fault"), None);
         for threads in [1, 3] {
-            let (summary, faults, seen) = verify_all(&ledger, threads);
+            let (summary, faults, leaf_count) = verify_all(&ledger, threads);
             assert_eq!(faults, []);
-            assert_eq!((summary.blocks, seen), (position.blocks, position.end_seq));
+            assert_eq!((summary.blocks, leaf_count), (position.blocks, position.end_seq));
             assert_eq!(summary.records, position.records);
             assert_eq!(summary.body_bytes, position.body_bytes);
         }
@@ -54,10 +54,10 @@ fn leaves_of_every_kind_come_back_by_number_and_in_sequence() {
 
 #[test]
 fn headers_are_found_by_block_and_by_leaf_and_chain_to_each_other() {
-    let bench = Bench::new(3_000, 256);
-    let ledger = bench.open(LedgerPosition::default());
+    let fixture = LedgerFixture::new(3_000, 256);
+    let ledger = fixture.open(LedgerPosition::default());
     for count in 1..60 {
-        add(&ledger, 1 + count % 5, |seq| Sample::record(seq, 60));
+        append_block(&ledger, 1 + count % 5, |seq| SampleLeaf::record(seq, 60));
     }
     let mut previous = [0; 32];
     let mut first_seq = 0;
@@ -73,43 +73,43 @@ fn headers_are_found_by_block_and_by_leaf_and_chain_to_each_other() {
         previous = hash;
         first_seq = seq + 1;
     }
-    assert_eq!(previous, ledger.position().head);
+    assert_eq!(previous, ledger.position().head_hash);
     assert_eq!(first_seq, ledger.position().end_seq);
 }
 
 #[test]
 fn a_body_of_megabytes_has_a_frame_of_its_own() {
-    let bench = Bench::new(1 << 20, 8 << 10);
-    let ledger = bench.open(LedgerPosition::default());
-    let make = |seq: u64| Sample::record(seq, if seq % 3 == 1 { 3 << 20 } else { 100 });
-    add(&ledger, 5, make);
-    add(&ledger, 2, make);
+    let fixture = LedgerFixture::new(1 << 20, 8 << 10);
+    let ledger = fixture.open(LedgerPosition::default());
+    let make = |seq: u64| SampleLeaf::record(seq, if seq % 3 == 1 { 3 << 20 } else { 100 });
+    append_block(&ledger, 5, make);
+    append_block(&ledger, 2, make);
     for seq in [0, 1, 2, 3, 4, 6, 7] {
-        make(seq).assert_is(&ledger.read(seq).expect("readable").expect("below the end"));
+        make(seq).assert_matches(&ledger.read(seq).expect("readable").expect("below the end"));
     }
     assert_eq!(ledger.position().segment, 2);
-    assert_sound(&ledger);
+    assert_verifies(&ledger);
 }
 
 #[test]
 fn a_long_scan_reads_ahead_over_blocks_segments_and_large_frames() {
-    let mut bench = Bench::new(1 << 20, 512);
-    bench.options.compression = Compression::None;
-    let ledger = bench.open(LedgerPosition::default());
-    let make = |seq: u64| Sample::record(seq, if seq % 97 == 5 { 150_000 } else { 90 });
+    let mut fixture = LedgerFixture::new(1 << 20, 512);
+    fixture.options.compression = Compression::None;
+    let ledger = fixture.open(LedgerPosition::default());
+    let make = |seq: u64| SampleLeaf::record(seq, if seq % 97 == 5 { 150_000 } else { 90 });
     for _ in 0..24 {
-        add(&ledger, 40, make);
+        append_block(&ledger, 40, make);
     }
     let position = ledger.position();
     assert!(position.segment > 1);
     // The cache of this ledger is empty for the first scan and full for the second.
-    let ledger = bench.open(position);
+    let ledger = fixture.open(position);
     for _ in 0..2 {
         let mut reader = ledger.reader();
         for seq in 0..position.end_seq {
             let leaf = reader.read(seq).expect("readable").expect("below the end");
             if leaf.kind == LeafKind::Record {
-                make(seq).assert_is(&leaf);
+                make(seq).assert_matches(&leaf);
             }
         }
     }
@@ -117,19 +117,19 @@ fn a_long_scan_reads_ahead_over_blocks_segments_and_large_frames() {
 
 #[test]
 fn incompressible_and_uncompressed_frames_come_back() {
-    let mut bench = Bench::new(1 << 20, 4096);
-    bench.options.compression = Compression::None;
-    let ledger = bench.open(LedgerPosition::default());
-    add(&ledger, 200, |seq| Sample::record(seq, 100));
-    Sample::record(77, 100).assert_is(&ledger.read(77).expect("readable").expect("there"));
-    assert_sound(&ledger);
+    let mut fixture = LedgerFixture::new(1 << 20, 4096);
+    fixture.options.compression = Compression::None;
+    let ledger = fixture.open(LedgerPosition::default());
+    append_block(&ledger, 200, |seq| SampleLeaf::record(seq, 100));
+    SampleLeaf::record(77, 100).assert_matches(&ledger.read(77).expect("readable").expect("there"));
+    assert_verifies(&ledger);
 }
 
 #[test]
 fn several_blocks_may_be_sealed_before_the_first_is_appended() {
-    let bench = Bench::new(1 << 20, 512);
-    let ledger = bench.open(LedgerPosition::default());
-    let make = |seq| Sample::record(seq, 30);
+    let fixture = LedgerFixture::new(1 << 20, 512);
+    let ledger = fixture.open(LedgerPosition::default());
+    let make = |seq| SampleLeaf::record(seq, 30);
     let blocks: Vec<_> = (0..4).map(|_| seal(&ledger, 3, make).expect("a good seal")).collect();
     assert_eq!(ledger.position(), LedgerPosition::default());
     assert_eq!(ledger.read(0).expect("no fault"), None);
@@ -141,74 +141,76 @@ fn several_blocks_may_be_sealed_before_the_first_is_appended() {
     let late = seal(&ledger, 1, make);
     ledger.append(late.expect("a good seal")).expect_err("out of order");
     ledger.append(early.expect("a good seal")).expect("in order");
-    ledger.unseal();
-    add(&ledger, 1, make);
-    assert_sound(&ledger);
+    ledger.discard_sealed();
+    append_block(&ledger, 1, make);
+    assert_verifies(&ledger);
 }
 
 #[test]
 fn a_seal_with_other_leaves_than_it_declares_changes_nothing() {
-    let bench = Bench::new(1 << 20, 512);
-    let ledger = bench.open(LedgerPosition::default());
-    let samples: Vec<_> = (0..3).map(|seq| Sample::record(seq, 30)).collect();
+    let fixture = LedgerFixture::new(1 << 20, 512);
+    let ledger = fixture.open(LedgerPosition::default());
+    let samples: Vec<_> = (0..3).map(|seq| SampleLeaf::record(seq, 30)).collect();
     for count in [0, 2, 4] {
-        ledger.seal(0, &mut samples.iter().map(Sample::pending), count).expect_err("wrong count");
+        ledger
+            .seal(0, &mut samples.iter().map(SampleLeaf::as_pending), count)
+            .expect_err("wrong count");
     }
-    let keyless = Sample { key: None, ..Sample::record(0, 30) };
-    ledger.seal(0, &mut [keyless.pending()].into_iter(), 1).expect_err("a record without a key");
-    let long = Sample { key: Some(vec![1; 65_500]), ..Sample::record(0, 30) };
-    ledger.seal(0, &mut [long.pending()].into_iter(), 1).expect_err("a leaf too long");
-    add(&ledger, 3, |seq| Sample::record(seq, 30));
-    assert_sound(&ledger);
+    let keyless = SampleLeaf { key: None, ..SampleLeaf::record(0, 30) };
+    ledger.seal(0, &mut [keyless.as_pending()].into_iter(), 1).expect_err("a record without a key");
+    let long = SampleLeaf { key: Some(vec![1; 65_500]), ..SampleLeaf::record(0, 30) };
+    ledger.seal(0, &mut [long.as_pending()].into_iter(), 1).expect_err("a leaf too long");
+    append_block(&ledger, 3, |seq| SampleLeaf::record(seq, 30));
+    assert_verifies(&ledger);
 }
 
 #[test]
 fn a_position_survives_encoding_and_nonsense_is_refused() {
-    let bench = Bench::new(2_000, 512);
-    let ledger = bench.open(LedgerPosition::default());
+    let fixture = LedgerFixture::new(2_000, 512);
+    let ledger = fixture.open(LedgerPosition::default());
     for _ in 0..5 {
-        add(&ledger, 9, Sample::any);
+        append_block(&ledger, 9, SampleLeaf::mixed);
     }
     for position in [LedgerPosition::default(), ledger.position()] {
         let mut bytes = Vec::new();
         position.put(&mut bytes);
         assert_eq!(bytes.len(), 100);
         assert_eq!(LedgerPosition::take(&mut &bytes[..]), Some(position));
-        assert!(position.is_possible());
+        assert!(position.is_consistent());
     }
     let nonsense = LedgerPosition::take(&mut &[0xff; 100][..]).expect("enough bytes");
-    assert!(!nonsense.is_possible());
+    assert!(!nonsense.is_consistent());
 }
 
 #[test]
 fn an_idle_ledger_frees_its_memory_and_stays_usable() {
-    let bench = Bench::new(5_000, 512);
-    let ledger = bench.open(LedgerPosition::default());
+    let fixture = LedgerFixture::new(5_000, 512);
+    let ledger = fixture.open(LedgerPosition::default());
     for _ in 0..9 {
-        add(&ledger, 9, |seq| Sample::record(seq, 90));
-        ledger.release();
+        append_block(&ledger, 9, |seq| SampleLeaf::record(seq, 90));
+        ledger.release_memory();
     }
     assert!(ledger.bytes_on_disk() > 5_000);
     let on_disk: usize =
-        bench.disk.files().iter().map(|file| bench.disk.read_file(file).len()).sum();
+        fixture.disk.files().iter().map(|file| fixture.disk.read_file(file).len()).sum();
     assert_eq!(ledger.bytes_on_disk(), on_disk as u64);
-    assert_sound(&ledger);
+    assert_verifies(&ledger);
 }
 
 #[test]
 fn an_idle_open_ledger_takes_less_than_a_kibibyte() {
-    use crate::ledger::store::Store;
-    use crate::ledger::view::View;
-    let fixed = size_of::<Ledger>() + size_of::<Store>() + size_of::<View>();
+    use crate::ledger::files::LedgerFiles;
+    use crate::ledger::view::LedgerView;
+    let fixed = size_of::<Ledger>() + size_of::<LedgerFiles>() + size_of::<LedgerView>();
     let counts_and_path = 4 * 16 + 120;
     assert!(fixed + counts_and_path < 1024, "{fixed} bytes and a path");
 }
 
 #[test]
 fn readers_run_concurrently_with_the_writer() {
-    let bench = Bench::new(30_000, 1024);
-    let ledger = bench.open(LedgerPosition::default());
-    let make = |seq| Sample::record(seq, 80);
+    let fixture = LedgerFixture::new(30_000, 1024);
+    let ledger = fixture.open(LedgerPosition::default());
+    let make = |seq| SampleLeaf::record(seq, 80);
     std::thread::scope(|scope| {
         for reader in 0..2u64 {
             let ledger = &ledger;
@@ -224,15 +226,15 @@ fn readers_run_concurrently_with_the_writer() {
                     seq = (seq * 31 + 7) % (end + 1);
                     let leaf = ledger.read(seq).expect("readable").expect("below the end");
                     if leaf.kind == LeafKind::Record {
-                        make(seq).assert_is(&leaf);
+                        make(seq).assert_matches(&leaf);
                     }
-                    ledger.release();
+                    ledger.release_memory();
                 }
             });
         }
         while ledger.position().end_seq < 3000 {
-            add(&ledger, 10, make);
+            append_block(&ledger, 10, make);
         }
     });
-    assert_sound(&ledger);
+    assert_verifies(&ledger);
 }

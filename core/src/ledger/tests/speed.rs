@@ -2,17 +2,17 @@
 //! `cargo test --release -p blockdb --lib ledger::tests::speed -- --ignored --nocapture`.
 
 use super::*;
-use crate::disk::Access;
+use crate::disk::FileAccess;
 use crate::disk::real::RealVfs;
 use crate::proof::inclusion_path;
 
 const RECORDS: u64 = 400_000;
-const BLOCK: u64 = 16_000;
+const BLOCK_LEAVES: u64 = 16_000;
 
 /// Bodies of 256 bytes that are about as compressible as real ones.
-fn sample(seq: u64) -> Sample {
+fn sample(seq: u64) -> SampleLeaf {
     let mut state = seq.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut sample = Sample::record(seq, 0);
+    let mut sample = SampleLeaf::record(seq, 0);
     let text = b"{\"name\":\"Ada Lovelace\",\"city\":\"London\",\"amount\":";
     sample.body.extend_from_slice(text);
     while sample.body.len() < 256 {
@@ -22,8 +22,8 @@ fn sample(seq: u64) -> Sample {
         sample.body.extend_from_slice(format!("{:x}", state >> 40).as_bytes());
     }
     sample.body.truncate(256);
-    for (place, byte) in sample.salt.iter_mut().enumerate() {
-        *byte = (state >> (place * 3)) as u8;
+    for (index, byte) in sample.salt.iter_mut().enumerate() {
+        *byte = (state >> (index * 3)) as u8;
     }
     sample
 }
@@ -39,18 +39,18 @@ fn open_real(dir: &tempfile::TempDir, cache_bytes: u64) -> Ledger {
 /// elapsed time.
 fn cpu_ns() -> u64 {
     let path = std::path::Path::new("/proc/thread-self/schedstat");
-    let file = RealVfs::new().open(path, Access::Read).expect("a Linux system");
+    let file = RealVfs::new().open(path, FileAccess::Read).expect("a Linux system");
     let mut bytes = [0; 64];
     let count = file.read_at(&mut bytes, 0).expect("readable");
     let text = std::str::from_utf8(&bytes[..count]).expect("digits");
     text.split(' ').next().and_then(|ns| ns.parse().ok()).expect("a number")
 }
 
-fn time(what: &str, count: u64, work: &mut dyn FnMut()) {
+fn measure(label: &str, count: u64, work: &mut dyn FnMut()) {
     let start = cpu_ns();
     work();
     let ns = (cpu_ns() - start) / count;
-    println!("{what:44} {ns:7} ns each");
+    println!("{label:44} {ns:7} ns each");
 }
 
 #[test]
@@ -59,23 +59,23 @@ fn measures_reads_from_the_processor_cache() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let ledger = open_real(&dir, 64 << 20);
     for _ in 0..3 {
-        add(&ledger, 5000, sample);
+        append_block(&ledger, 5000, sample);
     }
     let count = 3_000_000;
-    time("read, one frame over and over", count, &mut || {
-        for at in 0..count {
-            std::hint::black_box(ledger.read(1000 + at % 16).expect("readable"));
+    measure("read, one frame over and over", count, &mut || {
+        for round_index in 0..count {
+            std::hint::black_box(ledger.read(1000 + round_index % 16).expect("readable"));
         }
     });
-    time("read_leaf, one frame over and over", count, &mut || {
-        for at in 0..count {
-            std::hint::black_box(ledger.read_leaf(1000 + at % 16).expect("readable"));
+    measure("read_leaf, one frame over and over", count, &mut || {
+        for round_index in 0..count {
+            std::hint::black_box(ledger.read_leaf(1000 + round_index % 16).expect("readable"));
         }
     });
     let mut reader = ledger.reader();
-    time("reader, one frame over and over", count, &mut || {
-        for at in 0..count {
-            std::hint::black_box(reader.read(1000 + at % 16).expect("readable"));
+    measure("reader, one frame over and over", count, &mut || {
+        for round_index in 0..count {
+            std::hint::black_box(reader.read(1000 + round_index % 16).expect("readable"));
         }
     });
 }
@@ -88,12 +88,12 @@ fn measures_sealing_appending_and_reading() {
     let mut seal_ns = 0;
     let mut append_ns = 0;
     let mut raw = 0;
-    for _ in 0..RECORDS / BLOCK {
+    for _ in 0..RECORDS / BLOCK_LEAVES {
         let first = ledger.sealed_end_seq();
-        let samples: Vec<Sample> = (first..first + BLOCK).map(sample).collect();
-        let leaves: Vec<PendingLeaf<'_>> = samples.iter().map(Sample::pending).collect();
+        let samples: Vec<SampleLeaf> = (first..first + BLOCK_LEAVES).map(sample).collect();
+        let leaves: Vec<PendingLeaf<'_>> = samples.iter().map(SampleLeaf::as_pending).collect();
         let start = cpu_ns();
-        let block = ledger.seal(1, &mut leaves.iter().copied(), BLOCK).expect("good leaves");
+        let block = ledger.seal(1, &mut leaves.iter().copied(), BLOCK_LEAVES).expect("good leaves");
         let middle = cpu_ns();
         ledger.append(block).expect("a working disk");
         seal_ns += middle - start;
@@ -104,42 +104,42 @@ fn measures_sealing_appending_and_reading() {
     println!("{:44} {:7} ns each", "append (page cache)", append_ns / RECORDS);
     let share = ledger.bytes_on_disk() as f64 / raw as f64;
     println!("{:44} {share:7.3} of the bodies' bytes", "on disk, tiles included");
-    let samples: Vec<Sample> = (0..1000).map(sample).collect();
-    time("commitment of a body (before the seal)", 100_000, &mut || {
+    let samples: Vec<SampleLeaf> = (0..1000).map(sample).collect();
+    measure("commitment of a body (before the seal)", 100_000, &mut || {
         for round in 0..100_000usize {
             let sample = &samples[round % 1000];
             std::hint::black_box(commitment(&sample.salt, &sample.body));
         }
     });
     let end = ledger.position().end_seq;
-    let numbers: Vec<u64> = (0..end).map(|at| at * 7919 % end).collect();
-    for what in ["read, cold cache, warm page cache", "read, hot, all over", "read, hot, all over"]
+    let numbers: Vec<u64> = (0..end).map(|round_index| round_index * 7919 % end).collect();
+    for label in ["read, cold cache, warm page cache", "read, hot, all over", "read, hot, all over"]
     {
-        time(what, end, &mut || {
+        measure(label, end, &mut || {
             for seq in &numbers {
                 std::hint::black_box(ledger.read(*seq).expect("readable"));
             }
         });
     }
-    time("read_leaf, hot, all over", end, &mut || {
+    measure("read_leaf, hot, all over", end, &mut || {
         for seq in &numbers {
             std::hint::black_box(ledger.read_leaf(*seq).expect("readable"));
         }
     });
-    time("reader, hot, in sequence", end, &mut || {
+    measure("reader, hot, in sequence", end, &mut || {
         let mut reader = ledger.reader();
         for seq in 0..end {
             std::hint::black_box(reader.read(seq).expect("readable"));
         }
     });
-    time("iter with bodies", end, &mut || {
+    measure("iter with bodies", end, &mut || {
         assert_eq!(ledger.iter(0, true).count() as u64, end);
     });
     let tiles = ledger.tiles();
-    time("inclusion path, hot", 100_000, &mut || {
+    measure("inclusion path, hot", 100_000, &mut || {
         for seq in &numbers[..100_000] {
             std::hint::black_box(inclusion_path(&tiles, *seq, end).expect("whole"));
         }
     });
-    time("verify", end, &mut || assert_eq!(verify_all(&ledger, 1).1, []));
+    measure("verify", end, &mut || assert_eq!(verify_all(&ledger, 1).1, []));
 }

@@ -18,42 +18,42 @@ fn naive_tiles(leaves: &[Hash]) -> Vec<Vec<Hash>> {
     }
 }
 
-fn assert_tree(bench: &Bench, ledger: &Ledger) {
-    assert_tree_of(bench, ledger, &leaf_hashes(ledger));
+fn assert_tree(fixture: &LedgerFixture, ledger: &Ledger) {
+    assert_tree_of(fixture, ledger, &leaf_hashes(ledger));
 }
 
 /// `leaves` are the hashes of all leaves.
-fn assert_tree_of(bench: &Bench, ledger: &Ledger, leaves: &[Hash]) {
+fn assert_tree_of(fixture: &LedgerFixture, ledger: &Ledger, leaves: &[Hash]) {
     let (header, hash) =
         ledger.header(ledger.position().blocks - 1).expect("readable").expect("the last");
-    let (last, before) = leaves.split_last().expect("not empty");
-    assert_eq!(header.merkle_root, naive_root(before));
+    let (last, earlier_leaves) = leaves.split_last().expect("not empty");
+    assert_eq!(header.merkle_root, naive_root(earlier_leaves));
     assert_eq!(*last, hash);
     let levels = naive_tiles(leaves);
     let names = ["0.dat", "0.half.dat", "1.dat", "1.half.dat", "2.dat"];
-    let lowest = usize::from(!ledger.store.tree().has_leaf_level().expect("readable"));
+    let lowest = usize::from(!ledger.files.tree().has_leaf_level().expect("readable"));
     for (level, hashes) in levels.iter().enumerate().skip(lowest) {
-        let file = bench.disk.read_file(dir().join("tiles").join(names[level]));
+        let file = fixture.disk.read_file(dir().join("tiles").join(names[level]));
         assert_eq!(file[64..], *hashes.as_flattened(), "level {level} of {}", leaves.len());
     }
     let tiles =
-        bench.disk.files().iter().filter(|file| file.starts_with(dir().join("tiles"))).count();
+        fixture.disk.files().iter().filter(|file| file.starts_with(dir().join("tiles"))).count();
     assert_eq!(tiles, levels.len() - lowest);
     for (tile, hashes) in (0..).zip(leaves.chunks(256)) {
-        let found = ledger.tiles().tile(0, tile * 256, hashes.len() as u64).expect("complete");
-        assert_eq!(found, hashes.as_flattened(), "tile {tile} of {}", leaves.len());
+        let actual = ledger.tiles().tile(0, tile * 256, hashes.len() as u64).expect("complete");
+        assert_eq!(actual, hashes.as_flattened(), "tile {tile} of {}", leaves.len());
     }
     assert_eq!(root_at(&ledger.tiles(), leaves.len() as u64).expect("whole"), naive_root(leaves));
 }
 
 #[test]
 fn every_header_contains_the_root_of_all_earlier_leaves() {
-    for has_leaf_level in HAS_LEAF_LEVEL {
-        let bench = Bench::new(10_000, 512);
-        let ledger = bench.create(has_leaf_level);
+    for has_leaf_level in LEAF_LEVEL_CASES {
+        let fixture = LedgerFixture::new(10_000, 512);
+        let ledger = fixture.create(has_leaf_level);
         for count in 1..25 {
-            add(&ledger, count, Sample::any);
-            assert_tree(&bench, &ledger);
+            append_block(&ledger, count, SampleLeaf::mixed);
+            assert_tree(&fixture, &ledger);
         }
     }
 }
@@ -61,27 +61,27 @@ fn every_header_contains_the_root_of_all_earlier_leaves() {
 #[test]
 fn tiles_are_whole_at_and_around_their_boundaries() {
     for size in [254, 255, 256, 257, 258, 511, 512, 513, 1025] {
-        let bench = Bench::new(1 << 20, 4096);
-        let ledger = bench.open(LedgerPosition::default());
-        add(&ledger, 100, |seq| Sample::record(seq, 10));
+        let fixture = LedgerFixture::new(1 << 20, 4096);
+        let ledger = fixture.open(LedgerPosition::default());
+        append_block(&ledger, 100, |seq| SampleLeaf::record(seq, 10));
         // Each block has a separate header leaf.
-        add(&ledger, size - 102, |seq| Sample::record(seq, 10));
+        append_block(&ledger, size - 102, |seq| SampleLeaf::record(seq, 10));
         assert_eq!(ledger.position().end_seq, size);
-        assert_tree(&bench, &ledger);
-        assert_sound(&ledger);
+        assert_tree(&fixture, &ledger);
+        assert_verifies(&ledger);
     }
 }
 
 #[test]
 fn the_third_level_begins_at_65536_leaves() {
-    let bench = Bench::new(1 << 20, 8192);
-    let ledger = bench.open(LedgerPosition::default());
+    let fixture = LedgerFixture::new(1 << 20, 8192);
+    let ledger = fixture.open(LedgerPosition::default());
     let mut leaves = Vec::new();
     for count in [30_000, 35_533, 1, 300] {
-        add(&ledger, count, |seq| Sample::record(seq, 8));
+        append_block(&ledger, count, |seq| SampleLeaf::record(seq, 8));
         leaves.extend(leaf_hashes_from(&ledger, leaves.len() as u64));
         if leaves.len() > 65_000 {
-            assert_tree_of(&bench, &ledger, &leaves);
+            assert_tree_of(&fixture, &ledger, &leaves);
         }
     }
     assert_eq!(ledger.position().end_seq, 65_838);
@@ -92,26 +92,26 @@ fn the_third_level_begins_at_65536_leaves() {
 
 #[test]
 fn a_reopened_ledger_continues_the_same_tree() {
-    for has_leaf_level in HAS_LEAF_LEVEL {
-        let bench = Bench::new(4_000, 512);
-        let mut ledger = bench.create(has_leaf_level);
+    for has_leaf_level in LEAF_LEVEL_CASES {
+        let fixture = LedgerFixture::new(4_000, 512);
+        let mut ledger = fixture.create(has_leaf_level);
         for count in (1..40).chain([300, 1, 2]) {
-            assert_eq!(ledger.cut().expect("nothing to cut"), 0);
-            add(&ledger, count, |seq| Sample::record(seq, 20));
-            ledger = bench.open(ledger.sync().expect("a working disk"));
+            assert_eq!(ledger.truncate().expect("nothing to cut"), 0);
+            append_block(&ledger, count, |seq| SampleLeaf::record(seq, 20));
+            ledger = fixture.open(ledger.sync().expect("a working disk"));
         }
-        assert_eq!(ledger.store.tree().has_leaf_level().expect("readable"), has_leaf_level);
-        assert_tree(&bench, &ledger);
-        assert_sound(&ledger);
+        assert_eq!(ledger.files.tree().has_leaf_level().expect("readable"), has_leaf_level);
+        assert_tree(&fixture, &ledger);
+        assert_verifies(&ledger);
     }
 }
 
 #[test]
 fn proofs_are_made_of_the_tiles() {
-    let bench = Bench::new(10_000, 512);
-    let ledger = bench.open(LedgerPosition::default());
+    let fixture = LedgerFixture::new(10_000, 512);
+    let ledger = fixture.open(LedgerPosition::default());
     for count in [1, 5, 250, 13, 300] {
-        add(&ledger, count, |seq| Sample::record(seq, 20));
+        append_block(&ledger, count, |seq| SampleLeaf::record(seq, 20));
     }
     let leaves = leaf_hashes(&ledger);
     let tiles = ledger.tiles();
@@ -127,7 +127,8 @@ fn proofs_are_made_of_the_tiles() {
     for size in [1, 16, 17, 255, 256, 300, size as usize] {
         let root = naive_root(&leaves[..size]);
         for index in (0..size).step_by(5) {
-            let path = inclusion_path(&tiles.path(), index as u64, size as u64).expect("whole");
+            let path =
+                inclusion_path(&tiles.proof_source(), index as u64, size as u64).expect("whole");
             verify_inclusion(&leaves[index], index as u64, size as u64, &path, &root)
                 .expect("a proof of an earlier size");
         }
@@ -140,34 +141,34 @@ fn proofs_are_made_of_the_tiles() {
 /// A ledger from before half levels were introduced. It keeps its format until a repair adds them.
 #[test]
 fn a_ledger_without_half_levels_gets_them_only_when_its_tiles_are_rebuilt() {
-    let bench = Bench::new(1 << 20, 4096);
-    let ledger = bench.create(true);
-    ledger.store.headers.half_levels.set(false);
-    add(&ledger, 400, |seq| Sample::record(seq, 10));
-    let ledger = bench.open(ledger.sync().expect("a working disk"));
-    assert_eq!(ledger.cut().expect("nothing to cut"), 0);
-    add(&ledger, 4000, |seq| Sample::record(seq, 10));
+    let fixture = LedgerFixture::new(1 << 20, 4096);
+    let ledger = fixture.create(true);
+    ledger.files.headers.half_levels.set(false);
+    append_block(&ledger, 400, |seq| SampleLeaf::record(seq, 10));
+    let ledger = fixture.open(ledger.sync().expect("a working disk"));
+    assert_eq!(ledger.truncate().expect("nothing to cut"), 0);
+    append_block(&ledger, 4000, |seq| SampleLeaf::record(seq, 10));
     let names = || {
-        let mut names = ledger.store.names(&dir().join("tiles")).expect("a working disk");
+        let mut names = ledger.files.file_names(&dir().join("tiles")).expect("a working disk");
         names.sort();
         names
     };
     assert_eq!(names(), ["0.dat", "1.dat"]);
-    assert_sound(&ledger);
+    assert_verifies(&ledger);
     let leaves = leaf_hashes(&ledger);
     let size = ledger.position().end_seq;
     let prove_all = || {
         let root = naive_root(&leaves);
         let tiles = ledger.tiles();
         for index in (0..size).step_by(31) {
-            let path = inclusion_path(&tiles.path(), index, size).expect("whole");
+            let path = inclusion_path(&tiles.proof_source(), index, size).expect("whole");
             verify_inclusion(&leaves[index as usize], index, size, &path, &root).expect("a proof");
         }
     };
     prove_all();
     ledger.rebuild_tiles().expect("sound leaves");
     assert_eq!(names(), ["0.dat", "0.half.dat", "1.dat", "1.half.dat"]);
-    assert_tree(&bench, &ledger);
+    assert_tree(&fixture, &ledger);
     prove_all();
-    assert_sound(&ledger);
+    assert_verifies(&ledger);
 }

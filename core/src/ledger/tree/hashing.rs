@@ -2,29 +2,29 @@
 //! leaves.
 
 use crate::error::Result;
-use crate::ledger::format::leaf::{Slot, StoredLeaf};
+use crate::ledger::format::leaf::{BodySlot, StoredLeaf};
 use crate::proof::Hash;
 use crate::proof::batch::{self, LeafBatch};
 
 /// Leaves that are encoded before they are hashed. Their encodings fit into the L1 cache.
-pub(in crate::ledger) const LEAVES_AT_ONCE: usize = 256;
+pub(in crate::ledger) const HASH_BATCH_LEAVES: usize = 256;
 
 /// Leaves that are hashed together when a whole ledger is read. With this many, several levels of
 /// the tree are wide enough to use all SIMD lanes.
-pub(in crate::ledger) const LEAVES_READ_AT_ONCE: usize = 4096;
+pub(in crate::ledger) const READ_BATCH_LEAVES: usize = 4096;
 
 /// [`StoredLeaf::commitment`] of each leaf.
 pub(in crate::ledger) fn commitments(leaves: &[StoredLeaf]) -> Vec<Option<Hash>> {
     let bodies = leaves.iter().filter_map(|leaf| match &leaf.slot {
-        Slot::Live { salt, body } if !leaf.is_key_in_body => Some((salt, &body[..])),
+        BodySlot::Live { salt, body } if !leaf.is_key_in_body => Some((salt, &body[..])),
         _ => None,
     });
-    let mut hashed = batch::commitments(bodies).into_iter();
-    let each = leaves.iter().map(|leaf| match &leaf.slot {
-        Slot::Live { .. } if !leaf.is_key_in_body => hashed.next(),
+    let mut computed = batch::commitments(bodies).into_iter();
+    let per_leaf = leaves.iter().map(|leaf| match &leaf.slot {
+        BodySlot::Live { .. } if !leaf.is_key_in_body => computed.next(),
         _ => leaf.commitment(),
     });
-    each.collect()
+    per_leaf.collect()
 }
 
 /// Adds the encoded leaves of `collection` to a batch. Returns `invalid_argument` if a leaf was
@@ -35,7 +35,7 @@ pub fn encode_leaves(
     encoded: &mut LeafBatch,
 ) -> Result<()> {
     for (leaf, commitment) in leaves.iter().zip(commitments(leaves)) {
-        let commitment = commitment.ok_or_else(StoredLeaf::lacks_body)?;
+        let commitment = commitment.ok_or_else(StoredLeaf::missing_body_error)?;
         encoded.push(&leaf.leaf_ref(collection, commitment));
     }
     Ok(())
@@ -45,7 +45,7 @@ pub fn encode_leaves(
 pub fn hash_leaves(collection: [u8; 16], leaves: &[StoredLeaf]) -> Result<Vec<Hash>> {
     let mut hashes = Vec::with_capacity(leaves.len());
     let mut encoded = LeafBatch::default();
-    for leaves in leaves.chunks(LEAVES_AT_ONCE) {
+    for leaves in leaves.chunks(HASH_BATCH_LEAVES) {
         encode_leaves(collection, leaves, &mut encoded)?;
         encoded.hash_into(&mut hashes);
     }

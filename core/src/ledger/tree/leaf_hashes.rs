@@ -2,21 +2,21 @@
 //!
 //! Hashing a leaf needs its fields and the commitment to its document. The fields are in a leaf frame.
 //! The commitment follows from salt and document in a body frame, but this is expensive if the document
-//! is long. So some leaves have their commitment in the leaf frame too ([`has_own_commitment`]).
+//! is long. So some leaves have their commitment in the leaf frame too ([`stores_commitment`]).
 
 use std::ops::Range;
 
 use bytes::Bytes;
 
 use super::hashing::hash_leaves;
-use super::tiles::{HALF_WIDTH, MerkleTree};
+use super::tiles::{HALF_TILE_WIDTH, MerkleTree};
 use crate::error::{Error, Result};
 use crate::ledger::format::block::{BlockHead, FrameKind, FrameRef};
-use crate::ledger::format::footer::Wanted;
-use crate::ledger::format::frame::commitment_in;
-use crate::ledger::format::leaf::{Slot, StoredLeaf};
+use crate::ledger::format::footer::BlockTarget;
+use crate::ledger::format::frame::read_commitment;
+use crate::ledger::format::leaf::{BodySlot, StoredLeaf};
 use crate::ledger::read::locate::BlockAddress;
-use crate::ledger::view::View;
+use crate::ledger::view::LedgerView;
 use crate::proof::Hash;
 
 /// Documents of this length and longer ones have their commitments in leaf frames. A commitment adds
@@ -30,59 +30,61 @@ const LONG_BODY_BYTES: u64 = 1 << 10;
 /// If a half tile is not entirely in one block, all its leaves have it. So no document has to be read
 /// to continue the tree after a block, or to prove that the tree at the end of a block contains an
 /// earlier one. A damaged document prevents neither new blocks nor signatures.
-pub(in crate::ledger) fn has_own_commitment(seq: u64, block: &Range<u64>, body_bytes: u64) -> bool {
-    let first = seq - seq % HALF_WIDTH;
-    let is_in_block = first >= block.start && first + HALF_WIDTH <= block.end;
+pub(in crate::ledger) fn stores_commitment(seq: u64, block: &Range<u64>, body_bytes: u64) -> bool {
+    let first = seq - seq % HALF_TILE_WIDTH;
+    let is_in_block = first >= block.start && first + HALF_TILE_WIDTH <= block.end;
     body_bytes >= LONG_BODY_BYTES || !is_in_block
 }
 
 impl MerkleTree<'_> {
     /// The hashes of `count` leaves from `first` on. All must be before the end of the ledger.
     pub fn leaf_hashes(&self, first: u64, count: u64) -> Result<Vec<Hash>> {
-        self.store.retrying(|view| self.hash_range(view, first..first + count))
+        self.files.with_loaded_view(|view| self.hash_range(view, first..first + count))
     }
 
     /// Compares hashes that were computed from the documents with [`Self::leaf_hashes`] from `first`
     /// on. Returns `corrupt` for the first leaf whose document does not match its stored commitment.
     pub fn check_leaf_hashes(&self, first: u64, hashes: &[Hash]) -> Result<()> {
-        let own = self.leaf_hashes(first, hashes.len() as u64)?;
-        let Some(at) = own.iter().zip(hashes).position(|(own, hash)| own != hash) else {
+        let expected = self.leaf_hashes(first, hashes.len() as u64)?;
+        let Some(index) = expected.iter().zip(hashes).position(|(expected, hash)| expected != hash)
+        else {
             return Ok(());
         };
-        let seq = first + at as u64;
-        let view = self.store.loaded()?;
-        let (_, place) = self.store.find(&view, Wanted::Seq(seq))?;
-        let what = format!("the document of leaf {seq} does not match the commitment in its leaf");
-        Err(Error::corrupt(&self.store.segment_path(place.number), place.offset, what))
+        let seq = first + index as u64;
+        let view = self.files.loaded_view()?;
+        let (_, address) = self.files.find_block(&view, BlockTarget::Seq(seq))?;
+        let detail =
+            format!("the document of leaf {seq} does not match the commitment in its leaf");
+        Err(Error::corrupt(&self.files.segment_path(address.segment), address.offset, detail))
     }
 
-    fn hash_range(&self, view: &View, range: Range<u64>) -> Result<Vec<Hash>> {
+    fn hash_range(&self, view: &LedgerView, range: Range<u64>) -> Result<Vec<Hash>> {
         let mut leaves = Vec::with_capacity((range.end - range.start) as usize);
         // The stored hashes, each with its index in the result.
         let mut stored = Vec::new();
         let mut seq = range.start;
         while seq < range.end {
-            if let Some(hashes) = self.store.archived().stubbed_hashes(view, seq)? {
+            if let Some(hashes) = self.files.archived().hashes_from_stub(view, seq)? {
                 for hash in hashes.into_iter().take((range.end - seq) as usize) {
                     stored.push((leaves.len() + stored.len(), hash));
                     seq += 1;
                 }
                 continue;
             }
-            let (head, place) = self.store.find(view, Wanted::Seq(seq))?;
+            let (head, position) = self.files.find_block(view, BlockTarget::Seq(seq))?;
             let first_seq = head.first_seq();
             let header_seq = head.end_seq() - 1;
             let end = range.end.min(header_seq);
-            self.read_for_hash(&head, place, seq - first_seq..end - first_seq, &mut leaves)?;
+            self.read_for_hash(&head, position, seq - first_seq..end - first_seq, &mut leaves)?;
             if range.end > header_seq {
                 stored.push((leaves.len() + stored.len(), head.hash()));
             }
             seq = header_seq + 1;
         }
         // All leaves are hashed together, also if they are in many small blocks.
-        let mut hashes = hash_leaves(self.store.collection(), &leaves)?;
-        for (place, hash) in stored {
-            hashes.insert(place, hash);
+        let mut hashes = hash_leaves(self.files.collection(), &leaves)?;
+        for (position, hash) in stored {
+            hashes.insert(position, hash);
         }
         Ok(hashes)
     }
@@ -92,28 +94,33 @@ impl MerkleTree<'_> {
     fn read_for_hash(
         &self,
         head: &BlockHead,
-        place: BlockAddress,
-        wanted: Range<u64>,
+        address: BlockAddress,
+        indexes: Range<u64>,
         leaves: &mut Vec<StoredLeaf>,
     ) -> Result<()> {
         let mut leaf_frame = None;
         let mut body_frame = None;
-        for leaf in wanted {
-            let (frame, raw) = hold(&mut leaf_frame, head, FrameKind::Leaves, leaf, |frame| {
-                self.store.frame(place, frame)
-            })?;
-            let seq = head.first_seq() + leaf;
-            let mut stored = self.store.leaf_in(raw, frame, place, seq, leaf)?;
-            let own = commitment_in(raw, frame.count, (leaf - frame.first_leaf) as usize);
-            stored.slot = match own {
+        for leaf_index in indexes {
+            let (frame, raw) =
+                load_frame(&mut leaf_frame, head, FrameKind::Leaves, leaf_index, |frame| {
+                    self.files.cached_frame(address, frame)
+                })?;
+            let seq = head.first_seq() + leaf_index;
+            let mut stored = self.files.decode_leaf(raw, frame, address, seq, leaf_index)?;
+            let stored_commitment =
+                read_commitment(raw, frame.count, (leaf_index - frame.first_leaf) as usize);
+            stored.slot = match stored_commitment {
                 // Treat the leaf as erased, because hashing then uses the commitment directly.
-                Some(commitment) => Slot::Erased(commitment),
+                Some(commitment) => BodySlot::Erased(commitment),
                 None => {
-                    let (frame, raw) =
-                        hold(&mut body_frame, head, FrameKind::Bodies, leaf, |frame| {
-                            self.body_frame_once(place, frame)
-                        })?;
-                    self.store.slot_in(raw, frame, place, stored.body_len, leaf)?
+                    let (frame, raw) = load_frame(
+                        &mut body_frame,
+                        head,
+                        FrameKind::Bodies,
+                        leaf_index,
+                        |frame| self.body_frame_for_hashing(address, frame),
+                    )?;
+                    self.files.decode_slot(raw, frame, address, stored.body_len, leaf_index)?
                 }
             };
             leaves.push(stored);
@@ -122,28 +129,30 @@ impl MerkleTree<'_> {
     }
 
     /// A body frame for hashing. A full cache does not get it, because the hashes are cached.
-    fn body_frame_once(&self, place: BlockAddress, frame: &FrameRef) -> Result<Bytes> {
-        match self.store.cache().has_room() {
-            true => self.store.frame(place, frame),
-            false => match self.store.cache().find((place.file_id, place.offset + frame.offset)) {
-                Some(raw) => Ok(raw),
-                None => self.store.read_frame(place, frame),
-            },
+    fn body_frame_for_hashing(&self, address: BlockAddress, frame: &FrameRef) -> Result<Bytes> {
+        match self.files.cache().has_free_space() {
+            true => self.files.cached_frame(address, frame),
+            false => {
+                match self.files.cache().probe((address.file_id, address.offset + frame.offset)) {
+                    Some(raw) => Ok(raw),
+                    None => self.files.read_frame(address, frame),
+                }
+            }
         }
     }
 }
 
 /// The frame that contains leaf `leaf_index` of a block. `read` is called unless `current` is this frame.
-fn hold<'h>(
-    held: &'h mut Option<(FrameRef, Bytes)>,
+fn load_frame<'h>(
+    current: &'h mut Option<(FrameRef, Bytes)>,
     head: &BlockHead,
     kind: FrameKind,
-    leaf: u64,
+    leaf_index: u64,
     read: impl FnOnce(&FrameRef) -> Result<Bytes>,
 ) -> Result<&'h (FrameRef, Bytes)> {
-    if held.as_ref().is_none_or(|(frame, _)| !frame.holds(leaf)) {
-        let frame = head.frame_of(kind, leaf);
-        *held = Some((frame, read(&frame)?));
+    if current.as_ref().is_none_or(|(frame, _)| !frame.contains(leaf_index)) {
+        let frame = head.frame_containing(kind, leaf_index);
+        *current = Some((frame, read(&frame)?));
     }
-    Ok(held.as_ref().expect("filled above"))
+    Ok(current.as_ref().expect("filled above"))
 }

@@ -8,13 +8,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::tiles::{MerkleTree, hash_offset, hashes_at};
+use super::tiles::{MerkleTree, hash_count, hash_offset};
 use crate::disk::VfsFile;
 use crate::disk::header::{FileHeader, FileKind, HEADER_BYTES};
 use crate::error::{Error, Result};
 use crate::host::sync::atomic::{AtomicU8, Ordering};
-use crate::ledger::read::window::Window;
-use crate::ledger::store::Store;
+use crate::ledger::files::LedgerFiles;
+use crate::ledger::read::buffered_file::FileWindow;
 
 /// Feature flag of segments. With it, the ledger stores no leaf level, and leaf frames contain some
 /// commitments. Versions that do not know it refuse the ledger.
@@ -43,44 +43,44 @@ pub(in crate::ledger) enum SegmentKind {
 
 /// Encodes and checks the file headers of one ledger, and remembers the levels that they state.
 #[derive(Debug)]
-pub(in crate::ledger) struct FileHeaders {
+pub(in crate::ledger) struct LedgerFileHeaders {
     collection: [u8; 16],
     /// Whether there is a file of leaf hashes.
-    pub leaf_level: Stored,
+    pub leaf_level: LevelPresence,
     /// Whether there are files of half levels.
-    pub half_levels: Stored,
+    pub half_levels: LevelPresence,
 }
 
 /// Whether a ledger stores certain levels. This is unknown until a file header was read.
 #[derive(Debug, Default)]
-pub(in crate::ledger) struct Stored(AtomicU8);
+pub(in crate::ledger) struct LevelPresence(AtomicU8);
 
-impl Stored {
+impl LevelPresence {
     fn get(&self) -> Option<bool> {
         match self.0.load(Ordering::Relaxed) {
             0 => None,
-            known => Some(known == 2),
+            cached => Some(cached == 2),
         }
     }
 
-    pub fn set(&self, there: bool) {
-        self.0.store(1 + u8::from(there), Ordering::Relaxed);
+    pub fn set(&self, is_present: bool) {
+        self.0.store(1 + u8::from(is_present), Ordering::Relaxed);
     }
 }
 
 impl MerkleTree<'_> {
     /// Whether the ledger stores the hashes of its leaves. A new ledger does not.
     pub fn has_leaf_level(&self) -> Result<bool> {
-        if let Some(known) = self.store.headers.leaf_level.get() {
-            return Ok(known);
+        if let Some(cached) = self.files.headers.leaf_level.get() {
+            return Ok(cached);
         }
-        let number = self.store.current().end.segment;
+        let number = self.files.current_view().end.segment;
         if number == 0 {
             return Ok(false);
         }
-        self.store.window(number, HEADER_BYTES)?;
+        self.files.open_window(number, HEADER_BYTES)?;
         // `open_window` has recorded the features from the file header.
-        Ok(self.store.headers.leaf_level.get() == Some(true))
+        Ok(self.files.headers.leaf_level.get() == Some(true))
     }
 
     /// Whether the ledger stores every level above the leaves, and not only those of tlog-tiles.
@@ -88,17 +88,17 @@ impl MerkleTree<'_> {
         if !self.has_leaf_level()? {
             return Ok(true);
         }
-        if let Some(known) = self.store.headers.half_levels.get() {
-            return Ok(known);
+        if let Some(cached) = self.files.headers.half_levels.get() {
+            return Ok(cached);
         }
-        if self.store.current().end.end_seq == 0 {
+        if self.files.current_view().end.end_seq == 0 {
             return Ok(true);
         }
-        let path = self.store.tile_path(0);
-        let found =
-            self.store.headers.check_tile_header(0, &*self.store.existing(&path)?, &path)?;
-        self.store.headers.half_levels.set(found);
-        Ok(found)
+        let path = self.files.tile_path(0);
+        let has_half_levels =
+            self.files.headers.check_tile_header(0, &*self.files.open_existing(&path)?, &path)?;
+        self.files.headers.half_levels.set(has_half_levels);
+        Ok(has_half_levels)
     }
 
     /// Whether the ledger stores the hashes of `level`.
@@ -112,22 +112,22 @@ impl MerkleTree<'_> {
     /// The exact length of the file of `level` in a log of `size` leaves; `None` if there is no
     /// such file.
     pub fn tile_bytes(&self, level: u8, size: u64) -> Result<Option<u64>> {
-        let hashes = hashes_at(level, size);
+        let hashes = hash_count(level, size);
         Ok((hashes > 0 && self.has_level(level)?).then(|| hash_offset(hashes)))
     }
 
     /// The file that an error names if the tree of the first `size` leaves is wrong: the lowest
     /// stored level, or the folder of the collection if the ledger has no tile file yet.
-    pub fn lowest_tiles(&self, size: u64) -> Result<PathBuf> {
+    pub fn lowest_tile_path(&self, size: u64) -> Result<PathBuf> {
         let lowest = u8::from(!self.has_leaf_level()?);
         Ok(match self.tile_bytes(lowest, size)? {
-            Some(_) => self.store.tile_path(lowest),
-            None => self.store.dir().to_owned(),
+            Some(_) => self.files.tile_path(lowest),
+            None => self.files.dir().to_owned(),
         })
     }
 }
 
-impl Store {
+impl LedgerFiles {
     /// The file header for a new file of segment `number`.
     pub fn segment_header(&self, number: u32, kind: SegmentKind) -> Result<[u8; HEADER_BYTES]> {
         let has_leaf_level = self.tree().has_leaf_level()?;
@@ -135,7 +135,7 @@ impl Store {
             self.headers.leaf_level.set(has_leaf_level);
         }
         let features = if has_leaf_level { 0 } else { FEATURE_NO_LEAF_LEVEL };
-        Ok(self.headers.segment_header(number).encode_with(features | kind as u32))
+        Ok(self.headers.segment_header(number).encode_with_features(features | kind as u32))
     }
 
     /// Creates the file `path` with the header of segment `number`.
@@ -149,9 +149,13 @@ impl Store {
     }
 }
 
-impl FileHeaders {
-    pub fn new(collection: [u8; 16]) -> FileHeaders {
-        FileHeaders { collection, leaf_level: Stored::default(), half_levels: Stored::default() }
+impl LedgerFileHeaders {
+    pub fn new(collection: [u8; 16]) -> LedgerFileHeaders {
+        LedgerFileHeaders {
+            collection,
+            leaf_level: LevelPresence::default(),
+            half_levels: LevelPresence::default(),
+        }
     }
 
     fn segment_header(&self, number: u32) -> FileHeader {
@@ -160,31 +164,34 @@ impl FileHeaders {
 
     /// Whether `header` is that of a stub of segment `number`.
     pub fn is_stub_header(&self, number: u32, header: &[u8; HEADER_BYTES]) -> bool {
-        let with = |features| self.segment_header(number).encode_with(features | FEATURE_ARCHIVED);
-        [0, FEATURE_NO_LEAF_LEVEL].map(with).contains(header)
+        let encode = |features| {
+            self.segment_header(number).encode_with_features(features | FEATURE_ARCHIVED)
+        };
+        [0, FEATURE_NO_LEAF_LEVEL].map(encode).contains(header)
     }
 
     /// The headers that the file of segment `number` can have.
     pub fn possible_headers(&self, number: u32) -> [[u8; HEADER_BYTES]; 6] {
-        [0, 1, 2, 3, 4, 5].map(|features| self.segment_header(number).encode_with(features))
+        [0, 1, 2, 3, 4, 5]
+            .map(|features| self.segment_header(number).encode_with_features(features))
     }
 
     /// Whether an erasure has written segment `number` again.
-    pub fn is_rewritten(&self, number: u32, window: &mut Window) -> Result<bool> {
+    pub fn is_rewritten(&self, number: u32, window: &mut FileWindow) -> Result<bool> {
         let features = window.check_header(&self.segment_header(number), SEGMENT_FEATURES)?;
         Ok(features & FEATURE_REWRITTEN != 0)
     }
 
     /// Checks the file header of segment `number`, and records which levels it states. Returns
     /// `corrupt` also if another segment of the ledger states other levels.
-    pub fn check_segment(&self, number: u32, window: &mut Window) -> Result<()> {
+    pub fn check_segment(&self, number: u32, window: &mut FileWindow) -> Result<()> {
         let header = self.segment_header(number);
         let features = window.check_header(&header, SEGMENT_FEATURES)?;
         let has_leaf_level = features & FEATURE_NO_LEAF_LEVEL == 0;
-        if self.leaf_level.get().is_some_and(|known| known != has_leaf_level) {
-            let what = "the segment is of another copy of this ledger: its features differ from \
+        if self.leaf_level.get().is_some_and(|cached| cached != has_leaf_level) {
+            let detail = "the segment is of another copy of this ledger: its features differ from \
                         those of the other segments";
-            return Err(Error::corrupt(window.path(), FEATURES_OFFSET, what));
+            return Err(Error::corrupt(window.path(), FEATURES_OFFSET, detail));
         }
         self.leaf_level.set(has_leaf_level);
         Ok(())
@@ -197,12 +204,17 @@ impl FileHeaders {
 
     /// The file header of `level`. `half_levels` states whether the ledger stores half levels.
     pub fn new_tile_header(&self, level: u8, half_levels: bool) -> [u8; HEADER_BYTES] {
-        self.tile_header(level).encode_with(if half_levels { FEATURE_HALF_LEVELS } else { 0 })
+        self.tile_header(level).encode_with_features(if half_levels {
+            FEATURE_HALF_LEVELS
+        } else {
+            0
+        })
     }
 
     /// Checks the file header of `level`. Returns whether the ledger stores half levels.
     pub fn check_tile_header(&self, level: u8, file: &dyn VfsFile, path: &Path) -> Result<bool> {
-        let features = self.tile_header(level).read_with(FEATURE_HALF_LEVELS, file, path)?;
+        let features =
+            self.tile_header(level).read_with_features(FEATURE_HALF_LEVELS, file, path)?;
         Ok(features & FEATURE_HALF_LEVELS != 0)
     }
 }

@@ -17,32 +17,32 @@ use bytes::Bytes;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Error, Result, Storage};
 use crate::host::sync::atomic::{AtomicU64, Ordering};
+use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::block::BlockHead;
-use crate::ledger::inspect::{Inspection, inspect};
-use crate::ledger::read::window::Window;
-use crate::ledger::store::Store;
-use crate::lsm::cache::Kind;
+use crate::ledger::inspect::{BlockInspection, inspect};
+use crate::ledger::read::buffered_file::FileWindow;
+use crate::lsm::cache::CacheKind;
 use crate::proof::batch::parents;
 use crate::proof::source::fold_peaks;
 use crate::proof::tile::{TILE_HEIGHT, TILE_WIDTH, tile_level_hashes};
 use crate::proof::{Frontier, Hash, HashSource};
 
 /// The number of stored levels for a 64-bit size.
-pub(in crate::ledger) const LEVELS_MAX: u8 = (u64::BITS / HALF_HEIGHT as u32) as u8;
+pub(in crate::ledger) const LEVELS_MAX: u8 = (u64::BITS / HALF_TILE_HEIGHT as u32) as u8;
 const HASH_BYTES: usize = 32;
 
 /// The number of tree levels between two stored levels, and in a half tile.
-const HALF_HEIGHT: u8 = TILE_HEIGHT / 2;
+const HALF_TILE_HEIGHT: u8 = TILE_HEIGHT / 2;
 /// The number of hashes in the lowest level of a half tile. The hashes of the first level above the
 /// leaves are the roots of so many leaves.
-pub(in crate::ledger) const HALF_WIDTH: u64 = 1 << HALF_HEIGHT;
+pub(in crate::ledger) const HALF_TILE_WIDTH: u64 = 1 << HALF_TILE_HEIGHT;
 /// Cache key prefix for roots at the edge of a tree. It is free, because no log is large enough for
 /// half tiles of the highest level.
-const EDGES: u64 = (LEVELS_MAX as u64 - 1) << 60;
+const EDGE_KEY_PREFIX: u64 = (LEVELS_MAX as u64 - 1) << 60;
 
 /// The number of complete hashes of `level` in a log of `size` leaves.
-pub(in crate::ledger) fn hashes_at(level: u8, size: u64) -> u64 {
-    size.checked_shr(u32::from(level) * u32::from(HALF_HEIGHT)).unwrap_or(0)
+pub(in crate::ledger) fn hash_count(level: u8, size: u64) -> u64 {
+    size.checked_shr(u32::from(level) * u32::from(HALF_TILE_HEIGHT)).unwrap_or(0)
 }
 
 /// Offset of hash `index` in the file of its level.
@@ -56,52 +56,56 @@ pub(in crate::ledger) fn tile_name(level: u8) -> String {
 }
 
 /// The level whose file has this name.
-pub(in crate::ledger) fn named_level(name: &str) -> Option<u8> {
+pub(in crate::ledger) fn parse_tile_name(name: &str) -> Option<u8> {
     (0..LEVELS_MAX).find(|level| tile_name(*level) == name)
 }
 
-/// The hashes of the level above `hashes`. Each is the root of [`HALF_WIDTH`] of them.
+/// The hashes of the level above `hashes`. Each is the root of [`HALF_TILE_WIDTH`] of them.
 fn level_above(hashes: Vec<Hash>) -> Vec<Hash> {
-    (0..HALF_HEIGHT).fold(hashes, |hashes, _| parents(&hashes))
+    (0..HALF_TILE_HEIGHT).fold(hashes, |hashes, _| parents(&hashes))
 }
 
 /// Stored hashes by level.
-pub(in crate::ledger) type Levels = [Vec<Hash>; LEVELS_MAX as usize];
+pub(in crate::ledger) type LevelHashes = [Vec<Hash>; LEVELS_MAX as usize];
 
 /// Adds leaf hashes to the frontier, and every completed hash of the levels above to `levels`. The
 /// lowest level is left to the caller, because few ledgers store it.
-pub(in crate::ledger) fn extend(frontier: &mut Frontier, leaves: &[Hash], levels: &mut Levels) {
+pub(in crate::ledger) fn extend_frontier(
+    frontier: &mut Frontier,
+    leaves: &[Hash],
+    levels: &mut LevelHashes,
+) {
     frontier.extend_with(leaves, |height, _, hashes| {
-        if height % HALF_HEIGHT == 0 {
-            levels[usize::from(height / HALF_HEIGHT)].extend_from_slice(hashes);
+        if height % HALF_TILE_HEIGHT == 0 {
+            levels[usize::from(height / HALF_TILE_HEIGHT)].extend_from_slice(hashes);
         }
     });
 }
 
-/// Like [`extend`], for [`HALF_WIDTH`] leaves of which only the root is known. The size of the
+/// Like [`extend_frontier`], for [`HALF_TILE_WIDTH`] leaves of which only the root is known. The size of the
 /// frontier must be a multiple of this number.
 pub(in crate::ledger) fn extend_by_root(
     frontier: &mut Frontier,
     root: Hash,
-    levels: &mut Levels,
+    levels: &mut LevelHashes,
 ) -> Result<()> {
     // The roots of all groups of leaves are the leaves of a smaller tree with the same peaks.
-    let groups = frontier.size() / HALF_WIDTH;
+    let groups = frontier.size() / HALF_TILE_WIDTH;
     let mut upper = Frontier::from_peaks(groups, frontier.peaks().to_vec())?;
     levels[1].push(root);
     upper.push_with(root, |height, _, hash| {
-        if height.is_multiple_of(HALF_HEIGHT) {
-            levels[usize::from(height / HALF_HEIGHT) + 1].push(*hash);
+        if height.is_multiple_of(HALF_TILE_HEIGHT) {
+            levels[usize::from(height / HALF_TILE_HEIGHT) + 1].push(*hash);
         }
     });
-    *frontier = Frontier::from_peaks(upper.size() * HALF_WIDTH, upper.peaks().to_vec())?;
+    *frontier = Frontier::from_peaks(upper.size() * HALF_TILE_WIDTH, upper.peaks().to_vec())?;
     Ok(())
 }
 
 /// The hashes of a ledger's tree, from which proofs are made.
 #[derive(Clone, Debug)]
 pub struct LedgerTiles {
-    pub(in crate::ledger) store: Arc<Store>,
+    pub(in crate::ledger) files: Arc<LedgerFiles>,
     pub(in crate::ledger) size: u64,
 }
 
@@ -119,7 +123,7 @@ impl LedgerTiles {
             let detail = format!("tile level {level} has {available} hashes");
             return Err(Error::new(crate::error::Code::NotFound, detail));
         }
-        Ok(self.store.tree().tile_hashes(2 * level, first, count)?.into_flattened())
+        Ok(self.files.tree().tile_hashes(2 * level, first, count)?.into_flattened())
     }
 
     /// Compares hashes of tile level `level`, starting at `first`, with those of the ledger. The caller
@@ -128,53 +132,53 @@ impl LedgerTiles {
     /// Returns `corrupt` for the first hash that differs.
     pub fn check_tile(&self, level: u8, first: u64, hashes: &[Hash]) -> Result<()> {
         let level = 2 * level;
-        match self.store.tree().has_level(level)? {
-            true => self.store.tree().check_hashes(level, first, hashes),
+        match self.files.tree().has_level(level)? {
+            true => self.files.tree().check_hashes(level, first, hashes),
             false => {
                 let above = level_above(hashes.to_vec());
-                self.store.tree().check_hashes(level + 1, first / HALF_WIDTH, &above)?;
-                let compared = above.len() * HALF_WIDTH as usize;
-                self.store.tree().check_leaf_hashes(first + compared as u64, &hashes[compared..])
+                self.files.tree().check_hashes(level + 1, first / HALF_TILE_WIDTH, &above)?;
+                let compared = above.len() * HALF_TILE_WIDTH as usize;
+                self.files.tree().check_leaf_hashes(first + compared as u64, &hashes[compared..])
             }
         }
     }
 
     /// The frontier of the tree of the first `size` leaves.
     pub fn frontier(&self, size: u64) -> Result<Frontier> {
-        self.store.tree().frontier(size)
+        self.files.tree().frontier(size)
     }
 
     /// A source for one proof.
-    pub fn path(&self) -> TilePath<'_> {
-        TilePath { tiles: self, held: RefCell::default() }
+    pub fn proof_source(&self) -> TileProofSource<'_> {
+        TileProofSource { tiles: self, last_tiles: RefCell::default() }
     }
 }
 
 impl HashSource for LedgerTiles {
     fn node(&self, level: u8, index: u64) -> Result<Hash> {
-        self.store.tree().node(self.size, level, index)
+        self.files.tree().node(self.size, level, index)
     }
 }
 
 /// The hashes of a tree for one proof, or for several nearby ones. For each level it keeps the last
 /// half tile, because the nodes of a path share half tiles.
 #[derive(Debug)]
-pub struct TilePath<'a> {
+pub struct TileProofSource<'a> {
     tiles: &'a LedgerTiles,
-    held: RefCell<[Option<(u64, Bytes)>; LEVELS_MAX as usize]>,
+    last_tiles: RefCell<[Option<(u64, Bytes)>; LEVELS_MAX as usize]>,
 }
 
-impl HashSource for TilePath<'_> {
+impl HashSource for TileProofSource<'_> {
     fn node(&self, level: u8, index: u64) -> Result<Hash> {
-        let place = NodeAddress::of(self.tiles.size, level, index)?;
-        let mut held = self.held.borrow_mut();
-        let held = &mut held[usize::from(place.level)];
-        match held {
-            Some((tile, nodes)) if *tile == place.tile => Ok(place.hash(nodes)),
+        let address = NodeAddress::new(self.tiles.size, level, index)?;
+        let mut cached = self.last_tiles.borrow_mut();
+        let cached = &mut cached[usize::from(address.level)];
+        match cached {
+            Some((tile, nodes)) if *tile == address.tile => Ok(address.hash(nodes)),
             _ => {
-                let nodes = self.tiles.store.tree().half_tile(&place)?;
-                let hash = place.hash(&nodes);
-                *held = Some((place.tile, nodes));
+                let nodes = self.tiles.files.tree().half_tile(&address)?;
+                let hash = address.hash(&nodes);
+                *cached = Some((address.tile, nodes));
                 Ok(hash)
             }
         }
@@ -183,8 +187,8 @@ impl HashSource for TilePath<'_> {
     fn edge(&self, start: u64, end: u64) -> Result<Hash> {
         // All edges of one size end at the same leaf. The height of the first subtree distinguishes
         // them.
-        let place = EDGES | end << 6 | u64::from((end - start).ilog2());
-        let root = self.tiles.store.tree().cached(place, || {
+        let cache_key = EDGE_KEY_PREFIX | end << 6 | u64::from((end - start).ilog2());
+        let root = self.tiles.files.tree().get_or_read(cache_key, || {
             fold_peaks(self, start, end).map(|root| Bytes::copy_from_slice(&root))
         })?;
         Ok(hash_at(&root, 0))
@@ -204,17 +208,22 @@ struct NodeAddress {
 impl NodeAddress {
     /// The position of the root of the 2^`height` leaves that start at `index` << `height`, in a
     /// log of `size` leaves.
-    fn of(size: u64, height: u8, index: u64) -> Result<NodeAddress> {
+    fn new(size: u64, height: u8, index: u64) -> Result<NodeAddress> {
         if index >= size.checked_shr(height.into()).unwrap_or(0) {
             return Err(Error::invalid(format!("a log of {size} leaves has no such node")));
         }
-        let level = height / HALF_HEIGHT;
-        let above = height % HALF_HEIGHT;
-        let first = index << above;
-        let tile = first / HALF_WIDTH;
-        let width = (hashes_at(level, size) - tile * HALF_WIDTH).min(HALF_WIDTH);
-        let below: u64 = (0..above).map(|height| width >> height).sum();
-        Ok(NodeAddress { level, tile, width, node: below + ((first % HALF_WIDTH) >> above) })
+        let level = height / HALF_TILE_HEIGHT;
+        let height_in_tile = height % HALF_TILE_HEIGHT;
+        let first = index << height_in_tile;
+        let tile = first / HALF_TILE_WIDTH;
+        let width = (hash_count(level, size) - tile * HALF_TILE_WIDTH).min(HALF_TILE_WIDTH);
+        let nodes_below: u64 = (0..height_in_tile).map(|height| width >> height).sum();
+        Ok(NodeAddress {
+            level,
+            tile,
+            width,
+            node: nodes_below + ((first % HALF_TILE_WIDTH) >> height_in_tile),
+        })
     }
 
     fn hash(&self, nodes: &[u8]) -> Hash {
@@ -222,39 +231,39 @@ impl NodeAddress {
     }
 }
 
-fn hash_at(bytes: &[u8], at: usize) -> Hash {
-    bytes[at..at + HASH_BYTES].try_into().expect("32 bytes")
+fn hash_at(bytes: &[u8], position: usize) -> Hash {
+    bytes[position..position + HASH_BYTES].try_into().expect("32 bytes")
 }
 
 /// Reads the hashes of a ledger's tree, from tiles or from leaves, and compares blocks with them.
 #[derive(Clone, Copy)]
 pub(in crate::ledger) struct MerkleTree<'a> {
     /// The ledger whose tiles and leaves are read.
-    pub(super) store: &'a Store,
+    pub(super) files: &'a LedgerFiles,
     /// The id of the tile hashes in the block cache. `invalidate_cache` replaces it, which invalidates
     /// all of them.
     cache_id: &'a AtomicU64,
 }
 
 impl<'a> MerkleTree<'a> {
-    pub fn new(store: &'a Store, cache_id: &'a AtomicU64) -> Self {
-        MerkleTree { store, cache_id }
+    pub fn new(files: &'a LedgerFiles, cache_id: &'a AtomicU64) -> Self {
+        MerkleTree { files, cache_id }
     }
 
     /// Discards all cached tile hashes.
-    pub fn forget_cached(&self) {
-        self.cache_id.store(self.store.cache().new_file_id(Kind::Tiles), Ordering::Release);
+    pub fn invalidate_cache(&self) {
+        self.cache_id.store(self.files.cache().new_file_id(CacheKind::Tiles), Ordering::Release);
     }
 
-    fn cached(&self, key: u64, read: impl FnOnce() -> Result<Bytes>) -> Result<Bytes> {
-        self.store.cached(self.cache_id.load(Ordering::Acquire), key, read)
+    fn get_or_read(&self, key: u64, read: impl FnOnce() -> Result<Bytes>) -> Result<Bytes> {
+        self.files.get_or_read(self.cache_id.load(Ordering::Acquire), key, read)
     }
 
     /// The root of the 2^`height` leaves that start at `index` << `height`, in a log of `size`
     /// leaves.
     fn node(&self, size: u64, height: u8, index: u64) -> Result<Hash> {
-        let place = NodeAddress::of(size, height, index)?;
-        Ok(place.hash(&self.half_tile(&place)?))
+        let address = NodeAddress::new(size, height, index)?;
+        Ok(address.hash(&self.half_tile(&address)?))
     }
 
     /// The frontier of the tree of the first `size` leaves.
@@ -273,23 +282,25 @@ impl<'a> MerkleTree<'a> {
             return self.leaf_hashes(first, count);
         }
         // A ledger without half levels. The level below is one of tlog-tiles.
-        let below = self.read_tile_hashes(level - 1, first * HALF_WIDTH, count * HALF_WIDTH)?;
+        let below =
+            self.read_tile_hashes(level - 1, first * HALF_TILE_WIDTH, count * HALF_TILE_WIDTH)?;
         Ok(level_above(below))
     }
 
     /// Compares `hashes` with those of a stored level, starting at `first`.
     fn check_hashes(&self, level: u8, first: u64, hashes: &[Hash]) -> Result<()> {
         let stored = self.read_tile_hashes(level, first, hashes.len() as u64)?;
-        let Some(at) = stored.iter().zip(hashes).position(|(stored, hash)| stored != hash) else {
+        let Some(position) = stored.iter().zip(hashes).position(|(stored, hash)| stored != hash)
+        else {
             return Ok(());
         };
-        let index = first + at as u64;
-        let what = match level {
+        let index = first + position as u64;
+        let detail = match level {
             0 => format!("this is not the hash of leaf {index}"),
-            1 => format!("this is not the root of the leaves from {} on", index * HALF_WIDTH),
+            1 => format!("this is not the root of the leaves from {} on", index * HALF_TILE_WIDTH),
             _ => "this is not the hash of the tile below".to_owned(),
         };
-        Err(Error::corrupt(&self.store.tile_path(level), hash_offset(index), what))
+        Err(Error::corrupt(&self.files.tile_path(level), hash_offset(index), detail))
     }
 
     /// Reads `count` hashes of a stored level from its file, starting at `first`.
@@ -298,8 +309,8 @@ impl<'a> MerkleTree<'a> {
         if count == 0 {
             return Ok(hashes);
         }
-        let path = self.store.tile_path(level);
-        let file = self.store.existing(&path)?;
+        let path = self.files.tile_path(level);
+        let file = self.files.open_existing(&path)?;
         let offset = hash_offset(first);
         let read = file.read_exact_at(hashes.as_flattened_mut(), offset);
         read.reading(&path, offset, "the tile file ends too early")?;
@@ -307,14 +318,14 @@ impl<'a> MerkleTree<'a> {
     }
 
     /// The nodes of the half tile at `address`, lowest level first.
-    fn half_tile(&self, place: &NodeAddress) -> Result<Bytes> {
-        let NodeAddress { level, tile, width, .. } = *place;
+    fn half_tile(&self, address: &NodeAddress) -> Result<Bytes> {
+        let NodeAddress { level, tile, width, .. } = *address;
         let key = u64::from(level) << 60 | tile << 5 | width;
-        self.cached(key, || {
-            let mut hashes = self.tile_hashes(level, tile * HALF_WIDTH, width)?;
-            let mut nodes = Vec::with_capacity(2 * HALF_WIDTH as usize * HASH_BYTES);
+        self.get_or_read(key, || {
+            let mut hashes = self.tile_hashes(level, tile * HALF_TILE_WIDTH, width)?;
+            let mut nodes = Vec::with_capacity(2 * HALF_TILE_WIDTH as usize * HASH_BYTES);
             nodes.extend_from_slice(hashes.as_flattened());
-            for _ in 1..HALF_HEIGHT {
+            for _ in 1..HALF_TILE_HEIGHT {
                 hashes = parents(&hashes);
                 nodes.extend_from_slice(hashes.as_flattened());
             }
@@ -324,22 +335,22 @@ impl<'a> MerkleTree<'a> {
 
     /// Adds a block, whose leaves have these hashes, to the tree before it. Returns false if the root
     /// differs from the one in the block's header, or a new tile from the stored one.
-    pub fn grow_if_right(
+    pub fn extend_and_check(
         &self,
         frontier: &mut Frontier,
         head: &BlockHead,
         mut hashes: Vec<Hash>,
     ) -> Result<bool> {
-        let mut levels = Levels::default();
-        extend(frontier, &hashes, &mut levels);
+        let mut levels = LevelHashes::default();
+        extend_frontier(frontier, &hashes, &mut levels);
         if frontier.root() != head.header().merkle_root {
             return Ok(false);
         }
-        extend(frontier, &[head.hash()], &mut levels);
+        extend_frontier(frontier, &[head.hash()], &mut levels);
         hashes.push(head.hash());
         levels[0] = hashes;
         for (level, hashes) in (0..).zip(&levels) {
-            let first = hashes_at(level, head.first_seq());
+            let first = hash_count(level, head.first_seq());
             if self.has_level(level)?
                 && self.read_tile_hashes(level, first, hashes.len() as u64)? != *hashes
             {
@@ -351,25 +362,25 @@ impl<'a> MerkleTree<'a> {
 
     /// Reads and hashes the block at `offset`. Returns `corrupt` if it is damaged or differs from the tree. `tree`
     /// contains the leaves before the block, and then also those of the block.
-    pub fn checked(
+    pub fn verify_block(
         &self,
-        window: &mut Window,
+        window: &mut FileWindow,
         offset: u64,
         head: &BlockHead,
         tree: &mut Frontier,
-    ) -> Result<Inspection> {
-        let found = inspect(window, offset, head, self.store.collection());
-        if let Some(fault) = found.faults.first() {
-            return Err(Error::corrupt(window.path(), fault.offset, fault.what.clone()));
+    ) -> Result<BlockInspection> {
+        let inspection = inspect(window, offset, head, self.files.collection());
+        if let Some(fault) = inspection.faults.first() {
+            return Err(Error::corrupt(window.path(), fault.offset, fault.detail.clone()));
         }
-        let is_right = match found.whole_hashes() {
-            Some(hashes) => self.grow_if_right(tree, head, hashes)?,
+        let is_valid = match inspection.all_hashes() {
+            Some(hashes) => self.extend_and_check(tree, head, hashes)?,
             None => false,
         };
-        if !is_right {
-            let what = "the block's leaves differ from the tree; its documents are kept";
-            return Err(Error::corrupt(window.path(), offset, what));
+        if !is_valid {
+            let detail = "the block's leaves differ from the tree; its documents are kept";
+            return Err(Error::corrupt(window.path(), offset, detail));
         }
-        Ok(found)
+        Ok(inspection)
     }
 }

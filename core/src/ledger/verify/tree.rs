@@ -8,96 +8,108 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
-use super::edge::{Edge, Grown};
-use super::walk::{Job, missing_is_none, report};
-use super::{Fault, FaultKind, Report};
+use super::edge::{TreeEdge, TreeExtension};
+use super::walk::{BlockJob, none_if_damaged, report_damage};
+use super::{FaultSink, LedgerFault, LedgerFaultKind};
 use crate::error::Result;
+use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::block::FrameKind;
-use crate::ledger::read::window::{STREAM_BYTES, Window};
-use crate::ledger::store::Store;
-use crate::ledger::tree::tiles::{HALF_WIDTH, LEVELS_MAX, hash_offset, hashes_at};
+use crate::ledger::read::buffered_file::{FileWindow, STREAM_BYTES};
+use crate::ledger::tree::tiles::{HALF_TILE_WIDTH, LEVELS_MAX, hash_count, hash_offset};
 use crate::proof::tile::perfect_root;
 use crate::proof::{Frontier, Hash};
 
 /// Lost leaves that are skipped at a time.
-const LOST_AT_ONCE: u64 = 4096;
+const LOST_BATCH_LEAVES: u64 = 4096;
 
 /// After this many wrong roots in sequence that no leaf explains, later ones are not checked. They
 /// would all be wrong.
 const WRONG_ROOTS_MAX: u32 = 2;
 
 /// The stored hashes of one level, read sequentially.
-struct Tiles {
-    window: Option<Window>,
+struct LevelReader {
+    window: Option<FileWindow>,
     path: PathBuf,
 }
 
-impl Tiles {
-    fn open(store: &Store, level: u8, size: u64, fault: Report<'_>) -> Result<Tiles> {
-        let path = store.tile_path(level);
-        if hashes_at(level, size) == 0
-            || missing_is_none(store.tree().has_level(level))? == Some(false)
+impl LevelReader {
+    fn open(
+        files: &LedgerFiles,
+        level: u8,
+        size: u64,
+        on_fault: FaultSink<'_>,
+    ) -> Result<LevelReader> {
+        let path = files.tile_path(level);
+        if hash_count(level, size) == 0
+            || none_if_damaged(files.tree().has_level(level))? == Some(false)
         {
-            return Ok(Tiles { window: None, path });
+            return Ok(LevelReader { window: None, path });
         }
-        let file = missing_is_none(store.existing(&path))?;
+        let file = none_if_damaged(files.open_existing(&path))?;
         let window = match file {
             None => None,
             Some(file) => {
-                if let Err(error) = store.headers.check_tile_header(level, &*file, &path) {
-                    report(&error, &path, fault)?;
+                if let Err(error) = files.headers.check_tile_header(level, &*file, &path) {
+                    report_damage(&error, &path, on_fault)?;
                 }
-                Some(Window::new(file, path.clone(), STREAM_BYTES)?)
+                Some(FileWindow::new(file, path.clone(), STREAM_BYTES)?)
             }
         };
-        Ok(Tiles { window, path })
+        Ok(LevelReader { window, path })
     }
 
     fn hash(&mut self, index: u64) -> Result<Option<Hash>> {
         let Some(window) = &mut self.window else { return Ok(None) };
-        let bytes = window.readable(hash_offset(index), 32)?;
+        let bytes = window.get_if_intact(hash_offset(index), 32)?;
         Ok(bytes.and_then(|bytes| bytes.try_into().ok()))
     }
 
-    fn fault(&self, index: u64, seq: Option<u64>, what: &str) -> Fault {
-        let kind = FaultKind::Damaged;
+    fn fault(&self, index: u64, seq: Option<u64>, detail: &str) -> LedgerFault {
+        let kind = LedgerFaultKind::Damaged;
         let offset = hash_offset(index);
-        Fault { kind, path: self.path.clone(), offset, block: None, seq, what: what.to_owned() }
+        LedgerFault {
+            kind,
+            path: self.path.clone(),
+            offset,
+            block: None,
+            seq,
+            detail: detail.to_owned(),
+        }
     }
 }
 
 /// The tree of all leaves that were verified so far.
-pub(super) struct Tree<'a> {
-    levels: Vec<Tiles>,
+pub(super) struct TreeChecker<'a> {
+    levels: Vec<LevelReader>,
     /// `None` after a leaf hash was lost and no stored hash replaced it.
-    edge: Option<Edge>,
+    edge: Option<TreeEdge>,
     /// Sizes whose roots are still needed, ascending.
-    wanted: &'a [u64],
+    root_sizes: &'a [u64],
     roots: Vec<(u64, Hash)>,
     /// The number of wrong roots since the last right one, without those that leaves explain.
     wrong_roots: u32,
 }
 
-impl<'a> Tree<'a> {
+impl<'a> TreeChecker<'a> {
     /// The tree of the leaves before `start_seq`, in a ledger of `size` leaves. `root_sizes` are the sizes
     /// whose roots are needed.
     pub fn new(
-        store: &Store,
+        files: &LedgerFiles,
         size: u64,
         (start_seq, frontier): (u64, Option<Frontier>),
-        wanted: &'a [u64],
-        fault: Report<'_>,
+        root_sizes: &'a [u64],
+        on_fault: FaultSink<'_>,
     ) -> Result<Self> {
-        let levels = (0..LEVELS_MAX).map(|level| Tiles::open(store, level, size, fault));
+        let levels = (0..LEVELS_MAX).map(|level| LevelReader::open(files, level, size, on_fault));
         let levels = levels.collect::<Result<_>>()?;
-        let before = wanted.partition_point(|size| *size <= start_seq);
+        let passed_count = root_sizes.partition_point(|size| *size <= start_seq);
         let root = frontier.as_ref().map(Frontier::root);
-        let is_wanted = wanted[..before].last() == Some(&start_seq);
-        let roots = root.filter(|_| is_wanted).map(|root| (start_seq, root));
-        Ok(Tree {
+        let is_requested = root_sizes[..passed_count].last() == Some(&start_seq);
+        let roots = root.filter(|_| is_requested).map(|root| (start_seq, root));
+        Ok(TreeChecker {
             levels,
-            edge: frontier.map(Edge::new),
-            wanted: &wanted[before..],
+            edge: frontier.map(TreeEdge::new),
+            root_sizes: &root_sizes[passed_count..],
             roots: roots.into_iter().collect(),
             wrong_roots: 0,
         })
@@ -105,37 +117,37 @@ impl<'a> Tree<'a> {
 
     /// The frontier of all leaves, if none of them is lost, and the computed roots.
     pub fn finish(self) -> (Option<Frontier>, Vec<(u64, Hash)>) {
-        let frontier = self.edge.as_ref().and_then(Edge::frontier).cloned();
+        let frontier = self.edge.as_ref().and_then(TreeEdge::frontier).cloned();
         (frontier, self.roots)
     }
 
     /// Adds the leaves of a block, which have these hashes, and then its header leaf.
     pub fn add_block(
         &mut self,
-        job: &Job,
+        job: &BlockJob,
         hashes: &[Option<Hash>],
-        fault: Report<'_>,
+        on_fault: FaultSink<'_>,
     ) -> Result<()> {
-        self.add_leaves(job, hashes, fault)?;
+        self.add_leaves(job, hashes, on_fault)?;
         let seq = job.head.end_seq() - 1;
         let hash = job.head.hash();
-        let grown = self.grown(&[Some(hash)])?;
-        self.adopt(grown, fault)?;
+        let extension = self.extended(&[Some(hash)])?;
+        self.adopt(extension, on_fault)?;
         if self.levels[0].hash(seq)?.is_some_and(|tile| tile != hash) {
-            let what = "the tile differs from the block's hash";
-            fault(self.levels[0].fault(seq, Some(seq), what));
+            let detail = "the tile differs from the block's hash";
+            on_fault(self.levels[0].fault(seq, Some(seq), detail));
         }
         Ok(())
     }
 
     /// Adds leaves that are in no readable block.
-    pub fn add_lost(&mut self, lost: Range<u64>, fault: Report<'_>) -> Result<()> {
+    pub fn add_lost(&mut self, lost: Range<u64>, on_fault: FaultSink<'_>) -> Result<()> {
         let mut seq = lost.start;
         while seq < lost.end && self.edge.is_some() {
-            let end = lost.end.min(seq + LOST_AT_ONCE);
+            let end = lost.end.min(seq + LOST_BATCH_LEAVES);
             let hashes = self.stored_leaves(seq..end)?;
-            let grown = self.grown(&hashes)?;
-            self.adopt(grown, fault)?;
+            let extension = self.extended(&hashes)?;
+            self.adopt(extension, on_fault)?;
             seq = end;
         }
         Ok(())
@@ -146,41 +158,48 @@ impl<'a> Tree<'a> {
         seqs.map(|seq| self.levels[0].hash(seq)).collect()
     }
 
-    fn add_leaves(&mut self, job: &Job, hashes: &[Option<Hash>], fault: Report<'_>) -> Result<()> {
+    fn add_leaves(
+        &mut self,
+        job: &BlockJob,
+        hashes: &[Option<Hash>],
+        on_fault: FaultSink<'_>,
+    ) -> Result<()> {
         let first_seq = job.head.first_seq();
         // Prefer the computed hashes, and fill their gaps with stored ones.
         let stored = self.stored_leaves(first_seq..first_seq + job.head.count())?;
         let by_leaves = stored.iter().enumerate();
-        let by_leaves = by_leaves.map(|(at, tile)| hashes.get(at).copied().flatten().or(*tile));
+        let by_leaves =
+            by_leaves.map(|(index, tile)| hashes.get(index).copied().flatten().or(*tile));
         let by_leaves: Vec<_> = by_leaves.collect();
-        let differs = |at: &usize| stored[*at].is_some() && stored[*at] != by_leaves[*at];
-        let differing: Vec<usize> = (0..stored.len()).filter(differs).collect();
-        let grown = self.grown(&by_leaves)?;
-        let is_right = self.has_right_root(grown.as_ref(), job);
+        let differs =
+            |index: &usize| stored[*index].is_some() && stored[*index] != by_leaves[*index];
+        let mismatches: Vec<usize> = (0..stored.len()).filter(differs).collect();
+        let extension = self.extended(&by_leaves)?;
+        let root_matches = self.matches_header_root(extension.as_ref(), job);
         // If only the stored hashes give the header's root, the leaves are damaged and the tiles are intact.
-        if is_right == Some(false) && !differing.is_empty() {
+        if root_matches == Some(false) && !mismatches.is_empty() {
             let by_tiles = stored.iter().zip(&by_leaves).map(|(tile, leaf)| tile.or(*leaf));
-            let by_tiles = self.grown(&by_tiles.collect::<Vec<_>>())?;
-            if self.has_right_root(by_tiles.as_ref(), job) == Some(true) {
-                for place in differing {
-                    let what = "the leaf differs from the one in the tree".to_owned();
-                    fault(leaf_fault(job, place as u64, what));
+            let by_tiles = self.extended(&by_tiles.collect::<Vec<_>>())?;
+            if self.matches_header_root(by_tiles.as_ref(), job) == Some(true) {
+                for leaf_index in mismatches {
+                    let detail = "the leaf differs from the one in the tree".to_owned();
+                    on_fault(leaf_fault(job, leaf_index as u64, detail));
                 }
-                return self.adopt(by_tiles, fault);
+                return self.adopt(by_tiles, on_fault);
             }
         }
-        for place in differing {
-            let seq = first_seq + place as u64;
-            fault(match is_right {
+        for leaf_index in mismatches {
+            let seq = first_seq + leaf_index as u64;
+            on_fault(match root_matches {
                 Some(true) => {
                     self.levels[0].fault(seq, Some(seq), "the tile differs from the leaf's hash")
                 }
-                _ => leaf_fault(job, place as u64, "leaf and tile differ".to_owned()),
+                _ => leaf_fault(job, leaf_index as u64, "leaf and tile differ".to_owned()),
             });
         }
-        match is_right {
-            Some(false) => self.add_wrong_leaves(job, &by_leaves, grown, fault),
-            _ => self.adopt(grown, fault),
+        match root_matches {
+            Some(false) => self.add_wrong_leaves(job, &by_leaves, extension, on_fault),
+            _ => self.adopt(extension, on_fault),
         }
     }
 
@@ -188,127 +207,138 @@ impl<'a> Tree<'a> {
     /// roots to find the wrong ones.
     fn add_wrong_leaves(
         &mut self,
-        job: &Job,
+        job: &BlockJob,
         hashes: &[Option<Hash>],
-        grown: Option<Grown>,
-        fault: Report<'_>,
+        extension: Option<TreeExtension>,
+        on_fault: FaultSink<'_>,
     ) -> Result<()> {
-        let wrong = self.differing_groups(grown.as_ref())?;
-        for group in &wrong {
-            let start = (group * HALF_WIDTH).max(job.head.first_seq());
-            let end = ((group + 1) * HALF_WIDTH).min(job.head.end_seq() - 1);
-            let what = format!("one of the leaves {start} to {} differs from the tree", end - 1);
-            fault(leaf_fault(job, start - job.head.first_seq(), what));
+        let wrong_groups = self.differing_groups(extension.as_ref())?;
+        for group in &wrong_groups {
+            let start = (group * HALF_TILE_WIDTH).max(job.head.first_seq());
+            let end = ((group + 1) * HALF_TILE_WIDTH).min(job.head.end_seq() - 1);
+            let detail = format!("one of the leaves {start} to {} differs from the tree", end - 1);
+            on_fault(leaf_fault(job, start - job.head.first_seq(), detail));
         }
-        let repaired = self.grown(&without(job, hashes, &wrong))?;
-        if !wrong.is_empty() && self.has_right_root(repaired.as_ref(), job) == Some(true) {
-            return self.adopt(repaired, fault);
+        let repaired = self.extended(&mask_groups(job, hashes, &wrong_groups))?;
+        if !wrong_groups.is_empty()
+            && self.matches_header_root(repaired.as_ref(), job) == Some(true)
+        {
+            return self.adopt(repaired, on_fault);
         }
         self.wrong_roots += 1;
-        let what = match self.wrong_roots {
+        let detail = match self.wrong_roots {
             WRONG_ROOTS_MAX => {
                 "the root of the leaves differs from the block's Merkle root; later roots are not \
                  checked"
             }
             _ => "the root of the leaves differs from the block's Merkle root",
         };
-        fault(block_fault(job, 96, what));
+        on_fault(block_fault(job, 96, detail));
         // A wrong leaf can also be in the last group, whose root the header does not cover yet. The
         // stored root of this group shows whether the tree is right again after it.
-        let last = (job.head.end_seq() - 1) / HALF_WIDTH;
-        let grown = self.grown(&without(job, hashes, &[&wrong[..], &[last]].concat()))?;
-        self.adopt(grown, fault)
+        let last = (job.head.end_seq() - 1) / HALF_TILE_WIDTH;
+        let extension =
+            self.extended(&mask_groups(job, hashes, &[&wrong_groups[..], &[last]].concat()))?;
+        self.adopt(extension, on_fault)
     }
 
     /// The whole groups whose stored roots differ from those in `extension`.
-    fn differing_groups(&mut self, grown: Option<&Grown>) -> Result<Vec<u64>> {
-        let Some((edge, grown)) = self.edge.as_ref().zip(grown) else { return Ok(Vec::new()) };
-        let mut differing = Vec::new();
-        for (group, root) in (hashes_at(1, edge.size())..).zip(&grown.levels[1]) {
+    fn differing_groups(&mut self, extension: Option<&TreeExtension>) -> Result<Vec<u64>> {
+        let Some((edge, extension)) = self.edge.as_ref().zip(extension) else {
+            return Ok(Vec::new());
+        };
+        let mut mismatches = Vec::new();
+        for (group, root) in (hash_count(1, edge.size())..).zip(&extension.levels[1]) {
             if self.levels[1].hash(group)?.is_some_and(|stored| stored != *root) {
-                differing.push(group);
+                mismatches.push(group);
             }
         }
-        Ok(differing)
+        Ok(mismatches)
     }
 
     /// Whether the tree before the block's header leaf has the root in the header; `None` if this
     /// cannot be checked.
-    fn has_right_root(&mut self, grown: Option<&Grown>, job: &Job) -> Option<bool> {
+    fn matches_header_root(
+        &mut self,
+        extension: Option<&TreeExtension>,
+        job: &BlockJob,
+    ) -> Option<bool> {
         if self.wrong_roots >= WRONG_ROOTS_MAX {
             return None;
         }
-        let frontier = grown?.edge.as_ref()?.frontier()?;
-        let is_right = frontier.root() == job.head.header().merkle_root;
-        if is_right {
+        let frontier = extension?.edge.as_ref()?.frontier()?;
+        let root_matches = frontier.root() == job.head.header().merkle_root;
+        if root_matches {
             self.wrong_roots = 0;
         }
-        Some(is_right)
+        Some(root_matches)
     }
 
     /// The tree with additional leaf hashes; `None` if it can no longer be computed.
-    fn grown(&mut self, hashes: &[Option<Hash>]) -> Result<Option<Grown>> {
+    fn extended(&mut self, hashes: &[Option<Hash>]) -> Result<Option<TreeExtension>> {
         let Some(edge) = &self.edge else { return Ok(None) };
         let levels = &mut self.levels;
-        edge.grown(hashes, self.wanted, &mut |group| group_root(levels, group)).map(Some)
+        edge.extended(hashes, self.root_sizes, &mut |group| group_root(levels, group)).map(Some)
     }
 
     /// Makes `extension` the current tree, and compares the stored hashes above its new leaves.
-    fn adopt(&mut self, grown: Option<Grown>, fault: Report<'_>) -> Result<()> {
-        let Some((edge, grown)) = self.edge.take().zip(grown) else { return Ok(()) };
-        for (level, hashes) in (0u8..).zip(&grown.levels).skip(1) {
+    fn adopt(&mut self, extension: Option<TreeExtension>, on_fault: FaultSink<'_>) -> Result<()> {
+        let Some((edge, extension)) = self.edge.take().zip(extension) else { return Ok(()) };
+        for (level, hashes) in (0u8..).zip(&extension.levels).skip(1) {
             let tiles = &mut self.levels[usize::from(level)];
-            for (index, hash) in (hashes_at(level, edge.size())..).zip(hashes) {
+            for (index, hash) in (hash_count(level, edge.size())..).zip(hashes) {
                 if tiles.hash(index)?.is_some_and(|tile| tile != *hash) {
-                    let what = match level {
+                    let detail = match level {
                         1 => "the tile differs from the hash of its leaves",
                         _ => "the tile differs from the hash of the tiles below",
                     };
-                    fault(tiles.fault(index, None, what));
+                    on_fault(tiles.fault(index, None, detail));
                 }
             }
         }
-        self.edge = grown.edge;
-        let size = self.edge.as_ref().map_or(u64::MAX, Edge::size);
-        self.wanted = &self.wanted[self.wanted.partition_point(|wanted| *wanted <= size)..];
-        self.roots.extend(grown.roots);
+        self.edge = extension.edge;
+        let size = self.edge.as_ref().map_or(u64::MAX, TreeEdge::size);
+        self.root_sizes =
+            &self.root_sizes[self.root_sizes.partition_point(|root_sizes| *root_sizes <= size)..];
+        self.roots.extend(extension.roots);
         Ok(())
     }
 }
 
 /// The stored root of a group of leaves. A ledger without half levels stores only its leaves.
-fn group_root(levels: &mut [Tiles], group: u64) -> Result<Option<Hash>> {
+fn group_root(levels: &mut [LevelReader], group: u64) -> Result<Option<Hash>> {
     if let Some(root) = levels[1].hash(group)? {
         return Ok(Some(root));
     }
-    let leaves = group * HALF_WIDTH..(group + 1) * HALF_WIDTH;
+    let leaves = group * HALF_TILE_WIDTH..(group + 1) * HALF_TILE_WIDTH;
     let leaves = leaves.map(|leaf| levels[0].hash(leaf)).collect::<Result<Option<Vec<_>>>>()?;
     leaves.map(|leaves| perfect_root(&leaves)).transpose()
 }
 
 /// The hashes of a block's leaves without those in `groups`.
-fn without(job: &Job, hashes: &[Option<Hash>], groups: &[u64]) -> Vec<Option<Hash>> {
-    let keep =
-        |(seq, hash): (u64, &Option<Hash>)| hash.filter(|_| !groups.contains(&(seq / HALF_WIDTH)));
+fn mask_groups(job: &BlockJob, hashes: &[Option<Hash>], groups: &[u64]) -> Vec<Option<Hash>> {
+    let keep = |(seq, hash): (u64, &Option<Hash>)| {
+        hash.filter(|_| !groups.contains(&(seq / HALF_TILE_WIDTH)))
+    };
     (job.head.first_seq()..).zip(hashes).map(keep).collect()
 }
 
 /// A fault of the leaf at `leaf_index` in the job's block. Its offset is that of the document.
-fn leaf_fault(job: &Job, place: u64, what: String) -> Fault {
-    let frame = job.head.frame_of(FrameKind::Bodies, place);
+fn leaf_fault(job: &BlockJob, leaf_index: u64, detail: String) -> LedgerFault {
+    let frame = job.head.frame_containing(FrameKind::Bodies, leaf_index);
     let offset = job.offset + frame.offset;
-    let seq = Some(job.head.first_seq() + place);
-    Fault { offset, seq, ..block_fault(job, 0, &what) }
+    let seq = Some(job.head.first_seq() + leaf_index);
+    LedgerFault { offset, seq, ..block_fault(job, 0, &detail) }
 }
 
 /// A fault in the head of the job's block, at offset `field_offset`.
-pub(super) fn block_fault(job: &Job, at: u64, what: &str) -> Fault {
-    Fault {
-        kind: FaultKind::Damaged,
+pub(super) fn block_fault(job: &BlockJob, field_offset: u64, detail: &str) -> LedgerFault {
+    LedgerFault {
+        kind: LedgerFaultKind::Damaged,
         path: job.path.clone(),
-        offset: job.offset + at,
+        offset: job.offset + field_offset,
         block: Some(job.head.id()),
         seq: None,
-        what: what.to_owned(),
+        detail: detail.to_owned(),
     }
 }

@@ -4,52 +4,52 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Fault, FaultKind, Report};
+use super::{FaultSink, LedgerFault, LedgerFaultKind};
 use crate::disk::VfsFile;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Reason, Result, Storage};
-use crate::ledger::archive::REPLACED;
+use crate::ledger::archive::OBJECT_REPLACED_MESSAGE;
+use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::block::BlockHead;
 use crate::ledger::format::footer::{
-    IndexEntry, SparseIndex, Trailer, footer_bytes, page_is_whole,
+    BlockIndexEntry, SegmentTrailer, SparseIndex, footer_bytes, is_page_intact,
 };
 use crate::ledger::position::LedgerPosition;
+use crate::ledger::read::buffered_file::{FileWindow, HEAD_SCAN_BYTES};
 use crate::ledger::read::locate::{purged_trailer, read_trailer};
-use crate::ledger::read::window::{HOP_BYTES, Window};
-use crate::ledger::store::Store;
 use crate::ledger::tree::rebuild;
 use crate::ledger::tree::tiles::{self, LEVELS_MAX};
 use crate::ledger::write::recover::segment_number;
 
 /// A block to hash.
 #[derive(Clone, Debug)]
-pub(super) struct Job {
+pub(super) struct BlockJob {
     pub file: Arc<dyn VfsFile>,
     pub path: PathBuf,
     pub offset: u64,
     pub head: BlockHead,
     /// Whether the segment is marked as purged, so that it must not contain bodies.
-    pub purged: bool,
+    pub is_purged: bool,
     /// The first position at which blocks were lost since the previous job, if any.
-    pub lost: Option<Lost>,
+    pub lost_at: Option<LossLocation>,
 }
 
 /// The first position at which blocks were lost.
-pub(super) type Lost = (PathBuf, u64);
+pub(super) type LossLocation = (PathBuf, u64);
 
 /// Reads the segments one after the other.
-pub(super) struct Walker<'a> {
-    store: &'a Store,
+pub(super) struct BlockWalker<'a> {
+    files: &'a LedgerFiles,
     end: LedgerPosition,
-    number: u32,
+    segment_number: u32,
     segment: Option<SegmentWalk>,
     /// Earlier blocks are skipped after reading their heads.
     from_block: u64,
-    lost: Option<Lost>,
+    lost_at: Option<LossLocation>,
 }
 
 struct SegmentWalk {
-    window: Window,
+    window: FileWindow,
     file: Arc<dyn VfsFile>,
     offset: u64,
     /// The end of the blocks, if it is known.
@@ -60,48 +60,49 @@ struct SegmentWalk {
     blocks: u64,
     last: Option<BlockHead>,
     /// Whether blocks were lost, so that the index cannot be recomputed.
-    broken: bool,
+    has_lost_blocks: bool,
     /// The object that the last fault has named.
-    named: Option<PathBuf>,
+    reported_object: Option<PathBuf>,
 }
 
 struct Footer {
-    trailer: Option<Trailer>,
+    trailer: Option<SegmentTrailer>,
 }
 
-impl<'a> Walker<'a> {
+impl<'a> BlockWalker<'a> {
     /// Starts at block `from_block`, which is in `segment`.
-    pub fn new(store: &'a Store, end: LedgerPosition, segment: u32, from_block: u64) -> Self {
-        let number = segment.saturating_sub(1);
-        Walker { store, end, number, segment: None, from_block, lost: None }
+    pub fn new(files: &'a LedgerFiles, end: LedgerPosition, segment: u32, from_block: u64) -> Self {
+        let segment_number = segment.saturating_sub(1);
+        BlockWalker { files, end, segment_number, segment: None, from_block, lost_at: None }
     }
 
     /// The next block. Damaged blocks are reported and skipped.
-    pub fn next(&mut self, fault: Report<'_>) -> Result<Option<Job>> {
+    pub fn next(&mut self, on_fault: FaultSink<'_>) -> Result<Option<BlockJob>> {
         loop {
             match &mut self.segment {
-                Some(segment) => match segment.step(&mut self.lost, fault)? {
+                Some(segment) => match segment.next_job(&mut self.lost_at, on_fault)? {
                     Some(job) if job.head.id() < self.from_block => {}
                     Some(job) => return Ok(Some(job)),
                     None => {
-                        segment.finish(fault)?;
+                        segment.finish(on_fault)?;
                         self.segment = None;
                     }
                 },
-                None if self.number >= self.end.segment => return Ok(None),
+                None if self.segment_number >= self.end.segment => return Ok(None),
                 None => {
-                    self.number += 1;
-                    self.segment = open(self.store, self.number, &self.end, fault)?;
+                    self.segment_number += 1;
+                    self.segment =
+                        open_segment(self.files, self.segment_number, &self.end, on_fault)?;
                     // The heads of the blocks before the first one would cost a request for each chunk.
                     let segment = self.segment.as_mut().filter(|it| it.window.is_archived());
                     if let Some(segment) = segment.filter(|_| self.from_block > 0) {
-                        let start = self.store.indexed_offset(self.number, self.from_block);
+                        let start = self.files.indexed_offset(self.segment_number, self.from_block);
                         segment.offset =
-                            missing_is_none(start)?.flatten().unwrap_or(segment.offset);
+                            none_if_damaged(start)?.flatten().unwrap_or(segment.offset);
                     }
                     if self.segment.is_none() {
-                        let path = self.store.segment_path(self.number);
-                        self.lost.get_or_insert((path, 0));
+                        let path = self.files.segment_path(self.segment_number);
+                        self.lost_at.get_or_insert((path, 0));
                     }
                 }
             }
@@ -109,46 +110,46 @@ impl<'a> Walker<'a> {
     }
 
     /// The position of blocks that were lost after the last job, if any.
-    pub fn lost(self) -> Option<Lost> {
-        self.lost
+    pub fn lost_at(self) -> Option<LossLocation> {
+        self.lost_at
     }
 }
 
 /// Opens segment `number` and checks its file header. Returns `None` if the file is missing.
-fn open(
-    store: &Store,
+fn open_segment(
+    files: &LedgerFiles,
     number: u32,
     end: &LedgerPosition,
-    fault: Report<'_>,
+    on_fault: FaultSink<'_>,
 ) -> Result<Option<SegmentWalk>> {
-    let path = store.segment_path(number);
-    let replaced = store.archived().follow_to_verify(number);
-    let file = store.existing(&path);
+    let path = files.segment_path(number);
+    let stale_objects = files.archived().refresh_for_verify(number);
+    let file = files.open_existing(&path);
     if let Some(error) =
         file.as_ref().err().filter(|error| error.reason() == Some(Reason::StubDamaged))
     {
-        report(error, &path, fault)?;
+        report_damage(error, &path, on_fault)?;
     }
     // `check_segments` has already reported a missing file.
-    let Some(file) = missing_is_none(file)? else { return Ok(None) };
-    let mut window = Window::new(file.clone(), path.clone(), HOP_BYTES)?;
-    if let Err(error) = store.headers.check_segment(number, &mut window) {
-        report(&error, &path, fault)?;
+    let Some(file) = none_if_damaged(file)? else { return Ok(None) };
+    let mut window = FileWindow::new(file.clone(), path.clone(), HEAD_SCAN_BYTES)?;
+    if let Err(error) = files.headers.check_segment(number, &mut window) {
+        report_damage(&error, &path, on_fault)?;
     }
     if window.is_archived() {
-        match store.archived().check_stub(number).and(replaced) {
-            Ok(replaced) => replaced.into_iter().for_each(|path| {
-                let kind = FaultKind::Damaged;
-                let what = REPLACED.to_owned();
-                fault(Fault { kind, path, offset: 0, block: None, seq: None, what });
+        match files.archived().check_stub(number).and(stale_objects) {
+            Ok(stale_objects) => stale_objects.into_iter().for_each(|path| {
+                let kind = LedgerFaultKind::Damaged;
+                let detail = OBJECT_REPLACED_MESSAGE.to_owned();
+                on_fault(LedgerFault { kind, path, offset: 0, block: None, seq: None, detail });
             }),
-            Err(error) => report(&error, &path, fault)?,
+            Err(error) => report_damage(&error, &path, on_fault)?,
         }
     }
     let purged = if number == end.segment { purged_trailer(&mut window, end)? } else { None };
     let (limit, footer) = if number == end.segment && purged.is_none() {
         // An erasure may have written the segment again since the end was read.
-        let offset = missing_is_none(store.settled_end(&mut window, end))?;
+        let offset = none_if_damaged(files.resolve_end_offset(&mut window, end))?;
         (Some(offset.unwrap_or(end.offset)), None)
     } else {
         let trailer = read_trailer(&mut window)?;
@@ -163,45 +164,49 @@ fn open(
         index: SparseIndex::default(),
         blocks: 0,
         last: None,
-        broken: false,
-        named: None,
+        has_lost_blocks: false,
+        reported_object: None,
     }))
 }
 
 impl SegmentWalk {
-    fn step(&mut self, lost: &mut Option<Lost>, fault: Report<'_>) -> Result<Option<Job>> {
-        let stop = self.limit.unwrap_or(self.window.file_bytes());
-        while self.offset < stop {
-            let head = match self.window.head(self.offset, stop) {
+    fn next_job(
+        &mut self,
+        lost_at: &mut Option<LossLocation>,
+        on_fault: FaultSink<'_>,
+    ) -> Result<Option<BlockJob>> {
+        let end_offset = self.limit.unwrap_or(self.window.file_bytes());
+        while self.offset < end_offset {
+            let head = match self.window.read_head(self.offset, end_offset) {
                 Ok(head) => head,
-                Err(_) if self.footer_begins() => break,
+                Err(_) if self.is_at_footer() => break,
                 Err(error) if self.window.is_archived() => {
-                    self.skip_chunk(&error, lost, fault)?;
+                    self.skip_chunk(&error, lost_at, on_fault)?;
                     continue;
                 }
                 Err(error) => {
                     let block = self.last.as_ref().map(|last| last.id() + 1);
                     let path = self.window.path().to_owned();
-                    let offset = place_of(&error, self.offset)?;
-                    let kind = FaultKind::Damaged;
-                    let what = error.detail().to_owned();
-                    lost.get_or_insert((path.clone(), self.offset));
-                    fault(Fault { kind, path, offset, block, seq: None, what });
-                    self.broken = true;
-                    let after = self.last.as_ref().map(BlockHead::id);
-                    match self.window.find_head(self.offset + 1, stop, after)? {
+                    let offset = damage_offset(&error, self.offset)?;
+                    let kind = LedgerFaultKind::Damaged;
+                    let detail = error.detail().to_owned();
+                    lost_at.get_or_insert((path.clone(), self.offset));
+                    on_fault(LedgerFault { kind, path, offset, block, seq: None, detail });
+                    self.has_lost_blocks = true;
+                    let previous_block = self.last.as_ref().map(BlockHead::id);
+                    match self.window.find_head(self.offset + 1, end_offset, previous_block)? {
                         Some((offset, _)) => {
                             self.offset = offset;
                             continue;
                         }
                         None => {
-                            self.offset = stop;
+                            self.offset = end_offset;
                             break;
                         }
                     }
                 }
             };
-            return Ok(Some(self.take(head, lost.take())));
+            return Ok(Some(self.make_job(head, lost_at.take())));
         }
         Ok(None)
     }
@@ -210,100 +215,115 @@ impl SegmentWalk {
     fn skip_chunk(
         &mut self,
         error: &Error,
-        lost: &mut Option<Lost>,
-        fault: Report<'_>,
+        lost_at: &mut Option<LossLocation>,
+        on_fault: FaultSink<'_>,
     ) -> Result<()> {
-        let offset = place_of(error, 0)?;
+        let offset = damage_offset(error, 0)?;
         let path = error.place().map_or(self.window.path(), |(path, _)| path).to_owned();
-        lost.get_or_insert((path.clone(), offset));
-        if self.named.replace(path.clone()).as_ref() != Some(&path) {
+        lost_at.get_or_insert((path.clone(), offset));
+        if self.reported_object.replace(path.clone()).as_ref() != Some(&path) {
             let block = self.last.as_ref().map(|last| last.id() + 1);
-            let what = error.detail().to_owned();
-            fault(Fault { kind: FaultKind::Damaged, path, offset, block, seq: None, what });
+            let detail = error.detail().to_owned();
+            on_fault(LedgerFault {
+                kind: LedgerFaultKind::Damaged,
+                path,
+                offset,
+                block,
+                seq: None,
+                detail,
+            });
         }
         self.offset = self.window.chunk_end(self.offset).unwrap_or(u64::MAX);
         Ok(())
     }
 
-    fn take(&mut self, head: BlockHead, lost: Option<Lost>) -> Job {
+    fn make_job(&mut self, head: BlockHead, lost_at: Option<LossLocation>) -> BlockJob {
         let first_seq = head.first_seq();
         let block = head.id();
         let offset = self.offset;
-        self.index.note(IndexEntry { first_seq, block, offset });
+        self.index.add_sparse(BlockIndexEntry { first_seq, block, offset });
         self.blocks += 1;
         self.offset += head.block_bytes();
         self.last = Some(head.clone());
         let trailer = self.footer.as_ref().and_then(|footer| footer.trailer);
-        let purged = trailer.is_some_and(|trailer| trailer.purged);
+        let is_purged = trailer.is_some_and(|trailer| trailer.is_purged);
         let path = self.window.path().to_owned();
-        Job { file: self.file.clone(), path, offset, head, purged, lost }
+        BlockJob { file: self.file.clone(), path, offset, head, is_purged, lost_at }
     }
 
     /// Finds the footer when the trailer is damaged: it starts where the rest of the file has the
     /// length of a footer.
-    fn footer_begins(&self) -> bool {
+    fn is_at_footer(&self) -> bool {
         let rest = self.window.file_bytes().saturating_sub(self.offset);
         self.limit.is_none() && rest == footer_bytes(self.index.len())
     }
 
     /// Compares the data after the blocks with the expected footer.
-    fn finish(&mut self, fault: Report<'_>) -> Result<()> {
+    fn finish(&mut self, on_fault: FaultSink<'_>) -> Result<()> {
         // The footer of an archived segment is not stored.
         let Some(footer) = self.footer.as_ref().filter(|_| !self.window.is_archived()) else {
             return Ok(());
         };
         let path = self.window.path().to_owned();
-        let mut damaged = |offset, what: &str| {
-            let kind = FaultKind::Damaged;
+        let mut on_damage = |offset, detail: &str| {
+            let kind = LedgerFaultKind::Damaged;
             let path = path.clone();
-            let what = what.to_owned();
-            fault(Fault { kind, path, offset, block: None, seq: None, what });
+            let detail = detail.to_owned();
+            on_fault(LedgerFault { kind, path, offset, block: None, seq: None, detail });
         };
         let file_bytes = self.window.file_bytes();
-        let (Some(first), Some(last), false) = (self.index.first(), &self.last, self.broken) else {
+        let (Some(first), Some(last), false) =
+            (self.index.first(), &self.last, self.has_lost_blocks)
+        else {
             match footer.trailer {
-                None => damaged(file_bytes, "the finished segment has no valid trailer"),
+                None => on_damage(file_bytes, "the finished segment has no valid trailer"),
                 Some(trailer) => {
-                    check_pages(&mut self.window, &trailer, &mut damaged)?;
+                    check_pages(&mut self.window, &trailer, &mut on_damage)?;
                 }
             }
             return Ok(());
         };
-        let trailer = Trailer {
+        let trailer = SegmentTrailer {
             footer_offset: self.offset,
             entries: self.index.len(),
             first_block: first.block,
             blocks: self.blocks,
             first_seq: first.first_seq,
             end_seq: last.end_seq(),
-            head: last.hash(),
-            purged: footer.trailer.is_some_and(|trailer| trailer.purged),
+            head_hash: last.hash(),
+            is_purged: footer.trailer.is_some_and(|trailer| trailer.is_purged),
         };
-        let expected = self.index.footer(&trailer);
-        let found_bytes = (file_bytes - self.offset.min(file_bytes)) as usize;
-        let found = self.window.readable(self.offset, found_bytes.min(expected.len()))?;
-        let found = found.unwrap_or_default();
-        let same =
-            found.iter().zip(&expected).take_while(|(found, wanted)| found == wanted).count();
-        if same < expected.len() {
-            damaged(self.offset + same as u64, "the footer differs from the blocks before it");
-        } else if found_bytes > expected.len() {
+        let expected = self.index.encode_footer(&trailer);
+        let actual_bytes = (file_bytes - self.offset.min(file_bytes)) as usize;
+        let actual = self.window.get_if_intact(self.offset, actual_bytes.min(expected.len()))?;
+        let actual = actual.unwrap_or_default();
+        let matching_bytes = actual
+            .iter()
+            .zip(&expected)
+            .take_while(|(actual, expected_byte)| actual == expected_byte)
+            .count();
+        if matching_bytes < expected.len() {
+            on_damage(
+                self.offset + matching_bytes as u64,
+                "the footer differs from the blocks before it",
+            );
+        } else if actual_bytes > expected.len() {
             let offset = self.offset + expected.len() as u64;
-            damaged(offset, "the segment has data after its footer");
+            on_damage(offset, "the segment has data after its footer");
         }
         Ok(())
     }
 }
 
 fn check_pages(
-    window: &mut Window,
-    trailer: &Trailer,
-    damaged: &mut dyn FnMut(u64, &str),
+    window: &mut FileWindow,
+    trailer: &SegmentTrailer,
+    on_damage: &mut dyn FnMut(u64, &str),
 ) -> Result<()> {
-    let pages = (0..).map(|page| trailer.page(page)).take(trailer.pages() as usize);
-    for (offset, size) in pages.chain(trailer.root()) {
-        if !window.readable(offset, size)?.is_some_and(page_is_whole) {
-            damaged(offset, "the index page is damaged");
+    let pages = (0..).map(|page| trailer.page_extent(page)).take(trailer.pages() as usize);
+    for (offset, size) in pages.chain(trailer.root_extent()) {
+        if !window.get_if_intact(offset, size)?.is_some_and(is_page_intact) {
+            on_damage(offset, "the index page is damaged");
         }
     }
     Ok(())
@@ -311,52 +331,66 @@ fn check_pages(
 
 /// Checks which files exist, and those lengths that are known in advance. Returns the end up to
 /// which the ledger is verified.
-pub(super) fn check_files(store: &Store, fault: Report<'_>) -> Result<LedgerPosition> {
+pub(super) fn check_files(files: &LedgerFiles, on_fault: FaultSink<'_>) -> Result<LedgerPosition> {
     // The appender's mutex ensures that the end and the files match.
-    let mut appender = store.lock();
-    missing_is_none(store.settle(&mut appender))?;
-    let end = store.current().end;
-    let names = missing_is_none(store.names(store.dir()))?.unwrap_or_default();
-    let tile_names = missing_is_none(store.names(&store.tiles_dir()))?.unwrap_or_default();
+    let mut appender = files.lock_appender();
+    none_if_damaged(files.resolve_end(&mut appender))?;
+    let end = files.current_view().end;
+    let names = none_if_damaged(files.file_names(files.dir()))?.unwrap_or_default();
+    let tile_names = none_if_damaged(files.file_names(&files.tiles_dir()))?.unwrap_or_default();
     let tail_bytes = match end.segment {
         0 => None,
-        number => size_of(store, &store.segment_path(number))?,
+        number => file_size(files, &files.segment_path(number))?,
     };
     let levels: Vec<Option<u64>> = (0..LEVELS_MAX)
-        .map(|level| size_of(store, &store.tile_path(level)))
+        .map(|level| file_size(files, &files.tile_path(level)))
         .collect::<Result<_>>()?;
     drop(appender);
     // Compare the names and lengths with those that the end of the ledger implies.
-    let mut say = |kind, path: PathBuf, offset, what: &str| {
-        fault(Fault { kind, path, offset, block: None, seq: None, what: what.to_owned() });
+    let mut add_fault = |kind, path: PathBuf, offset, detail: &str| {
+        on_fault(LedgerFault {
+            kind,
+            path,
+            offset,
+            block: None,
+            seq: None,
+            detail: detail.to_owned(),
+        });
     };
-    check_segments(store, &end, &names, tail_bytes, &mut say)?;
-    for name in tile_names.iter().filter(|name| tiles::named_level(name).is_none()) {
-        let (kind, what) = match rebuild::is_left(name) {
-            // `Ledger::cut` removes this file.
-            true => (FaultKind::Trailing, "left by an interrupted repair"),
-            false => (FaultKind::Unknown, "not a file of tiles"),
+    check_segments(files, &end, &names, tail_bytes, &mut add_fault)?;
+    for name in tile_names.iter().filter(|name| tiles::parse_tile_name(name).is_none()) {
+        let (kind, detail) = match rebuild::is_leftover(name) {
+            // `Ledger::truncate` removes this file.
+            true => (LedgerFaultKind::Trailing, "left by an interrupted repair"),
+            false => (LedgerFaultKind::Unknown, "not a file of tiles"),
         };
-        say(kind, store.tiles_dir().join(name), 0, what);
+        add_fault(kind, files.tiles_dir().join(name), 0, detail);
     }
-    for (level, found) in (0u8..).zip(levels) {
-        let path = store.tile_path(level);
+    for (level, actual) in (0u8..).zip(levels) {
+        let path = files.tile_path(level);
         // If the file header that states the levels is damaged, they are unknown. That fault is
         // reported separately.
-        let expected = match missing_is_none(store.tree().tile_bytes(level, end.end_seq))? {
-            None => found,
+        let expected = match none_if_damaged(files.tree().tile_bytes(level, end.end_seq))? {
+            None => actual,
             Some(expected) => expected,
         };
-        match (found, expected) {
-            (None, Some(_)) => say(FaultKind::Missing, path, 0, "the tile file is missing"),
+        match (actual, expected) {
+            (None, Some(_)) => {
+                add_fault(LedgerFaultKind::Missing, path, 0, "the tile file is missing")
+            }
             (Some(_), None) => {
-                say(FaultKind::Trailing, path, 0, "a tile level that the ledger does not have");
+                add_fault(
+                    LedgerFaultKind::Trailing,
+                    path,
+                    0,
+                    "a tile level that the ledger does not have",
+                );
             }
-            (Some(found), Some(size)) if found < size => {
-                say(FaultKind::Damaged, path, found, "the tile file ends too early");
+            (Some(actual), Some(size)) if actual < size => {
+                add_fault(LedgerFaultKind::Damaged, path, actual, "the tile file ends too early");
             }
-            (Some(found), Some(size)) if found > size => {
-                say(FaultKind::Trailing, path, size, "tiles beyond the ledger's end");
+            (Some(actual), Some(size)) if actual > size => {
+                add_fault(LedgerFaultKind::Trailing, path, size, "tiles beyond the ledger's end");
             }
             _ => {}
         }
@@ -365,62 +399,83 @@ pub(super) fn check_files(store: &Store, fault: Report<'_>) -> Result<LedgerPosi
 }
 
 fn check_segments(
-    store: &Store,
+    files: &LedgerFiles,
     end: &LedgerPosition,
     names: &[String],
     tail_bytes: Option<u64>,
-    say: &mut dyn FnMut(FaultKind, PathBuf, u64, &str),
+    add_fault: &mut dyn FnMut(LedgerFaultKind, PathBuf, u64, &str),
 ) -> Result<()> {
     let mut expected = 1;
     let mut numbers: Vec<u32> = names.iter().filter_map(|name| segment_number(name)).collect();
     numbers.sort_unstable();
     for number in numbers {
         if number > end.segment {
-            let what = "a segment above the ledger's end";
-            say(FaultKind::Trailing, store.segment_path(number), 0, what);
+            let detail = "a segment above the ledger's end";
+            add_fault(LedgerFaultKind::Trailing, files.segment_path(number), 0, detail);
             continue;
         }
         for missing in expected..number {
-            say(FaultKind::Missing, store.segment_path(missing), 0, "the segment is missing");
+            add_fault(
+                LedgerFaultKind::Missing,
+                files.segment_path(missing),
+                0,
+                "the segment is missing",
+            );
         }
         expected = number + 1;
     }
     for missing in expected..=end.segment {
-        say(FaultKind::Missing, store.segment_path(missing), 0, "the segment is missing");
+        add_fault(
+            LedgerFaultKind::Missing,
+            files.segment_path(missing),
+            0,
+            "the segment is missing",
+        );
     }
     for name in names.iter().filter(|name| name.starts_with("blockchain_")) {
-        let is_left = name.strip_suffix(".tmp").is_some_and(|name| segment_number(name).is_some());
-        if is_left {
-            // `Ledger::cut` removes this file.
-            let what = "left by an interrupted purge or erasure";
-            say(FaultKind::Trailing, store.dir().join(name), 0, what);
+        let is_leftover =
+            name.strip_suffix(".tmp").is_some_and(|name| segment_number(name).is_some());
+        if is_leftover {
+            // `Ledger::truncate` removes this file.
+            let detail = "left by an interrupted purge or erasure";
+            add_fault(LedgerFaultKind::Trailing, files.dir().join(name), 0, detail);
         } else if segment_number(name).is_none() {
-            say(FaultKind::Unknown, store.dir().join(name), 0, "not a segment of the ledger");
+            add_fault(
+                LedgerFaultKind::Unknown,
+                files.dir().join(name),
+                0,
+                "not a segment of the ledger",
+            );
         }
     }
-    let Some(found) = tail_bytes else { return Ok(()) };
-    let path = store.segment_path(end.segment);
-    let file = store.existing(&path)?;
-    let mut window = Window::new(file, path.clone(), HOP_BYTES)?;
+    let Some(actual) = tail_bytes else { return Ok(()) };
+    let path = files.segment_path(end.segment);
+    let file = files.open_existing(&path)?;
+    let mut window = FileWindow::new(file, path.clone(), HEAD_SCAN_BYTES)?;
     if purged_trailer(&mut window, end)?.is_some() {
         return Ok(());
     }
-    if found < end.offset {
-        say(FaultKind::Damaged, path, found, "the segment ends before the ledger does");
-    } else if found > end.offset {
-        say(FaultKind::Trailing, path, end.offset, "bytes beyond the ledger's end");
+    if actual < end.offset {
+        add_fault(
+            LedgerFaultKind::Damaged,
+            path,
+            actual,
+            "the segment ends before the ledger does",
+        );
+    } else if actual > end.offset {
+        add_fault(LedgerFaultKind::Trailing, path, end.offset, "bytes beyond the ledger's end");
     }
     Ok(())
 }
 
-fn size_of(store: &Store, path: &Path) -> Result<Option<u64>> {
-    let Some(file) = missing_is_none(store.existing(path))? else { return Ok(None) };
+fn file_size(files: &LedgerFiles, path: &Path) -> Result<Option<u64>> {
+    let Some(file) = none_if_damaged(files.open_existing(path))? else { return Ok(None) };
     file.size().map(Some).during("size", path)
 }
 
 /// Converts the error of a missing or damaged file into `None`, because this is a fault to report
 /// and not a failure of the disk.
-pub(super) fn missing_is_none<T>(result: Result<T>) -> Result<Option<T>> {
+pub(super) fn none_if_damaged<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Ok(value) => Ok(Some(value)),
         Err(error) if matches!(error.code(), Code::Corrupt | Code::Unsupported) => Ok(None),
@@ -431,20 +486,20 @@ pub(super) fn missing_is_none<T>(result: Result<T>) -> Result<Option<T>> {
 
 /// Reports `error` as a fault if it describes wrong bytes. A failure of the disk is returned as an
 /// error.
-pub(super) fn report(error: &Error, path: &Path, fault: Report<'_>) -> Result<()> {
-    let offset = place_of(error, 0)?;
-    let kind = FaultKind::Damaged;
+pub(super) fn report_damage(error: &Error, path: &Path, on_fault: FaultSink<'_>) -> Result<()> {
+    let offset = damage_offset(error, 0)?;
+    let kind = LedgerFaultKind::Damaged;
     let path = path.to_owned();
-    let what = error.detail().to_owned();
-    fault(Fault { kind, path, offset, block: None, seq: None, what });
+    let detail = error.detail().to_owned();
+    on_fault(LedgerFault { kind, path, offset, block: None, seq: None, detail });
     Ok(())
 }
 
 /// The offset in `error`; `default_offset` if it has none.
-fn place_of(error: &Error, otherwise: u64) -> Result<u64> {
+fn damage_offset(error: &Error, default_offset: u64) -> Result<u64> {
     match error.code() {
         Code::Corrupt | Code::Unsupported => {
-            Ok(error.place().and_then(|(_, offset)| offset).unwrap_or(otherwise))
+            Ok(error.place().and_then(|(_, offset)| offset).unwrap_or(default_offset))
         }
         Code::Unavailable => Err(error.again()),
         code => Err(Error::new(code, error.to_string())),

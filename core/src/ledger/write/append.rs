@@ -11,61 +11,61 @@ use std::path::PathBuf;
 
 use super::recover::Truncator;
 use super::seal::SealedBlock;
-use crate::disk::Access;
+use crate::disk::FileAccess;
 use crate::disk::header::HEADER_BYTES;
 use crate::error::{Code, Error, Result, Storage};
 use crate::host::bugs::bug;
 use crate::ledger::Ledger;
+use crate::ledger::files::LedgerFiles;
 use crate::ledger::position::LedgerPosition;
-use crate::ledger::store::Store;
 use crate::ledger::tree::levels::SegmentKind;
-use crate::ledger::tree::tiles::{LEVELS_MAX, hash_offset, hashes_at};
-use crate::ledger::view::{Segment, View};
-use crate::lsm::cache::Kind;
+use crate::ledger::tree::tiles::{LEVELS_MAX, hash_count, hash_offset};
+use crate::ledger::view::{FinishedSegment, LedgerView};
+use crate::lsm::cache::CacheKind;
 use crate::proof::Hash;
 
 /// Writes blocks and their tile hashes, and knows which files are not synced yet.
-/// The mutex `Store::appender` guards it.
+/// The mutex `LedgerFiles::appender` guards it.
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct Appender {
     /// The changes since the last sync. `Ledger::sync` takes them, syncs without the lock, and puts
     /// them back after a failure.
-    dirty: Dirty,
+    dirty: DirtyFiles,
     /// Length of the blocks appended since the last sync, early or not.
     unsynced_bytes: u64,
     /// Whether the folder of the tiles is known to exist.
-    tiles_dir_made: bool,
+    has_tiles_dir: bool,
 }
 
 /// Files and folders to sync.
 #[derive(Debug, Default)]
-struct Dirty {
+struct DirtyFiles {
     segments: BTreeSet<u32>,
     levels: BTreeSet<u8>,
     dir: bool,
     tiles_dir: bool,
 }
 
-impl Dirty {
-    fn merge(&mut self, other: Dirty) {
+impl DirtyFiles {
+    fn merge(&mut self, other: DirtyFiles) {
         self.segments.extend(other.segments);
         self.levels.extend(other.levels);
         self.dir |= other.dir;
         self.tiles_dir |= other.tiles_dir;
     }
 
-    fn sync(&self, store: &Store) -> Result<()> {
-        let segments = self.segments.iter().map(|number| store.segment_path(*number));
-        let levels = self.levels.iter().map(|level| store.tile_path(*level));
+    fn sync(&self, files: &LedgerFiles) -> Result<()> {
+        let segments = self.segments.iter().map(|number| files.segment_path(*number));
+        let levels = self.levels.iter().map(|level| files.tile_path(*level));
         for path in segments.chain(levels) {
-            let file = store.pool().get(&path, Access::ReadWrite)?;
+            let file = files.pool().get(&path, FileAccess::ReadWrite)?;
             file.sync_data().during("sync", &path)?;
         }
         if self.tiles_dir {
-            store.sync_dir(&store.tiles_dir())?;
+            files.sync_dir(&files.tiles_dir())?;
         }
         if self.dir {
-            store.sync_dir(store.dir())?;
+            files.sync_dir(files.dir())?;
         }
         Ok(())
     }
@@ -73,81 +73,86 @@ impl Dirty {
 
 impl Appender {
     /// Writes `block`, which must follow the current end, and publishes it to readers.
-    pub fn append(&mut self, store: &Store, block: &SealedBlock) -> Result<()> {
-        store.load_tail(self)?;
-        let view = View::clone(&store.current());
+    pub fn append(&mut self, files: &LedgerFiles, block: &SealedBlock) -> Result<()> {
+        files.load_tail(self)?;
+        let view = LedgerView::clone(&files.current_view());
         let end = view.end;
         let header = &block.header;
         if (header.id, header.first_seq, header.previous_hash)
-            != (end.blocks, end.end_seq, end.head)
+            != (end.blocks, end.end_seq, end.head_hash)
         {
             return Err(Error::new(Code::Internal, "the block does not follow the ledger's end"));
         }
-        let result = self.append_to(store, view, block);
+        let result = self.append_to(files, view, block);
         if result.is_err() {
-            self.take_back(store, end);
+            self.roll_back(files, end);
         }
         result
     }
 
-    fn append_to(&mut self, store: &Store, mut view: View, block: &SealedBlock) -> Result<()> {
+    fn append_to(
+        &mut self,
+        files: &LedgerFiles,
+        mut view: LedgerView,
+        block: &SealedBlock,
+    ) -> Result<()> {
         let end = view.end;
         assert_eq!(block.first_seq, end.end_seq, "sequence numbers have no gaps");
         assert!(view.is_loaded(), "each block is added to the index of its segment");
-        let count = |level| hashes_at(level, block.end_seq()) - hashes_at(level, end.end_seq);
-        let is_whole = |level: u8| block.tiles[usize::from(level)].len() as u64 == count(level);
-        debug_assert!((1..LEVELS_MAX).all(is_whole), "a block has all its tile hashes");
-        let bytes = end.segment_raw_bytes.saturating_add(block.tally.raw_bytes);
-        if view.tail.is_some() && bytes > store.options().segment_bytes_max(end.segment) {
-            self.finish_tail(store, &mut view)?;
+        let count = |level| hash_count(level, block.end_seq()) - hash_count(level, end.end_seq);
+        let is_complete = |level: u8| block.tiles[usize::from(level)].len() as u64 == count(level);
+        debug_assert!((1..LEVELS_MAX).all(is_complete), "a block has all its tile hashes");
+        let bytes = end.segment_raw_bytes.saturating_add(block.totals.raw_bytes);
+        if view.tail.is_some() && bytes > files.options().segment_bytes_max(end.segment) {
+            self.finish_tail(files, &mut view)?;
         }
         if view.tail.is_none() {
-            self.begin_tail(store, &mut view)?;
+            self.begin_tail(files, &mut view)?;
         }
         self.dirty.segments.insert(view.end.segment);
-        write(store, view.end.segment, view.end.offset, &block.bytes)?;
+        write_segment(files, view.end.segment, view.end.offset, &block.bytes)?;
         for (level, hashes) in block.tiles.iter().enumerate().rev() {
-            self.write_tiles(store, level as u8, (block.header.id, block.first_seq), hashes)?;
+            self.write_tiles(files, level as u8, (block.header.id, block.first_seq), hashes)?;
         }
         self.unsynced_bytes += block.bytes.len() as u64;
-        view.advance(block.end_seq(), block.hash, block.bytes.len() as u64, &block.tally);
-        store.publish(view, self);
+        view.advance(block.end_seq(), block.hash, block.bytes.len() as u64, &block.totals);
+        files.publish(view, self);
         Ok(())
     }
 
     /// Truncates what a failed append wrote after `end`. If this fails too, the next append
     /// overwrites it, or the next open removes it.
-    fn take_back(&mut self, store: &Store, end: LedgerPosition) {
-        debug_assert_eq!(store.current().end, end, "a failed append publishes nothing");
+    fn roll_back(&mut self, files: &LedgerFiles, end: LedgerPosition) {
+        debug_assert_eq!(files.current_view().end, end, "a failed append publishes nothing");
         let _ =
-            store.list(store.dir()).and_then(|entries| Truncator::new(store, end).run(&entries));
+            files.list(files.dir()).and_then(|entries| Truncator::new(files, end).run(&entries));
         self.dirty.segments.retain(|number| *number <= end.segment);
-        self.dirty.levels.retain(|level| hashes_at(*level, end.end_seq) > 0);
+        self.dirty.levels.retain(|level| hash_count(*level, end.end_seq) > 0);
     }
 
     /// Writes the footer of the unfinished segment.
-    pub fn finish_tail(&mut self, store: &Store, view: &mut View) -> Result<()> {
-        let (segment, footer) = finished(view)?;
+    pub fn finish_tail(&mut self, files: &LedgerFiles, view: &mut LedgerView) -> Result<()> {
+        let (segment, footer) = build_footer(view)?;
         self.dirty.segments.insert(segment.number);
-        write(store, segment.number, segment.trailer.footer_offset, &footer)?;
-        view.finish(segment);
+        write_segment(files, segment.number, segment.trailer.footer_offset, &footer)?;
+        view.finish_tail(segment);
         Ok(())
     }
 
     /// Creates the next segment with its file header.
-    fn begin_tail(&mut self, store: &Store, view: &mut View) -> Result<()> {
+    fn begin_tail(&mut self, files: &LedgerFiles, view: &mut LedgerView) -> Result<()> {
         let number = view.segment_count() + 1;
-        let path = store.segment_path(number);
+        let path = files.segment_path(number);
         self.dirty.dir = true;
         self.dirty.segments.insert(number);
-        if let Err(error) = store.pool().create(&path, false) {
+        if let Err(error) = files.pool().create(&path, false) {
             // The file was left by a failed append. Everything after the end has already been
             // removed, so the file can be reused.
-            let left = store.pool().get(&path, Access::ReadWrite).map_err(|_| error)?;
-            left.set_len(0).during("truncate", &path)?;
+            let leftover = files.pool().get(&path, FileAccess::ReadWrite).map_err(|_| error)?;
+            leftover.set_len(0).during("truncate", &path)?;
         }
-        write(store, number, 0, &store.segment_header(number, SegmentKind::Plain)?)?;
-        view.begin(number, store.cache().new_file_id(Kind::Frames));
+        write_segment(files, number, 0, &files.segment_header(number, SegmentKind::Plain)?)?;
+        view.begin_tail(number, files.cache().new_file_id(CacheKind::Frames));
         Ok(())
     }
 
@@ -156,48 +161,48 @@ impl Appender {
     /// all levels above them.
     pub fn write_tiles(
         &mut self,
-        store: &Store,
+        files: &LedgerFiles,
         level: u8,
         (block, first_seq): (u64, u64),
         hashes: &[Hash],
     ) -> Result<()> {
-        if hashes.is_empty() || !store.tree().has_level(level)? {
+        if hashes.is_empty() || !files.tree().has_level(level)? {
             return Ok(());
         }
-        let first = hashes_at(level, first_seq);
-        let path = store.tile_path(level);
-        let file = match store.pool().get(&path, Access::ReadWrite) {
+        let first = hash_count(level, first_seq);
+        let path = files.tile_path(level);
+        let file = match files.pool().get(&path, FileAccess::ReadWrite) {
             Err(error) if error.is_not_found() && first == 0 => {
-                self.make_tiles_dir(store)?;
+                self.make_tiles_dir(files)?;
                 self.dirty.tiles_dir = true;
-                store.pool().create(&path, false)?
+                files.pool().create(&path, false)?
             }
             result => result?,
         };
         self.dirty.levels.insert(level);
         let mut bytes = Vec::with_capacity(HEADER_BYTES + hashes.len() * 32);
         if first == 0 {
-            let half_levels = store.tree().has_half_levels()?;
-            bytes.extend_from_slice(&store.headers.new_tile_header(level, half_levels));
+            let half_levels = files.tree().has_half_levels()?;
+            bytes.extend_from_slice(&files.headers.new_tile_header(level, half_levels));
         }
-        let left_out = usize::from(bug!("skip_tile") && block % 2 == 1);
-        bytes.extend_from_slice(hashes[..hashes.len() - left_out].as_flattened());
+        let skipped = usize::from(bug!("skip_tile") && block % 2 == 1);
+        bytes.extend_from_slice(hashes[..hashes.len() - skipped].as_flattened());
         let offset = if first == 0 { 0 } else { hash_offset(first) };
         file.write_all_at(&bytes, offset).during("write", &path)
     }
 
-    fn make_tiles_dir(&mut self, store: &Store) -> Result<()> {
-        if !self.tiles_dir_made {
-            let dir = store.tiles_dir();
-            store.pool().vfs().create_dir(&dir).during("create", &dir)?;
-            self.tiles_dir_made = true;
+    fn make_tiles_dir(&mut self, files: &LedgerFiles) -> Result<()> {
+        if !self.has_tiles_dir {
+            let dir = files.tiles_dir();
+            files.pool().vfs().create_dir(&dir).during("create", &dir)?;
+            self.has_tiles_dir = true;
             self.dirty.dir = true;
         }
         Ok(())
     }
 
     /// Lets the next sync include the ledger's folder, if `is_unsynced`.
-    pub fn note_dir(&mut self, is_unsynced: bool) {
+    pub fn mark_dir_dirty(&mut self, is_unsynced: bool) {
         self.dirty.dir |= is_unsynced;
     }
 
@@ -217,25 +222,25 @@ impl Ledger {
             return Err(Error::new(Code::StorageFailed, "an earlier sync of the ledger failed"));
         }
         let (position, dirty) = {
-            let mut appender = self.store.lock();
+            let mut appender = self.files.lock_appender();
             appender.unsynced_bytes = 0;
-            (self.store.current().end, std::mem::take(&mut appender.dirty))
+            (self.files.current_view().end, std::mem::take(&mut appender.dirty))
         };
-        let result = dirty.sync(&self.store);
+        let result = dirty.sync(&self.files);
         if result.is_err() {
-            self.store.lock().dirty.merge(dirty);
+            self.files.lock_appender().dirty.merge(dirty);
         }
         result.map(|()| position)
     }
 
     /// Marks everything after `durable` as dirty, so that the next sync includes it.
-    pub fn note_unsynced(&self, durable: &LedgerPosition) -> Result<()> {
-        let mut appender = self.store.lock();
-        let end = self.store.current().end;
-        let mut dirty = Dirty { dir: true, ..Dirty::default() };
+    pub fn mark_unsynced(&self, durable: &LedgerPosition) -> Result<()> {
+        let mut appender = self.files.lock_appender();
+        let end = self.files.current_view().end;
+        let mut dirty = DirtyFiles { dir: true, ..DirtyFiles::default() };
         dirty.segments.extend(durable.segment.max(1)..=end.segment);
         for level in 0..LEVELS_MAX {
-            if self.store.tree().tile_bytes(level, end.end_seq)?.is_some() {
+            if self.files.tree().tile_bytes(level, end.end_seq)?.is_some() {
                 dirty.levels.insert(level);
                 dirty.tiles_dir = true;
             }
@@ -246,25 +251,27 @@ impl Ledger {
 
     /// Length of the blocks appended since the last sync, early or not.
     pub fn unsynced_bytes(&self) -> u64 {
-        self.store.lock().unsynced_bytes
+        self.files.lock_appender().unsynced_bytes
     }
 
     /// Syncs most of the appended data, so that the next [`Ledger::sync`] takes less time. After an
     /// error, the caller must stop writing, and [`Ledger::sync`] always fails.
     pub fn sync_early(&self) -> Result<()> {
         // This must not run at the same time as `sync`, because the system reports lost data to only one of them.
-        let store = &*self.store;
+        let ledger_files = &*self.files;
         let mut early_sync_failed = self.early_sync_failed.lock();
         // Files are only replaced under the appender's lock. An open file can be synced afterwards
         // too. If a file cannot be opened, the next `sync` reports it.
         let files: Vec<_> = {
-            let mut appender = store.lock();
+            let mut appender = ledger_files.lock_appender();
             appender.unsynced_bytes = 0;
-            let segments = appender.dirty.segments.iter().map(|number| store.segment_path(*number));
+            let segments =
+                appender.dirty.segments.iter().map(|number| ledger_files.segment_path(*number));
             // The hashes of the leaves, if they are stored. All other levels are small.
-            let hashes = appender.dirty.levels.get(&0).map(|level| store.tile_path(*level));
-            let open =
-                |path: PathBuf| Some((store.pool().get(&path, Access::ReadWrite).ok()?, path));
+            let hashes = appender.dirty.levels.get(&0).map(|level| ledger_files.tile_path(*level));
+            let open = |path: PathBuf| {
+                Some((ledger_files.pool().get(&path, FileAccess::ReadWrite).ok()?, path))
+            };
             segments.chain(hashes).filter_map(open).collect()
         };
         for (file, path) in files {
@@ -274,19 +281,20 @@ impl Ledger {
     }
 }
 
-fn write(store: &Store, number: u32, offset: u64, bytes: &[u8]) -> Result<()> {
-    let path = store.segment_path(number);
-    let file = store.pool().get(&path, Access::ReadWrite)?;
+fn write_segment(files: &LedgerFiles, number: u32, offset: u64, bytes: &[u8]) -> Result<()> {
+    let path = files.segment_path(number);
+    let file = files.pool().get(&path, FileAccess::ReadWrite)?;
     file.write_all_at(bytes, offset).during("write", &path)
 }
 
 /// Converts the unfinished segment of `view` into a finished one. Returns it with its footer.
-pub(in crate::ledger) fn finished(view: &View) -> Result<(Segment, Vec<u8>)> {
-    let missing = || Error::new(Code::Internal, "the unfinished segment has no index");
-    let tail = view.tail.as_ref().ok_or_else(missing)?;
-    let index = tail.index.as_ref().ok_or_else(missing)?;
-    let LedgerPosition { offset, blocks, end_seq, head, .. } = view.end;
-    let trailer = index.trailer(offset, blocks, end_seq, head).ok_or_else(missing)?;
-    let footer = index.footer(&trailer);
-    Ok((Segment::new(tail.number, tail.file_id, trailer), footer))
+pub(in crate::ledger) fn build_footer(view: &LedgerView) -> Result<(FinishedSegment, Vec<u8>)> {
+    let missing_index_error = || Error::new(Code::Internal, "the unfinished segment has no index");
+    let tail = view.tail.as_ref().ok_or_else(missing_index_error)?;
+    let index = tail.index.as_ref().ok_or_else(missing_index_error)?;
+    let LedgerPosition { offset, blocks, end_seq, head_hash, .. } = view.end;
+    let trailer =
+        index.trailer(offset, blocks, end_seq, head_hash).ok_or_else(missing_index_error)?;
+    let footer = index.encode_footer(&trailer);
+    Ok((FinishedSegment::new(tail.number, tail.file_id, trailer), footer))
 }

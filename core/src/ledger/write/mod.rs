@@ -3,7 +3,7 @@
 
 pub(super) mod append;
 pub(super) mod copy;
-pub(super) mod received;
+pub(super) mod import;
 pub(super) mod recover;
-mod replace;
+mod repair;
 pub(super) mod seal;

@@ -2,22 +2,22 @@
 //! because the log restores it. A reader that runs while another process writes follows the blocks
 //! after the end, and writes nothing.
 
-use super::append::finished;
+use super::append::build_footer;
 use super::seal::load_frontier;
 use crate::disk::header::HEADER_BYTES;
-use crate::disk::{Access, DirEntry, VfsFile};
+use crate::disk::{DirEntry, FileAccess, VfsFile};
 use crate::error::{Code, Error, Result, Storage};
 use crate::ledger::Ledger;
+use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::block::BlockHead;
 use crate::ledger::inspect::inspect;
 use crate::ledger::position::LedgerPosition;
+use crate::ledger::read::buffered_file::{FileWindow, STREAM_BYTES};
 use crate::ledger::read::locate::{purged_trailer, read_trailer};
-use crate::ledger::read::window::{STREAM_BYTES, Window};
-use crate::ledger::store::Store;
 use crate::ledger::tree::rebuild;
-use crate::ledger::tree::tiles::{LEVELS_MAX, named_level};
-use crate::ledger::view::View;
-use crate::lsm::cache::Kind;
+use crate::ledger::tree::tiles::{LEVELS_MAX, parse_tile_name};
+use crate::ledger::view::LedgerView;
+use crate::lsm::cache::CacheKind;
 use crate::proof::Frontier;
 
 /// The number in the name of a segment file.
@@ -33,21 +33,21 @@ impl Ledger {
     /// bytes. A writer must call this before its first seal.
     ///
     /// Returns `corrupt` if a file is missing or ends before the position.
-    pub fn cut(&self) -> Result<u64> {
-        self.cut_listed(&self.store.list(self.store.dir())?, false)
+    pub fn truncate(&self) -> Result<u64> {
+        self.truncate_with_listing(&self.files.list(self.files.dir())?, false)
     }
 
-    /// [`Ledger::cut`] with an existing list of the collection's folder. If the listed names are not
+    /// [`Ledger::truncate`] with an existing list of the collection's folder. If the listed names are not
     /// known to be durable, the next sync includes the folder.
-    pub fn cut_listed(&self, entries: &[DirEntry], are_durable: bool) -> Result<u64> {
+    pub fn truncate_with_listing(&self, entries: &[DirEntry], are_durable: bool) -> Result<u64> {
         let mut sealer = self.sealer.lock();
         *sealer = None;
-        let mut appender = self.store.lock();
-        let mut truncator = Truncator::new(&self.store, self.position());
-        appender.note_dir(!are_durable);
+        let mut appender = self.files.lock_appender();
+        let mut truncator = Truncator::new(&self.files, self.position());
+        appender.mark_dir_dirty(!are_durable);
         let bytes = truncator.run(entries)?;
-        appender.note_dir(bytes > 0);
-        self.store.restart(truncator.end, &mut appender);
+        appender.mark_dir_dirty(bytes > 0);
+        self.files.reset_to(truncator.end, &mut appender);
         Ok(bytes)
     }
 
@@ -57,16 +57,16 @@ impl Ledger {
     pub fn extend_from_disk(&self) -> Result<u64> {
         let mut sealer = self.sealer.lock();
         *sealer = None;
-        let store = &*self.store;
-        store.loaded()?;
-        let mut appender = store.lock();
-        store.load_tail(&mut appender)?;
-        let view = View::clone(&store.current());
+        let files = &*self.files;
+        files.loaded_view()?;
+        let mut appender = files.lock_appender();
+        files.load_tail(&mut appender)?;
+        let view = LedgerView::clone(&files.current_view());
         let start_seq = view.end.end_seq;
-        let frontier = load_frontier(store, &view.end)?;
-        let mut follower = BlockFollower { store, view, frontier };
+        let frontier = load_frontier(files, &view.end)?;
+        let mut follower = BlockFollower { files, view, frontier };
         loop {
-            match follower.follow() {
+            match follower.advance() {
                 Ok(true) => {}
                 Err(error) if error.code() != Code::Corrupt => return Err(error),
                 _ => break,
@@ -74,7 +74,7 @@ impl Ledger {
         }
         let leaves = follower.view.end.end_seq - start_seq;
         if leaves > 0 {
-            store.publish(follower.view, &mut appender);
+            files.publish(follower.view, &mut appender);
         }
         Ok(leaves)
     }
@@ -82,48 +82,48 @@ impl Ledger {
 
 /// Removes everything after an end from segments and tiles. The caller must hold the appender.
 pub(super) struct Truncator<'a> {
-    store: &'a Store,
+    files: &'a LedgerFiles,
     /// Its offset changes if the last segment was written again.
     end: LedgerPosition,
 }
 
 impl<'a> Truncator<'a> {
-    pub fn new(store: &'a Store, end: LedgerPosition) -> Self {
-        Truncator { store, end }
+    pub fn new(files: &'a LedgerFiles, end: LedgerPosition) -> Self {
+        Truncator { files, end }
     }
 
     /// Returns the number of removed bytes. `entries` is the list of the folder.
     pub fn run(&mut self, entries: &[DirEntry]) -> Result<u64> {
-        Ok(self.cut_segments(entries)? + self.cut_tiles()?)
+        Ok(self.truncate_segments(entries)? + self.truncate_tiles()?)
     }
 
-    fn cut_segments(&mut self, entries: &[DirEntry]) -> Result<u64> {
+    fn truncate_segments(&mut self, entries: &[DirEntry]) -> Result<u64> {
         let last = self.end.segment;
         let mut bytes = 0;
-        let mut found = 0;
+        let mut present_count = 0;
         for DirEntry { name, .. } in entries.iter().filter(|entry| !entry.is_dir) {
-            let is_left =
+            let is_leftover =
                 name.strip_suffix(".tmp").is_some_and(|name| segment_number(name).is_some());
             match segment_number(name) {
                 Some(number) if number > last => bytes += self.remove(name)?,
-                Some(_) => found += 1,
-                None if is_left => bytes += self.remove(name)?,
+                Some(_) => present_count += 1,
+                None if is_leftover => bytes += self.remove(name)?,
                 None => {}
             }
         }
-        if found < last {
-            let what = format!("{} of {last} segments are missing", last - found);
-            return Err(Error::corrupt(self.store.dir(), 0, what));
+        if present_count < last {
+            let detail = format!("{} of {last} segments are missing", last - present_count);
+            return Err(Error::corrupt(self.files.dir(), 0, detail));
         }
         match last {
             0 => Ok(bytes),
-            number => Ok(bytes + self.cut_segment(number)?),
+            number => Ok(bytes + self.truncate_segment(number)?),
         }
     }
 
     /// Truncates the last segment, unless a purge has finished it with the same last block.
-    fn cut_segment(&mut self, number: u32) -> Result<u64> {
-        let mut window = self.store.window(number, STREAM_BYTES)?;
+    fn truncate_segment(&mut self, number: u32) -> Result<u64> {
+        let mut window = self.files.open_window(number, STREAM_BYTES)?;
         if window.is_archived() {
             return Ok(0);
         }
@@ -131,70 +131,71 @@ impl<'a> Truncator<'a> {
             if self.end.offset != trailer.footer_offset {
                 // A killed process has renamed the file, perhaps without a sync. The next restart
                 // point will contain an offset in the new file.
-                self.store.sync_dir(self.store.dir())?;
+                self.files.sync_dir(self.files.dir())?;
             }
             self.end.offset = trailer.footer_offset;
             return Ok(0);
         }
-        let offset = self.store.settled_end(&mut window, &self.end)?;
+        let offset = self.files.resolve_end_offset(&mut window, &self.end)?;
         if self.end.offset != offset {
             // A killed erasure may not have synced its rename either.
-            self.store.sync_dir(self.store.dir())?;
+            self.files.sync_dir(self.files.dir())?;
             self.end.offset = offset;
         }
-        self.cut_file(&self.store.segment_path(number), self.end.offset)
+        self.truncate_file(&self.files.segment_path(number), self.end.offset)
     }
 
-    fn cut_tiles(&self) -> Result<u64> {
-        let dir = self.store.tiles_dir();
-        let names = match self.store.names(&dir) {
+    fn truncate_tiles(&self) -> Result<u64> {
+        let dir = self.files.tiles_dir();
+        let names = match self.files.file_names(&dir) {
             Err(error) if error.is_not_found() => Vec::new(),
             result => result?,
         };
         let mut bytes = 0;
         for name in &names {
-            let is_unused = match named_level(name) {
-                Some(level) => self.store.tree().tile_bytes(level, self.end.end_seq)?.is_none(),
-                None => rebuild::is_left(name),
+            let is_unused = match parse_tile_name(name) {
+                Some(level) => self.files.tree().tile_bytes(level, self.end.end_seq)?.is_none(),
+                None => rebuild::is_leftover(name),
             };
             if is_unused {
                 bytes += self.remove(&format!("tiles/{name}"))?;
             }
         }
         for level in 0..LEVELS_MAX {
-            if let Some(size) = self.store.tree().tile_bytes(level, self.end.end_seq)? {
-                bytes += self.cut_file(&self.store.tile_path(level), size)?;
+            if let Some(size) = self.files.tree().tile_bytes(level, self.end.end_seq)? {
+                bytes += self.truncate_file(&self.files.tile_path(level), size)?;
             }
         }
         Ok(bytes)
     }
 
-    fn cut_file(&self, path: &std::path::Path, size: u64) -> Result<u64> {
-        let found = self.store.existing(path)?;
-        let found = found.size().during("size", path)?;
-        if found < size {
-            let what = format!("the file ends before the restart point's {size} bytes");
-            return Err(Error::corrupt(path, found, what));
+    fn truncate_file(&self, path: &std::path::Path, size: u64) -> Result<u64> {
+        let actual = self.files.open_existing(path)?;
+        let actual = actual.size().during("size", path)?;
+        if actual < size {
+            let detail = format!("the file ends before the restart point's {size} bytes");
+            return Err(Error::corrupt(path, actual, detail));
         }
-        if found > size {
-            let file = self.store.pool().get(path, Access::ReadWrite)?;
+        if actual > size {
+            let file = self.files.pool().get(path, FileAccess::ReadWrite)?;
             file.set_len(size).during("truncate", path)?;
         }
-        Ok(found - size)
+        Ok(actual - size)
     }
 
     fn remove(&self, name: &str) -> Result<u64> {
         let is_after_end = segment_number(name).is_none_or(|number| number > self.end.segment);
         assert!(is_after_end, "{name} has blocks before the end");
-        let path = self.store.dir().join(name);
+        let path = self.files.dir().join(name);
         let size = |file: &dyn VfsFile| file.size().during("size", &path);
-        let bytes = match self.store.pool().get(&path, Access::Read).and_then(|file| size(&*file)) {
-            // A power loss can leave a new encrypted file with a damaged beginning.
-            Err(error) if error.code() == Code::Corrupt => 0,
-            bytes => bytes?,
-        };
-        self.store.pool().forget(&path);
-        self.store.pool().vfs().unlink(&path).during("unlink", &path)?;
+        let bytes =
+            match self.files.pool().get(&path, FileAccess::Read).and_then(|file| size(&*file)) {
+                // A power loss can leave a new encrypted file with a damaged beginning.
+                Err(error) if error.code() == Code::Corrupt => 0,
+                bytes => bytes?,
+            };
+        self.files.pool().forget(&path);
+        self.files.pool().vfs().unlink(&path).during("unlink", &path)?;
         Ok(bytes)
     }
 }
@@ -202,20 +203,20 @@ impl<'a> Truncator<'a> {
 /// Adds the complete blocks that follow a view on disk. A block is complete if its frames, its position in the chain,
 /// its leaves, the root in its header and its tiles all match.
 struct BlockFollower<'a> {
-    store: &'a Store,
-    view: View,
+    files: &'a LedgerFiles,
+    view: LedgerView,
     frontier: Frontier,
 }
 
 impl BlockFollower<'_> {
     /// Adds one more block to the view. Returns false or `corrupt` if there is no complete one.
-    fn follow(&mut self) -> Result<bool> {
-        let mut next = self.view.clone();
+    fn advance(&mut self) -> Result<bool> {
+        let mut next_view = self.view.clone();
         let end = self.view.end;
-        if next.tail.is_some() {
-            let mut window = self.store.window(end.segment, STREAM_BYTES)?;
-            match window.head(end.offset, window.file_bytes()) {
-                Ok(head) => return self.take(next, &mut window, head),
+        if next_view.tail.is_some() {
+            let mut window = self.files.open_window(end.segment, STREAM_BYTES)?;
+            match window.read_head(end.offset, window.file_bytes()) {
+                Ok(head) => return self.accept_block(next_view, &mut window, head),
                 Err(error) if error.code() == Code::Corrupt => {}
                 Err(error) => return Err(error),
             }
@@ -223,38 +224,47 @@ impl BlockFollower<'_> {
             if trailer.is_none_or(|trailer| trailer.footer_offset != end.offset) {
                 return Ok(false);
             }
-            let (segment, _) = finished(&next)?;
-            next.finish(segment);
+            let (segment, _) = build_footer(&next_view)?;
+            next_view.finish_tail(segment);
         }
-        let number = next.segment_count() + 1;
-        next.begin(number, self.store.cache().new_file_id(Kind::Frames));
-        let mut window = self.store.window(number, STREAM_BYTES)?;
-        let head = window.head(HEADER_BYTES as u64, window.file_bytes())?;
-        self.take(next, &mut window, head)
+        let number = next_view.segment_count() + 1;
+        next_view.begin_tail(number, self.files.cache().new_file_id(CacheKind::Frames));
+        let mut window = self.files.open_window(number, STREAM_BYTES)?;
+        let head = window.read_head(HEADER_BYTES as u64, window.file_bytes())?;
+        self.accept_block(next_view, &mut window, head)
     }
 
     /// Checks the block at the end of `next_view`. If it is complete, `next_view` becomes the view.
-    fn take(&mut self, mut next: View, window: &mut Window, head: BlockHead) -> Result<bool> {
-        let end = &next.end;
+    fn accept_block(
+        &mut self,
+        mut next_view: LedgerView,
+        window: &mut FileWindow,
+        head: BlockHead,
+    ) -> Result<bool> {
+        let end = &next_view.end;
         let header = head.header();
-        let chained = (header.id, header.first_seq, header.previous_hash)
-            == (end.blocks, end.end_seq, end.head)
-            && head.hash() == header.hash(self.store.collection(), header.first_seq + header.count);
-        if !chained {
+        let is_chained = (header.id, header.first_seq, header.previous_hash)
+            == (end.blocks, end.end_seq, end.head_hash)
+            && head.hash() == header.hash(self.files.collection(), header.first_seq + header.count);
+        if !is_chained {
             return Ok(false);
         }
-        let found = inspect(window, end.offset, &head, self.store.collection());
-        let Some(hashes) = found.whole_hashes().filter(|_| found.faults.is_empty()) else {
+        let inspection = inspect(window, end.offset, &head, self.files.collection());
+        let Some(hashes) = inspection.all_hashes().filter(|_| inspection.faults.is_empty()) else {
             return Ok(false);
         };
-        let mut grown = self.frontier.clone();
-        if !self.store.tree().grow_if_right(&mut grown, &head, hashes)? {
+        let mut new_frontier = self.frontier.clone();
+        if !self.files.tree().extend_and_check(&mut new_frontier, &head, hashes)? {
             return Ok(false);
         }
-        next.advance(head.end_seq(), head.hash(), head.block_bytes(), &found.tally);
-        assert_eq!(grown.size(), next.end.end_seq, "the tree has all leaves of the view");
-        self.view = next;
-        self.frontier = grown;
+        next_view.advance(head.end_seq(), head.hash(), head.block_bytes(), &inspection.totals);
+        assert_eq!(
+            new_frontier.size(),
+            next_view.end.end_seq,
+            "the tree has all leaves of the view"
+        );
+        self.view = next_view;
+        self.frontier = new_frontier;
         Ok(true)
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! 1. *Preparing* hashes the leaves and compresses the frames. It needs no earlier block, so several
 //!    threads can prepare blocks at once.
-//! 2. The [`Sealer`] adds the hashes to the tree and completes the header, in the order of the blocks.
+//! 2. The [`BlockSealer`] adds the hashes to the tree and completes the header, in the order of the blocks.
 //!
 //! Any number of sealed blocks may wait to be appended. The frontier of the tree is kept between seals.
 //! After an open, it is computed from the tiles and the last leaves, and must match the root in the last
@@ -12,14 +12,14 @@
 use std::cell::Cell;
 
 use crate::error::{Code, Error, Result};
+use crate::ledger::files::LedgerFiles;
 use crate::ledger::format::block::{BlockBuilder, BlockFrames, SlotRef};
-use crate::ledger::format::footer::Wanted;
-use crate::ledger::format::leaf::{PendingLeaf, Tally, is_encodable};
+use crate::ledger::format::footer::BlockTarget;
+use crate::ledger::format::leaf::{LeafTotals, PendingLeaf, is_encodable};
 use crate::ledger::position::LedgerPosition;
-use crate::ledger::store::Store;
-use crate::ledger::tree::hashing::LEAVES_AT_ONCE;
-use crate::ledger::tree::leaf_hashes::has_own_commitment;
-use crate::ledger::tree::tiles::{self, Levels};
+use crate::ledger::tree::hashing::HASH_BATCH_LEAVES;
+use crate::ledger::tree::leaf_hashes::stores_commitment;
+use crate::ledger::tree::tiles::{self, LevelHashes};
 use crate::proof::batch::LeafBatch;
 use crate::proof::{BlockHeader, Frontier, Hash, LeafKind, split_keyed};
 
@@ -41,8 +41,8 @@ pub struct SealedBlock {
     /// The bytes of the block as written to its segment.
     pub(in crate::ledger) bytes: Vec<u8>,
     /// The completed tile hashes, by level.
-    pub(in crate::ledger) tiles: Levels,
-    pub(in crate::ledger) tally: Tally,
+    pub(in crate::ledger) tiles: LevelHashes,
+    pub(in crate::ledger) totals: LeafTotals,
 }
 
 impl SealedBlock {
@@ -60,14 +60,14 @@ impl SealedBlock {
 /// The state after the last sealed block.
 /// The mutex `Ledger::sealer` guards it.
 #[derive(Clone, Debug)]
-pub(in crate::ledger) struct Sealer {
+pub(in crate::ledger) struct BlockSealer {
     /// The right edge of the Merkle tree over all sealed leaves. It can be ahead of the appended
     /// blocks.
     frontier: Frontier,
     /// The number of sealed blocks, which is also the id of the next one.
     blocks: u64,
     /// The hash of the last header leaf, to which the next header links.
-    head: Hash,
+    head_hash: Hash,
 }
 
 /// The parts of a block that do not depend on earlier blocks.
@@ -77,7 +77,7 @@ pub struct PreparedBlock {
     /// The hashes of the leaves, without the header leaf.
     hashes: Vec<Hash>,
     frames: BlockFrames,
-    tally: Tally,
+    totals: LeafTotals,
     /// Whether the ledger stores leaf hashes. Otherwise leaf frames contain some commitments.
     has_leaf_level: bool,
 }
@@ -97,44 +97,44 @@ thread_local! {
 impl PreparedBlock {
     /// Prepares the `count` leaves from `first_seq` on.
     pub(in crate::ledger) fn new(
-        store: &Store,
+        files: &LedgerFiles,
         first_seq: u64,
         leaves: &mut dyn Iterator<Item = PendingLeaf<'_>>,
         count: u64,
     ) -> Result<PreparedBlock> {
         let mut scratch = SCRATCH.take().unwrap_or_default();
-        let prepared = PreparedBlock::with(&mut scratch, store, first_seq, leaves, count);
+        let prepared = PreparedBlock::build(&mut scratch, files, first_seq, leaves, count);
         scratch.builder.clear();
         scratch.leaves.clear();
         SCRATCH.set(Some(scratch));
         prepared
     }
 
-    fn with(
+    fn build(
         scratch: &mut Scratch,
-        store: &Store,
+        files: &LedgerFiles,
         first_seq: u64,
         leaves: &mut dyn Iterator<Item = PendingLeaf<'_>>,
         count: u64,
     ) -> Result<PreparedBlock> {
-        let collection = store.collection();
-        let options = store.options();
-        let has_leaf_level = store.tree().has_leaf_level()?;
+        let collection = files.collection();
+        let options = files.options();
+        let has_leaf_level = files.tree().has_leaf_level()?;
         let block = first_seq..first_seq.saturating_add(count);
-        let mut tally = Tally { last_time_us: i64::MIN, ..Tally::default() };
+        let mut totals = LeafTotals { last_time_us: i64::MIN, ..LeafTotals::default() };
         let mut hashes = Vec::new();
         for (seq, leaf) in (first_seq..).zip(leaves) {
-            let is_hidden = store.hidden.contains(seq);
-            check(&leaf, seq - first_seq < count, is_hidden)?;
+            let is_hidden = files.hidden.contains(seq);
+            check_leaf(&leaf, seq - first_seq < count, is_hidden)?;
             let leaf_ref = leaf.leaf_ref(collection, seq);
             let encoded_bytes = scratch.leaves.push(&leaf_ref);
-            if scratch.leaves.len() == LEAVES_AT_ONCE {
+            if scratch.leaves.len() == HASH_BATCH_LEAVES {
                 scratch.leaves.hash_into(&mut hashes);
             }
-            tally.add(leaf.kind, leaf.revision, leaf.time_us, leaf.body.len() as u64);
-            tally.raw_bytes += (encoded_bytes + leaf.body.len()) as u64;
+            totals.add(leaf.kind, leaf.revision, leaf.time_us, leaf.body.len() as u64);
+            totals.raw_bytes += (encoded_bytes + leaf.body.len()) as u64;
             let with_commitment =
-                !has_leaf_level && has_own_commitment(seq, &block, leaf_ref.body_len);
+                !has_leaf_level && stores_commitment(seq, &block, leaf_ref.body_len);
             let builder = &mut scratch.builder;
             let frame_bytes = options.frame_bytes;
             builder.push_leaf(&leaf_ref, with_commitment, frame_bytes, options.compression);
@@ -149,19 +149,19 @@ impl PreparedBlock {
             return Err(Error::new(Code::Internal, "a seal has other leaves than its count"));
         }
         let frames = scratch.builder.finish_frames(options.compression)?;
-        Ok(PreparedBlock { first_seq, hashes, frames, tally, has_leaf_level })
+        Ok(PreparedBlock { first_seq, hashes, frames, totals, has_leaf_level })
     }
 }
 
-impl Sealer {
+impl BlockSealer {
     /// Continues at `end`.
-    pub fn load(store: &Store, end: &LedgerPosition) -> Result<Sealer> {
+    pub fn load(files: &LedgerFiles, end: &LedgerPosition) -> Result<BlockSealer> {
         // Each block depends on whether the leaf level is stored. If that cannot be read, the ledger must not accept
         // leaves.
-        store.tree().has_leaf_level()?;
-        let frontier = load_frontier(store, end)?;
+        files.tree().has_leaf_level()?;
+        let frontier = load_frontier(files, end)?;
         assert_eq!(frontier.size(), end.end_seq, "the tree continues at the end of the ledger");
-        Ok(Sealer { frontier, blocks: end.blocks, head: end.head })
+        Ok(BlockSealer { frontier, blocks: end.blocks, head_hash: end.head_hash })
     }
 
     /// The next sequence number.
@@ -172,40 +172,40 @@ impl Sealer {
     /// Seals the next block. On failure the state is unchanged.
     pub fn seal(
         &mut self,
-        store: &Store,
+        files: &LedgerFiles,
         timestamp: i64,
         block: PreparedBlock,
     ) -> Result<SealedBlock> {
-        let PreparedBlock { first_seq, mut hashes, frames, mut tally, has_leaf_level } = block;
+        let PreparedBlock { first_seq, mut hashes, frames, mut totals, has_leaf_level } = block;
         if first_seq != self.end_seq() {
             return Err(Error::new(Code::Internal, "the prepared block is not the next one"));
         }
-        let collection = store.collection();
+        let collection = files.collection();
         let count = hashes.len() as u64;
         let header_seq = first_seq + count;
-        let mut levels = Levels::default();
-        tiles::extend(&mut self.frontier, &hashes, &mut levels);
+        let mut levels = LevelHashes::default();
+        tiles::extend_frontier(&mut self.frontier, &hashes, &mut levels);
         assert_eq!(self.frontier.size(), header_seq, "a header's root covers all earlier leaves");
         let merkle_root = self.frontier.root();
-        let previous_hash = self.head;
+        let previous_hash = self.head_hash;
         let id = self.blocks;
         let header = BlockHeader { id, previous_hash, first_seq, count, merkle_root, timestamp };
         let hash = header.hash(collection, header_seq);
-        tiles::extend(&mut self.frontier, &[hash], &mut levels);
+        tiles::extend_frontier(&mut self.frontier, &[hash], &mut levels);
         if has_leaf_level {
             hashes.push(hash);
             levels[0] = hashes;
         }
         self.blocks = id + 1;
-        self.head = hash;
-        add_header(&mut tally, &header, collection);
-        let bytes = frames.with_header(&header, &hash, tally.raw_bytes);
-        Ok(SealedBlock { header, hash, first_seq, count, bytes, tiles: levels, tally })
+        self.head_hash = hash;
+        count_header_leaf(&mut totals, &header, collection);
+        let bytes = frames.with_header(&header, &hash, totals.raw_bytes);
+        Ok(SealedBlock { header, hash, first_seq, count, bytes, tiles: levels, totals })
     }
 }
 
-fn check(leaf: &PendingLeaf<'_>, expected: bool, is_hidden: bool) -> Result<()> {
-    if !expected {
+fn check_leaf(leaf: &PendingLeaf<'_>, is_within_count: bool, is_hidden: bool) -> Result<()> {
+    if !is_within_count {
         return Err(Error::new(Code::Internal, "a seal has other leaves than its count"));
     }
     let texts = [leaf.key, leaf.txn, leaf.actor.map(str::as_bytes)];
@@ -220,43 +220,52 @@ fn check(leaf: &PendingLeaf<'_>, expected: bool, is_hidden: bool) -> Result<()> 
     }
     match leaf.body.len() as u64 {
         ..=BODY_BYTES_MAX => Ok(()),
-        found => Err(Error::too_large("the size of a body in bytes", found, BODY_BYTES_MAX)),
+        body_bytes => {
+            Err(Error::too_large("the size of a body in bytes", body_bytes, BODY_BYTES_MAX))
+        }
     }
 }
 
 /// Adds the header leaf of a block to `totals`.
-pub(in crate::ledger) fn add_header(tally: &mut Tally, header: &BlockHeader, collection: [u8; 16]) {
+pub(in crate::ledger) fn count_header_leaf(
+    totals: &mut LeafTotals,
+    header: &BlockHeader,
+    collection: [u8; 16],
+) {
     let leaf = header.leaf(collection, header.first_seq + header.count);
-    tally.add(LeafKind::BlockHeader, None, header.timestamp, 0);
-    tally.raw_bytes += (leaf.len() + header.body().len()) as u64;
+    totals.add(LeafKind::BlockHeader, None, header.timestamp, 0);
+    totals.raw_bytes += (leaf.len() + header.body().len()) as u64;
 }
 
 /// The frontier at `end`, from the tiles and the last leaves. They must give the root in the last
 /// block's header; the header leaf itself is then added.
-pub(in crate::ledger) fn load_frontier(store: &Store, end: &LedgerPosition) -> Result<Frontier> {
-    let Some(before) = end.end_seq.checked_sub(1) else {
+pub(in crate::ledger) fn load_frontier(
+    files: &LedgerFiles,
+    end: &LedgerPosition,
+) -> Result<Frontier> {
+    let Some(header_seq) = end.end_seq.checked_sub(1) else {
         return Ok(Frontier::new());
     };
-    let view = store.current();
-    if view.tail.is_none() && store.archived().contains(&view, end.segment)? {
+    let view = files.current_view();
+    if view.tail.is_none() && files.archived().contains(&view, end.segment)? {
         // Only a copy can end with an archived segment. The root in its next block confirms the tiles.
-        return store.tree().frontier(end.end_seq);
+        return files.tree().frontier(end.end_seq);
     }
-    let mut frontier = store.tree().frontier(before)?;
-    let view = store.loaded()?;
-    let (head, place) = store.find(&view, Wanted::Seq(before))?;
-    if head.end_seq() != end.end_seq || head.hash() != end.head {
-        let path = store.segment_path(place.number);
+    let mut frontier = files.tree().frontier(header_seq)?;
+    let view = files.loaded_view()?;
+    let (head, address) = files.find_block(&view, BlockTarget::Seq(header_seq))?;
+    if head.end_seq() != end.end_seq || head.hash() != end.head_hash {
+        let path = files.segment_path(address.segment);
         return Err(Error::corrupt(
             &path,
-            place.offset,
+            address.offset,
             "the last block is not the one in the restart point",
         ));
     }
     if frontier.root() != head.header().merkle_root {
-        let path = store.tree().lowest_tiles(before)?;
-        let what = "the tiles do not give the root in the last block's header";
-        return Err(Error::corrupt(&path, 0, what));
+        let path = files.tree().lowest_tile_path(header_seq)?;
+        let detail = "the tiles do not give the root in the last block's header";
+        return Err(Error::corrupt(&path, 0, detail));
     }
     frontier.push(head.hash());
     Ok(frontier)

@@ -13,7 +13,7 @@ use std::hash::BuildHasherDefault;
 
 use bytes::Bytes;
 
-use super::key::{CacheKey, Kind, PlaceHasher, weight_of};
+use super::key::{CacheKey, CacheKeyHasher, CacheKind, weight_of};
 
 /// The pool remembers the last use of one other piece for this many bytes of its ghosts.
 const GHOST_BYTES_PER_USE: u64 = 1 << 10;
@@ -31,29 +31,29 @@ struct LastUse {
 
 /// Pieces in the order of their last use.
 #[derive(Debug, Default)]
-struct Tier<V> {
-    values: HashMap<CacheKey, (u64, V), BuildHasherDefault<PlaceHasher>>,
+struct LruList<V> {
+    values: HashMap<CacheKey, (u64, V), BuildHasherDefault<CacheKeyHasher>>,
     uses: BTreeMap<u64, LastUse>,
     weight: u64,
 }
 
-impl<V> Tier<V> {
-    fn add(&mut self, used: LastUse, value: V) {
-        self.weight += used.weight;
-        self.uses.insert(used.time, used);
-        self.values.insert(used.key, (used.time, value));
+impl<V> LruList<V> {
+    fn add(&mut self, last_use: LastUse, value: V) {
+        self.weight += last_use.weight;
+        self.uses.insert(last_use.time, last_use);
+        self.values.insert(last_use.key, (last_use.time, value));
     }
 
     fn remove(&mut self, key: CacheKey) -> Option<(LastUse, V)> {
         let (time, value) = self.values.remove(&key)?;
-        let used = self.uses.remove(&time).expect("each value has a use");
-        self.weight -= used.weight;
-        Some((used, value))
+        let last_use = self.uses.remove(&time).expect("each value has a use");
+        self.weight -= last_use.weight;
+        Some((last_use, value))
     }
 
     fn remove_oldest(&mut self) -> Option<LastUse> {
         let key = self.uses.first_key_value()?.1.key;
-        self.remove(key).map(|(used, _)| used)
+        self.remove(key).map(|(last_use, _)| last_use)
     }
 
     /// Whether `weight` more fits into `capacity` without the pieces that were last used before `time`.
@@ -71,18 +71,18 @@ impl<V> Tier<V> {
 /// A cache of large pieces. A key is in at most one of its tiers.
 #[derive(Debug, Default)]
 pub struct ColumnPool {
-    cached: Tier<Bytes>,
-    ghosts: Tier<()>,
+    cached: LruList<Bytes>,
+    ghosts: LruList<()>,
     /// The last uses of recent pieces that are neither cached nor ghosts.
-    others: Tier<()>,
+    history: LruList<()>,
     /// The amount of additional memory whose benefit [`ColumnPool::ghost_hit_ns`] estimates.
     covered_bytes: u64,
-    time: u64,
+    clock: u64,
 }
 
 impl ColumnPool {
     /// Changes the number of bytes that the ghosts cover.
-    pub fn cover(&mut self, bytes: u64) {
+    pub fn set_ghost_coverage(&mut self, bytes: u64) {
         self.covered_bytes = bytes;
     }
 
@@ -92,33 +92,35 @@ impl ColumnPool {
 
     /// The piece at `key`, if cached.
     pub fn get(&mut self, key: CacheKey) -> Option<Bytes> {
-        let (used, piece) = self.cached.remove(key)?;
-        self.time += 1;
-        self.cached.add(LastUse { time: self.time, ..used }, piece.clone());
+        let (last_use, piece) = self.cached.remove(key)?;
+        self.clock += 1;
+        self.cached.add(LastUse { time: self.clock, ..last_use }, piece.clone());
         Some(piece)
     }
 
     /// The time that the memory of the ghosts would have saved for a miss of `key`.
-    pub fn missed_ns(&self, key: CacheKey) -> u64 {
+    pub fn ghost_hit_ns(&self, key: CacheKey) -> u64 {
         let ghost = self.ghosts.values.get(&key).and_then(|(time, ())| self.ghosts.uses.get(time));
-        let missed_ns = ghost.map_or(0, |used| Kind::Columns.miss_ns(used.weight));
+        let missed_ns =
+            ghost.map_or(0, |last_use| CacheKind::Columns.miss_cost_ns(last_use.weight));
         missed_ns * self.covered_bytes / self.ghost_bytes()
     }
 
     /// Stores `piece` under `key`, unless `capacity` is taken by pieces that are used more often.
     pub fn insert(&mut self, key: CacheKey, piece: Bytes, capacity: u64) {
         // Two threads can miss the same piece.
-        let before = self.cached.remove(key).map(|(used, _)| (used, ()));
-        let before = before.or_else(|| self.ghosts.remove(key)).or_else(|| self.others.remove(key));
-        let before = before.map_or(0, |(used, ())| used.time);
-        self.time += 1;
-        let used = LastUse { key, time: self.time, weight: weight_of(&piece) };
-        if self.cached.admits(used.weight, capacity, before) {
-            self.cached.add(used, piece);
-        } else if self.ghosts.admits(used.weight, self.ghost_bytes(), before) {
-            self.ghosts.add(used, ());
+        let previous_use = self.cached.remove(key).map(|(last_use, _)| (last_use, ()));
+        let previous_use =
+            previous_use.or_else(|| self.ghosts.remove(key)).or_else(|| self.history.remove(key));
+        let previous_use = previous_use.map_or(0, |(last_use, ())| last_use.time);
+        self.clock += 1;
+        let last_use = LastUse { key, time: self.clock, weight: weight_of(&piece) };
+        if self.cached.admits(last_use.weight, capacity, previous_use) {
+            self.cached.add(last_use, piece);
+        } else if self.ghosts.admits(last_use.weight, self.ghost_bytes(), previous_use) {
+            self.ghosts.add(last_use, ());
         } else {
-            self.others.add(used, ());
+            self.history.add(last_use, ());
         }
         self.shrink_to(capacity);
     }
@@ -126,22 +128,22 @@ impl ColumnPool {
     /// Evicts the least recently used pieces until the others fit into `capacity`.
     pub fn shrink_to(&mut self, capacity: u64) {
         while self.cached.weight > capacity
-            && let Some(used) = self.cached.remove_oldest()
+            && let Some(last_use) = self.cached.remove_oldest()
         {
-            self.ghosts.add(used, ());
+            self.ghosts.add(last_use, ());
         }
         while self.ghosts.weight > self.ghost_bytes()
-            && let Some(used) = self.ghosts.remove_oldest()
+            && let Some(last_use) = self.ghosts.remove_oldest()
         {
-            self.others.add(used, ());
+            self.history.add(last_use, ());
         }
-        while self.others.values.len() as u64 > self.ghost_bytes() / GHOST_BYTES_PER_USE {
-            self.others.remove_oldest();
+        while self.history.values.len() as u64 > self.ghost_bytes() / GHOST_BYTES_PER_USE {
+            self.history.remove_oldest();
         }
     }
 
     /// Removes all pieces of these files.
-    pub fn forget(&mut self, files: &[u64]) {
+    pub fn evict_files(&mut self, files: &[u64]) {
         let keys = self.cached.values.keys().filter(|(file, _)| files.contains(file));
         for key in keys.copied().collect::<Vec<_>>() {
             self.cached.remove(key);

@@ -8,7 +8,7 @@
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
-use super::key::{CacheKey, ENTRY_OVERHEAD_BYTES, Kind, hash};
+use super::key::{CacheKey, CacheKind, ENTRY_OVERHEAD_BYTES, hash};
 
 /// The sample is the smallest one that has this many bytes: 64 frames, or about 600 records.
 const SAMPLE_BYTES_MIN: u64 = 256 << 10;
@@ -24,33 +24,33 @@ const KIB_MAX: u64 = (1 << 12) - 1;
 
 /// A sample of the pieces that were evicted last.
 #[derive(Debug)]
-pub struct Ghosts {
+pub struct GhostCache {
     /// A hash table without locks, in which a new ghost overwrites the one in its slot. 0 means
     /// empty.
     slots: Box<[AtomicU64]>,
     /// The bytes of all sampled pieces that were evicted. It wraps around.
     clock: AtomicU32,
     /// One in 2^`sample_shift` keys is sampled.
-    shift: AtomicU32,
+    sample_shift: AtomicU32,
     /// A ghost ends when the clock has advanced by this much.
     sample_bytes: AtomicU32,
 }
 
-impl Ghosts {
+impl GhostCache {
     /// Ghosts that cover `bytes`.
-    pub fn new(bytes: u64) -> Ghosts {
+    pub fn new(bytes: u64) -> GhostCache {
         let slots = (bytes / 64).clamp(64, SLOTS_MAX);
-        let (clock, shift, sample_bytes) = Default::default();
+        let (clock, sample_shift, sample_bytes) = Default::default();
         let slots = (0..slots).map(|_| AtomicU64::new(0)).collect();
-        let ghosts = Ghosts { slots, clock, shift, sample_bytes };
-        ghosts.cover(bytes);
+        let ghosts = GhostCache { slots, clock, sample_shift, sample_bytes };
+        ghosts.set_coverage(bytes);
         ghosts
     }
 
     /// Changes the number of bytes that the ghosts cover.
-    pub fn cover(&self, bytes: u64) {
+    pub fn set_coverage(&self, bytes: u64) {
         let shift = (bytes / SAMPLE_BYTES_MIN).max(1).ilog2();
-        self.shift.store(shift, Relaxed);
+        self.sample_shift.store(shift, Relaxed);
         self.sample_bytes.store((bytes >> shift) as u32, Relaxed);
     }
 
@@ -65,7 +65,7 @@ impl Ghosts {
     /// The time that the memory of the ghosts would have saved for a miss of `key`, and for the misses that it
     /// represents.
     #[inline]
-    pub fn missed_ns(&self, key: CacheKey) -> u64 {
+    pub fn ghost_hit_ns(&self, key: CacheKey) -> u64 {
         let Some((slot, tag)) = self.slot(key) else { return 0 };
         let ghost = slot.load(Relaxed);
         let age = self.clock.load(Relaxed).wrapping_sub(ghost as u32);
@@ -73,7 +73,7 @@ impl Ghosts {
             return 0;
         }
         let bytes = (ghost >> KIB_SHIFT & KIB_MAX) << 10;
-        Kind::of(key).miss_ns(bytes) << self.shift.load(Relaxed)
+        CacheKind::from_key(key).miss_cost_ns(bytes) << self.sample_shift.load(Relaxed)
     }
 
     /// The slot and the tag of a key in the sample. A tag is never 0, so an empty slot matches no key.
@@ -81,7 +81,7 @@ impl Ghosts {
     fn slot(&self, key: CacheKey) -> Option<(&AtomicU64, u64)> {
         // The second hash makes the sample independent of the shard, which follows from the first one.
         let hash = hash((hash(key), 0));
-        let shift = self.shift.load(Relaxed);
+        let shift = self.sample_shift.load(Relaxed);
         if hash.trailing_zeros() < shift {
             return None;
         }

@@ -17,14 +17,14 @@ pub fn weight_of(piece: &Bytes) -> u64 {
 }
 
 /// The number of kinds. Each has a pool, whose index is the number of the kind.
-pub const POOLS: usize = Kind::Columns as usize + 1;
+pub const POOL_COUNT: usize = CacheKind::Columns as usize + 1;
 
 /// The lowest bits of a file id are its kind. So a lookup finds the kind without reading memory.
 const KIND_BITS: u32 = 3;
 
 /// What the pieces of a file contain. It determines their pool, and the cost of a miss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum CacheKind {
     /// The newest records of keys.
     Records,
     /// Frames, block heads and index pages of a ledger.
@@ -37,16 +37,16 @@ pub enum Kind {
     Columns,
 }
 
-impl Kind {
+impl CacheKind {
     /// The kind of the piece at `key`.
     #[inline]
-    pub fn of(key: CacheKey) -> Kind {
+    pub fn from_key(key: CacheKey) -> CacheKind {
         match key.0 % (1 << KIND_BITS) {
-            0 => Kind::Records,
-            1 => Kind::Frames,
-            2 => Kind::Tables,
-            3 => Kind::Tiles,
-            _ => Kind::Columns,
+            0 => CacheKind::Records,
+            1 => CacheKind::Frames,
+            2 => CacheKind::Tables,
+            3 => CacheKind::Tiles,
+            _ => CacheKind::Columns,
         }
     }
 
@@ -57,15 +57,15 @@ impl Kind {
 
     /// The estimated processor time that a miss of a piece costs, if its file is in the page cache. Only the ratios
     /// matter.
-    pub fn miss_ns(self, bytes: u64) -> u64 {
+    pub fn miss_cost_ns(self, bytes: u64) -> u64 {
         match self {
             // The search in tables and ledger, and one frame.
-            Kind::Records => 5000,
+            CacheKind::Records => 5000,
             // A system call, the checksum and LZ4.
-            Kind::Frames | Kind::Tables => 1500 + bytes / 2,
+            CacheKind::Frames | CacheKind::Tables => 1500 + bytes / 2,
             // Most tiles are on the lowest level, which is hashed from sixteen leaves.
-            Kind::Tiles => 8000,
-            Kind::Columns => 1500 + bytes * 3 / 2,
+            CacheKind::Tiles => 8000,
+            CacheKind::Columns => 1500 + bytes * 3 / 2,
         }
     }
 }
@@ -74,9 +74,9 @@ impl Kind {
 /// but these keys are chosen by the engine. Its time would be wasted, because each lookup hashes
 /// three keys.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct PlaceHasher(u64);
+pub struct CacheKeyHasher(u64);
 
-impl Hasher for PlaceHasher {
+impl Hasher for CacheKeyHasher {
     fn write(&mut self, bytes: &[u8]) {
         for &byte in bytes {
             self.write_u64(u64::from(byte));
@@ -98,7 +98,7 @@ impl Hasher for PlaceHasher {
 /// The hash of a key.
 #[inline]
 pub fn hash(key: CacheKey) -> u64 {
-    let mut hasher = PlaceHasher::default();
+    let mut hasher = CacheKeyHasher::default();
     hasher.write_u64(key.0);
     hasher.write_u64(key.1);
     hasher.finish()

@@ -3,12 +3,23 @@ use std::ops::Range;
 use super::*;
 
 const MIB: u64 = 1 << 20;
-const KINDS: [Kind; 5] = [Kind::Records, Kind::Frames, Kind::Tables, Kind::Tiles, Kind::Columns];
+const KINDS: [CacheKind; 5] = [
+    CacheKind::Records,
+    CacheKind::Frames,
+    CacheKind::Tables,
+    CacheKind::Tiles,
+    CacheKind::Columns,
+];
 
 static ZEROS: [u8; MIB as usize] = [0; MIB as usize];
 
 /// Reads pieces of one size, and inserts the missed ones. Returns the number of hits.
-fn read(cache: &BlockCache, file: u64, offsets: impl Iterator<Item = u64>, bytes: u64) -> usize {
+fn read_counting_hits(
+    cache: &BlockCache,
+    file: u64,
+    offsets: impl Iterator<Item = u64>,
+    bytes: u64,
+) -> usize {
     let is_hit = |offset: &u64| {
         let is_hit = cache.get((file, *offset)).is_some();
         if !is_hit {
@@ -24,77 +35,77 @@ fn scattered(steps: Range<u64>, count: u64) -> impl Iterator<Item = u64> {
     steps.map(move |step| key::hash((key::hash((step, 1)), 2)) % count)
 }
 
-fn used(cache: &BlockCache, kind: Kind) -> u64 {
-    cache.used(&cache.budget.lock())[kind as usize]
+fn used_bytes(cache: &BlockCache, kind: CacheKind) -> u64 {
+    cache.used_bytes(&cache.budget.lock())[kind as usize]
 }
 
 /// A cache that is full of frames.
-fn filled(capacity: u64) -> BlockCache {
+fn full_cache(capacity: u64) -> BlockCache {
     let cache = BlockCache::new(capacity);
-    read(&cache, cache.new_file_id(Kind::Frames), 0..capacity / 2048, 4096);
+    read_counting_hits(&cache, cache.new_file_id(CacheKind::Frames), 0..capacity / 2048, 4096);
     cache
 }
 
 #[test]
 fn a_key_has_the_kind_of_its_file() {
     let cache = BlockCache::new(MIB);
-    assert_eq!(KINDS.map(|kind| Kind::of((cache.new_file_id(kind), u64::MAX))), KINDS);
+    assert_eq!(KINDS.map(|kind| CacheKind::from_key((cache.new_file_id(kind), u64::MAX))), KINDS);
 }
 
 #[test]
 fn a_block_is_missed_again_unless_many_others_were_missed_since() {
     let cache = BlockCache::new(MIB);
-    assert!(!cache.is_missed_again((1, 64), 10));
-    assert!(cache.is_missed_again((1, 64), 10));
+    assert!(!cache.record_repeated_miss((1, 64), 10));
+    assert!(cache.record_repeated_miss((1, 64), 10));
     for offset in 0..10 {
-        cache.is_missed_again((2, offset), 10);
+        cache.record_repeated_miss((2, offset), 10);
     }
-    assert!(!cache.is_missed_again((1, 64), 10));
+    assert!(!cache.record_repeated_miss((1, 64), 10));
     for offset in 0..100_000 {
-        cache.is_missed_again((2, offset), 10);
+        cache.record_repeated_miss((2, offset), 10);
     }
-    assert!(!cache.is_missed_again((1, 64), u32::MAX), "only recent misses are remembered");
+    assert!(!cache.record_repeated_miss((1, 64), u32::MAX), "only recent misses are remembered");
 }
 
 #[test]
-fn a_cache_has_room_until_it_is_full() {
-    assert!(BlockCache::new(MIB).has_room());
-    let cache = filled(MIB);
-    assert!(!cache.has_room());
+fn a_cache_has_free_space_until_it_is_full() {
+    assert!(BlockCache::new(MIB).has_free_space());
+    let cache = full_cache(MIB);
+    assert!(!cache.has_free_space());
     cache.set_capacity(8 * MIB);
-    assert!(cache.has_room());
+    assert!(cache.has_free_space());
 }
 
 #[test]
 fn a_full_cache_admits_mainly_blocks_that_were_missed_twice() {
     let empty = BlockCache::new(MIB);
-    assert!((0..1000).all(|offset| empty.is_wanted((1, offset))));
-    let cache = filled(MIB);
-    let taken = (0..10_000).filter(|offset| cache.is_wanted((3, *offset))).count();
-    assert!((1000..1600).contains(&taken), "{taken}");
-    cache.is_wanted((4, 0));
-    assert!(cache.is_wanted((4, 0)));
+    assert!((0..1000).all(|offset| empty.should_admit((1, offset))));
+    let cache = full_cache(MIB);
+    let admitted = (0..10_000).filter(|offset| cache.should_admit((3, *offset))).count();
+    assert!((1000..1600).contains(&admitted), "{admitted}");
+    cache.should_admit((4, 0));
+    assert!(cache.should_admit((4, 0)));
 }
 
 #[test]
 fn lent_memory_is_used_and_given_back() {
     let cache = BlockCache::new(16 * MIB);
     let fill = || {
-        read(&cache, cache.new_file_id(Kind::Frames), 0..8000, 4096);
+        read_counting_hits(&cache, cache.new_file_id(CacheKind::Frames), 0..8000, 4096);
         cache.bytes() / MIB
     };
     assert!(fill() <= 16);
-    cache.lend(9 * MIB - 1);
+    cache.set_lent_bytes(9 * MIB - 1);
     assert!((22..=24).contains(&fill()), "eight of them, which are two steps");
-    cache.lend(0);
+    cache.set_lent_bytes(0);
     assert!(cache.bytes() <= 16 * MIB);
 }
 
 #[test]
 fn a_smaller_cache_gets_less_lent_memory() {
     let cache = BlockCache::new(16 * MIB);
-    cache.lend(8 * MIB);
-    read(&cache, cache.new_file_id(Kind::Frames), 0..8000, 4096);
+    cache.set_lent_bytes(8 * MIB);
+    read_counting_hits(&cache, cache.new_file_id(CacheKind::Frames), 0..8000, 4096);
     cache.set_capacity(4 * MIB);
     assert!(cache.bytes() <= 6 * MIB);
 }
@@ -104,17 +115,21 @@ fn each_kind_can_fill_most_of_an_empty_cache_without_an_eviction() {
     for kind in KINDS {
         let cache = BlockCache::new(32 * MIB);
         let file = cache.new_file_id(kind);
-        assert_eq!([(); 2].map(|()| read(&cache, file, 0..5000, 4096)), [0, 5000], "{kind:?}");
+        assert_eq!(
+            [(); 2].map(|()| read_counting_hits(&cache, file, 0..5000, 4096)),
+            [0, 5000],
+            "{kind:?}"
+        );
     }
 }
 
 #[test]
 fn each_kind_takes_the_memory_of_frames_that_are_not_needed_any_more() {
     for kind in KINDS {
-        let cache = filled(4 * MIB);
+        let cache = full_cache(4 * MIB);
         let file = cache.new_file_id(kind);
-        read(&cache, file, scattered(0..80_000, 2000), 1024);
-        let hits = read(&cache, file, scattered(80_000..82_000, 2000), 1024);
+        read_counting_hits(&cache, file, scattered(0..80_000, 2000), 1024);
+        let hits = read_counting_hits(&cache, file, scattered(80_000..82_000, 2000), 1024);
         assert!(hits > 1900, "{kind:?}: {hits}");
     }
 }
@@ -123,29 +138,32 @@ fn each_kind_takes_the_memory_of_frames_that_are_not_needed_any_more() {
 fn memory_goes_to_the_kind_whose_misses_cost_more() {
     // Both kinds have pieces of the same size and number, which are read equally often.
     let cache = BlockCache::new(4 * MIB);
-    let files = [Kind::Frames, Kind::Tiles].map(|kind| cache.new_file_id(kind));
+    let files = [CacheKind::Frames, CacheKind::Tiles].map(|kind| cache.new_file_id(kind));
     for round in 0..300 {
         for file in files {
-            read(&cache, file, scattered(round * 100..round * 100 + 100, 3000), 1024);
+            read_counting_hits(&cache, file, scattered(round * 100..round * 100 + 100, 3000), 1024);
         }
     }
-    assert!(used(&cache, Kind::Tiles) > 2 * used(&cache, Kind::Frames), "{cache:?}");
+    assert!(
+        used_bytes(&cache, CacheKind::Tiles) > 2 * used_bytes(&cache, CacheKind::Frames),
+        "{cache:?}"
+    );
 }
 
 #[test]
 fn a_sweep_that_is_read_once_takes_no_memory_from_a_full_cache() {
-    let cache = filled(16 * MIB);
-    let before = used(&cache, Kind::Frames);
-    read(&cache, cache.new_file_id(Kind::Columns), 0..500, 256 << 10);
-    assert!(used(&cache, Kind::Frames) >= before / 16 * 15, "{cache:?}");
+    let cache = full_cache(16 * MIB);
+    let before = used_bytes(&cache, CacheKind::Frames);
+    read_counting_hits(&cache, cache.new_file_id(CacheKind::Columns), 0..500, 256 << 10);
+    assert!(used_bytes(&cache, CacheKind::Frames) >= before / 16 * 15, "{cache:?}");
 }
 
 #[test]
 fn the_largest_pieces_of_columns_enter_a_full_cache() {
     for (capacity, pieces) in [(128 * MIB, 15), (8 * MIB, 4)] {
-        let cache = filled(capacity);
-        let file = cache.new_file_id(Kind::Columns);
-        let hits = [(); 20].map(|()| read(&cache, file, 0..pieces, MIB));
+        let cache = full_cache(capacity);
+        let file = cache.new_file_id(CacheKind::Columns);
+        let hits = [(); 20].map(|()| read_counting_hits(&cache, file, 0..pieces, MIB));
         assert_eq!(hits[19], pieces as usize, "{hits:?} of {cache:?}");
     }
 }
@@ -153,18 +171,18 @@ fn the_largest_pieces_of_columns_enter_a_full_cache() {
 #[test]
 fn a_sweep_that_does_not_fit_keeps_a_part_and_is_replaced_by_the_next_one() {
     let cache = BlockCache::new(128 * MIB);
-    let [old, new] = [(); 2].map(|()| cache.new_file_id(Kind::Columns));
-    let hits = [(); 4].map(|()| read(&cache, old, 0..150, MIB));
+    let [old, new] = [(); 2].map(|()| cache.new_file_id(CacheKind::Columns));
+    let hits = [(); 4].map(|()| read_counting_hits(&cache, old, 0..150, MIB));
     assert!(hits[1..].iter().all(|hits| *hits >= 120), "{hits:?}");
-    assert_eq!([(); 3].map(|()| read(&cache, new, 0..100, MIB) / 100), [0, 0, 1]);
+    assert_eq!([(); 3].map(|()| read_counting_hits(&cache, new, 0..100, MIB) / 100), [0, 0, 1]);
 }
 
 #[test]
 fn the_indexes_of_tables_enter_a_cache_whose_memory_belongs_to_another_kind() {
-    let cache = filled(32 * MIB);
-    let file = cache.new_file_id(Kind::Tables);
-    read(&cache, file, (0..5).cycle().take(500), 200_000);
-    assert_eq!(read(&cache, file, 0..5, 200_000), 5, "{cache:?}");
+    let cache = full_cache(32 * MIB);
+    let file = cache.new_file_id(CacheKind::Tables);
+    read_counting_hits(&cache, file, (0..5).cycle().take(500), 200_000);
+    assert_eq!(read_counting_hits(&cache, file, 0..5, 200_000), 5, "{cache:?}");
 }
 
 #[test]
@@ -172,11 +190,11 @@ fn forgotten_files_leave_all_pools() {
     let cache = BlockCache::new(MIB);
     let [kept, forgotten] = [(); 2].map(|()| KINDS.map(|kind| cache.new_file_id(kind)));
     for file in kept.into_iter().chain(forgotten) {
-        read(&cache, file, 0..3, 100);
+        read_counting_hits(&cache, file, 0..3, 100);
     }
-    cache.forget(&forgotten);
-    assert_eq!(kept.map(|file| read(&cache, file, 0..3, 100)), [3; 5]);
-    assert_eq!(forgotten.map(|file| read(&cache, file, 0..3, 100)), [0; 5]);
+    cache.evict_files(&forgotten);
+    assert_eq!(kept.map(|file| read_counting_hits(&cache, file, 0..3, 100)), [3; 5]);
+    assert_eq!(forgotten.map(|file| read_counting_hits(&cache, file, 0..3, 100)), [0; 5]);
 }
 
 #[test]
@@ -187,7 +205,7 @@ fn threads_that_read_all_kinds_stay_within_a_changing_capacity() {
             let (cache, file) = (&cache, cache.new_file_id(kind));
             scope.spawn(move || {
                 for round in 0..100 {
-                    read(
+                    read_counting_hits(
                         cache,
                         file,
                         scattered(round * 50..round * 50 + 50, 3 * MIB / bytes),
@@ -202,7 +220,7 @@ fn threads_that_read_all_kinds_stay_within_a_changing_capacity() {
     for capacity in [MIB, 1000, 0] {
         cache.set_capacity(capacity);
         for kind in KINDS {
-            read(&cache, cache.new_file_id(kind), scattered(0..300, 20), 10);
+            read_counting_hits(&cache, cache.new_file_id(kind), scattered(0..300, 20), 10);
             assert!(cache.bytes() <= capacity, "{cache:?}");
         }
     }

@@ -5,29 +5,29 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use super::{HEAD_BYTES, append_key, head_of};
-use crate::lsm::{Boundary, Hit};
+use super::{HEAD_BYTES, append_key, key_head};
+use crate::lsm::{SeekBoundary, TableHit};
 
 /// One entry. The head of its key is stored as in a node of the skip list.
 #[derive(Clone, Copy, Debug)]
-struct Slot {
+struct ChunkEntry {
     head: [u64; 2],
     rank: u64,
     seq: u64,
     key_bytes: u32,
-    /// Start of the rest of the key in [`Chunk::tails`].
+    /// Start of the rest of the key in [`SortedChunk::tails`].
     tail_start: u32,
 }
 
-impl Slot {
+impl ChunkEntry {
     fn new(key: &[u8], rank: u64, seq: u64, tail_start: usize) -> Self {
         let key_bytes = key.len() as u32;
         let tail_start = tail_start as u32;
-        Slot { head: head_of(key), rank, seq, key_bytes, tail_start }
+        ChunkEntry { head: key_head(key), rank, seq, key_bytes, tail_start }
     }
 
     /// The data that orders keys with equal heads: the length of the head, and the rest of the key.
-    fn rest<'t>(&self, tails: &'t [u8]) -> (usize, &'t [u8]) {
+    fn tie_breaker<'t>(&self, tails: &'t [u8]) -> (usize, &'t [u8]) {
         let key_bytes = self.key_bytes as usize;
         let start = self.tail_start as usize;
         let end = start + key_bytes.saturating_sub(HEAD_BYTES);
@@ -36,36 +36,36 @@ impl Slot {
 }
 
 /// The part of a key that is not in its head.
-fn tail_of(key: &[u8]) -> &[u8] {
+fn key_tail(key: &[u8]) -> &[u8] {
     &key[key.len().min(HEAD_BYTES)..]
 }
 
 /// Compares the keys of two entries. Each is given with the tails that it refers to.
 #[inline]
-fn order_of_keys(a: &Slot, a_tails: &[u8], b: &Slot, b_tails: &[u8]) -> Ordering {
+fn compare_keys(a: &ChunkEntry, a_tails: &[u8], b: &ChunkEntry, b_tails: &[u8]) -> Ordering {
     a.head[0]
         .cmp(&b.head[0])
         .then_with(|| a.head[1].cmp(&b.head[1]))
-        .then_with(|| a.rest(a_tails).cmp(&b.rest(b_tails)))
+        .then_with(|| a.tie_breaker(a_tails).cmp(&b.tie_breaker(b_tails)))
 }
 
 /// Compares two entries in table order.
 #[inline]
-fn order(a: &Slot, a_tails: &[u8], b: &Slot, b_tails: &[u8]) -> Ordering {
-    order_of_keys(a, a_tails, b, b_tails).then_with(|| b.rank.cmp(&a.rank))
+fn compare_entries(a: &ChunkEntry, a_tails: &[u8], b: &ChunkEntry, b_tails: &[u8]) -> Ordering {
+    compare_keys(a, a_tails, b, b_tails).then_with(|| b.rank.cmp(&a.rank))
 }
 
 /// Sorted entries. While a chunk is filled, they have any order.
 #[derive(Debug, Default)]
-pub(super) struct Chunk {
-    slots: Vec<Slot>,
+pub(super) struct SortedChunk {
+    entries: Vec<ChunkEntry>,
     tails: Vec<u8>,
 }
 
-impl Chunk {
+impl SortedChunk {
     /// An empty chunk with memory for `entries` entries.
     pub fn with_capacity(entries: usize) -> Self {
-        Chunk { slots: Vec::with_capacity(entries), tails: Vec::new() }
+        SortedChunk { entries: Vec::with_capacity(entries), tails: Vec::new() }
     }
 
     /// Whether a chunk can have this length of tails. Their positions have 32 bits.
@@ -75,63 +75,65 @@ impl Chunk {
 
     /// Whether a key of this length can be added.
     pub fn has_space_for(&self, key_bytes: usize) -> bool {
-        Chunk::can_address(self.tails.len() + key_bytes)
+        SortedChunk::can_address(self.tails.len() + key_bytes)
     }
 
     /// Adds an entry to a chunk that is not sorted yet. The caller has checked the space.
     pub fn push(&mut self, key: &[u8], rank: u64, seq: u64) {
-        self.slots.push(Slot::new(key, rank, seq, self.tails.len()));
-        self.tails.extend_from_slice(tail_of(key));
+        self.entries.push(ChunkEntry::new(key, rank, seq, self.tails.len()));
+        self.tails.extend_from_slice(key_tail(key));
     }
 
     /// Sorts the entries. Entries that are sorted already take one pass.
     pub fn sort(&mut self) {
         let tails = &self.tails[..];
-        self.slots.sort_unstable_by(|a, b| order(a, tails, b, tails));
+        self.entries.sort_unstable_by(|a, b| compare_entries(a, tails, b, tails));
     }
 
     /// Merges two sorted chunks. No entry may be in both.
-    pub fn merge(older: &Chunk, newer: &Chunk) -> Self {
-        let mut slots = Vec::with_capacity(older.len() + newer.len());
+    pub fn merge(older: &SortedChunk, newer: &SortedChunk) -> Self {
+        let mut entries = Vec::with_capacity(older.len() + newer.len());
         let shift = older.tails.len() as u32;
-        let mut taken = 0;
-        for slot in &newer.slots {
-            while taken < older.slots.len()
-                && order(&older.slots[taken], &older.tails, slot, &newer.tails).is_lt()
+        let mut older_index = 0;
+        for entry in &newer.entries {
+            while older_index < older.entries.len()
+                && compare_entries(&older.entries[older_index], &older.tails, entry, &newer.tails)
+                    .is_lt()
             {
-                slots.push(older.slots[taken]);
-                taken += 1;
+                entries.push(older.entries[older_index]);
+                older_index += 1;
             }
-            slots.push(Slot { tail_start: slot.tail_start + shift, ..*slot });
+            entries.push(ChunkEntry { tail_start: entry.tail_start + shift, ..*entry });
         }
-        slots.extend_from_slice(&older.slots[taken..]);
-        Chunk { slots, tails: [&older.tails[..], &newer.tails].concat() }
+        entries.extend_from_slice(&older.entries[older_index..]);
+        SortedChunk { entries, tails: [&older.tails[..], &newer.tails].concat() }
     }
 
     /// All entries of sorted chunks whose keys do not overlap, in ascending order.
-    pub fn concat(chunks: &[Arc<Chunk>]) -> Self {
-        let mut all = Chunk::with_capacity(chunks.iter().map(|chunk| chunk.len()).sum());
-        all.tails.reserve_exact(chunks.iter().map(|chunk| chunk.tail_bytes()).sum());
+    pub fn concat(chunks: &[Arc<SortedChunk>]) -> Self {
+        let mut joined = SortedChunk::with_capacity(chunks.iter().map(|chunk| chunk.len()).sum());
+        joined.tails.reserve_exact(chunks.iter().map(|chunk| chunk.tail_bytes()).sum());
         for chunk in chunks {
-            let shift = all.tails.len() as u32;
-            let moved = |slot: &Slot| Slot { tail_start: slot.tail_start + shift, ..*slot };
-            all.slots.extend(chunk.slots.iter().map(moved));
-            all.tails.extend_from_slice(&chunk.tails);
+            let shift = joined.tails.len() as u32;
+            let rebase =
+                |entry: &ChunkEntry| ChunkEntry { tail_start: entry.tail_start + shift, ..*entry };
+            joined.entries.extend(chunk.entries.iter().map(rebase));
+            joined.tails.extend_from_slice(&chunk.tails);
         }
-        all
+        joined
     }
 
     /// Whether all keys of a sorted chunk are less than those of `next`.
-    pub fn ends_before(&self, next: &Chunk) -> bool {
-        let ends = self.slots.last().zip(next.slots.first());
+    pub fn ends_before(&self, next: &SortedChunk) -> bool {
+        let ends = self.entries.last().zip(next.entries.first());
         ends.is_some_and(|(last, first)| {
-            order_of_keys(last, &self.tails, first, &next.tails).is_lt()
+            compare_keys(last, &self.tails, first, &next.tails).is_lt()
         })
     }
 
     /// The number of entries.
     pub fn len(&self) -> usize {
-        self.slots.len()
+        self.entries.len()
     }
 
     /// The total length of the key tails, which are stored outside the entries.
@@ -141,38 +143,43 @@ impl Chunk {
 
     /// The memory of the entries.
     pub fn bytes(&self) -> u64 {
-        (self.slots.len() * size_of::<Slot>() + self.tails.len()) as u64
+        (self.entries.len() * size_of::<ChunkEntry>() + self.tails.len()) as u64
     }
 
     /// Frees memory that was reserved for further entries. A sparse index has far fewer entries
     /// than the batch has records.
     pub fn shrink_to_fit(&mut self) {
-        self.slots.shrink_to_fit();
+        self.entries.shrink_to_fit();
         self.tails.shrink_to_fit();
     }
 
     /// The allocated memory.
     #[cfg(test)]
     pub fn allocated_bytes(&self) -> u64 {
-        (self.slots.capacity() * size_of::<Slot>() + self.tails.capacity()) as u64
+        (self.entries.capacity() * size_of::<ChunkEntry>() + self.tails.capacity()) as u64
     }
 
     /// The number of entries before `boundary`.
-    pub fn before(&self, boundary: &Boundary<'_>) -> usize {
-        let wanted = Slot::new(boundary.key, boundary.rank, 0, 0);
-        self.slots.partition_point(|slot| self.is_before(slot, &wanted, boundary))
+    pub fn count_before(&self, boundary: &SeekBoundary<'_>) -> usize {
+        let seek_key = ChunkEntry::new(boundary.key, boundary.rank, 0, 0);
+        self.entries.partition_point(|entry| self.is_before(entry, &seek_key, boundary))
     }
 
     /// Whether the first entry is before `boundary`.
-    pub fn begins_before(&self, boundary: &Boundary<'_>) -> bool {
-        let wanted = Slot::new(boundary.key, boundary.rank, 0, 0);
-        self.slots.first().is_some_and(|slot| self.is_before(slot, &wanted, boundary))
+    pub fn begins_before(&self, boundary: &SeekBoundary<'_>) -> bool {
+        let seek_key = ChunkEntry::new(boundary.key, boundary.rank, 0, 0);
+        self.entries.first().is_some_and(|entry| self.is_before(entry, &seek_key, boundary))
     }
 
     /// Whether `entry` is before `boundary`, whose key and rank are also in `seek_key`.
     #[inline]
-    fn is_before(&self, slot: &Slot, wanted: &Slot, boundary: &Boundary<'_>) -> bool {
-        match order(slot, &self.tails, wanted, tail_of(boundary.key)) {
+    fn is_before(
+        &self,
+        entry: &ChunkEntry,
+        seek_key: &ChunkEntry,
+        boundary: &SeekBoundary<'_>,
+    ) -> bool {
+        match compare_entries(entry, &self.tails, seek_key, key_tail(boundary.key)) {
             Ordering::Less => true,
             Ordering::Equal => boundary.after,
             Ordering::Greater => false,
@@ -180,51 +187,52 @@ impl Chunk {
     }
 
     /// The newest entry of `key` below `end_seq`.
-    pub fn newest(&self, key: &[u8], end_seq: u64) -> Option<Hit> {
-        let start = self.before(&Boundary::before(key));
-        let mut of_key = self.slots[start..].iter().take_while(|slot| self.has_key(slot, key));
-        let newest = of_key.find(|slot| slot.seq < end_seq)?;
-        Some(Hit { rank: newest.rank, seq: newest.seq })
+    pub fn get_newest(&self, key: &[u8], end_seq: u64) -> Option<TableHit> {
+        let start = self.count_before(&SeekBoundary::before(key));
+        let mut key_entries =
+            self.entries[start..].iter().take_while(|entry| self.has_key(entry, key));
+        let newest = key_entries.find(|entry| entry.seq < end_seq)?;
+        Some(TableHit { rank: newest.rank, seq: newest.seq })
     }
 
     /// The entry of `key` with `rank`, if its sequence number is below `end_seq`.
-    pub fn exact(&self, key: &[u8], rank: u64, end_seq: u64) -> Option<Hit> {
-        let slot = self.slots.get(self.before(&Boundary::at(key, rank)))?;
-        let is_it = slot.rank == rank && slot.seq < end_seq && self.has_key(slot, key);
-        is_it.then_some(Hit { rank, seq: slot.seq })
+    pub fn get_exact(&self, key: &[u8], rank: u64, end_seq: u64) -> Option<TableHit> {
+        let entry = self.entries.get(self.count_before(&SeekBoundary::at(key, rank)))?;
+        let is_match = entry.rank == rank && entry.seq < end_seq && self.has_key(entry, key);
+        is_match.then_some(TableHit { rank, seq: entry.seq })
     }
 
-    fn has_key(&self, slot: &Slot, key: &[u8]) -> bool {
-        slot.key_bytes as usize == key.len()
-            && slot.head == head_of(key)
-            && slot.rest(&self.tails).1 == tail_of(key)
+    fn has_key(&self, entry: &ChunkEntry, key: &[u8]) -> bool {
+        entry.key_bytes as usize == key.len()
+            && entry.head == key_head(key)
+            && entry.tie_breaker(&self.tails).1 == key_tail(key)
     }
 
     /// Rank and sequence number of the entry at index `index`.
     #[inline]
-    pub fn hit(&self, at: usize) -> Option<Hit> {
-        self.slots.get(at).map(|slot| Hit { rank: slot.rank, seq: slot.seq })
+    pub fn hit_at(&self, index: usize) -> Option<TableHit> {
+        self.entries.get(index).map(|entry| TableHit { rank: entry.rank, seq: entry.seq })
     }
 
     /// Appends the key of the entry at index `index` to `out`, if there is one.
     #[inline]
-    pub fn append_key(&self, at: usize, out: &mut Vec<u8>) {
-        if let Some(slot) = self.slots.get(at) {
-            self.append_key_of(slot, out);
+    pub fn append_key(&self, index: usize, out: &mut Vec<u8>) {
+        if let Some(entry) = self.entries.get(index) {
+            self.append_key_of(entry, out);
         }
     }
 
     /// All keys in order. A key occurs once for each of its ranks.
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = Vec<u8>> {
-        self.slots.iter().map(move |slot| {
-            let mut key = Vec::with_capacity(HEAD_BYTES.max(slot.key_bytes as usize));
-            self.append_key_of(slot, &mut key);
+        self.entries.iter().map(move |entry| {
+            let mut key = Vec::with_capacity(HEAD_BYTES.max(entry.key_bytes as usize));
+            self.append_key_of(entry, &mut key);
             key
         })
     }
 
-    fn append_key_of(&self, slot: &Slot, out: &mut Vec<u8>) {
-        let (head_bytes, tail) = slot.rest(&self.tails);
-        append_key(slot.head, head_bytes, tail, out);
+    fn append_key_of(&self, entry: &ChunkEntry, out: &mut Vec<u8>) {
+        let (head_bytes, tail) = entry.tie_breaker(&self.tails);
+        append_key(entry.head, head_bytes, tail, out);
     }
 }

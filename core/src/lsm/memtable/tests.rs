@@ -8,7 +8,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::lsm::{Entry, TableSet};
+use crate::lsm::{TableEntry, TableSet};
 
 /// The expected content: (key, descending rank) → seq.
 type Map = BTreeMap<(Vec<u8>, Reverse<u64>), u64>;
@@ -16,13 +16,13 @@ type KeyBound = Bound<Vec<u8>>;
 
 /// A memtable that is filled in batches, and the same entries in a map.
 #[derive(Default)]
-struct Filled {
+struct MemTableModel {
     table: Arc<MemTable>,
     map: Map,
     next_seq: u64,
 }
 
-impl Filled {
+impl MemTableModel {
     /// Adds the next revision of each key.
     fn add(&mut self, keys: &[Vec<u8>]) {
         let mut entries = Vec::new();
@@ -40,7 +40,7 @@ impl Filled {
     }
 
     /// The entries below `end_seq` between two bounds.
-    fn expected(&self, lower: &KeyBound, upper: &KeyBound, end_seq: u64) -> Vec<Entry> {
+    fn expected(&self, lower: &KeyBound, upper: &KeyBound, end_seq: u64) -> Vec<TableEntry> {
         let is_above = |key: &Vec<u8>| match lower {
             Bound::Included(low) => key >= low,
             Bound::Excluded(low) => key > low,
@@ -55,23 +55,24 @@ impl Filled {
             .map
             .iter()
             .filter(|((key, _), seq)| **seq < end_seq && is_above(key) && is_below(key));
-        all.map(|((key, rank), seq)| Entry { key: key.clone(), rank: rank.0, seq: *seq }).collect()
+        all.map(|((key, rank), seq)| TableEntry { key: key.clone(), rank: rank.0, seq: *seq })
+            .collect()
     }
 
     /// The newest entry of `key` below `end_seq`.
-    fn newest(&self, key: &[u8], end_seq: u64) -> Option<Hit> {
+    fn newest(&self, key: &[u8], end_seq: u64) -> Option<TableHit> {
         let ranks = (key.to_vec(), Reverse(u64::MAX))..=(key.to_vec(), Reverse(0));
         let newest = self.map.range(ranks).find(|(_, seq)| **seq < end_seq);
-        newest.map(|((_, rank), seq)| Hit { rank: rank.0, seq: *seq })
+        newest.map(|((_, rank), seq)| TableHit { rank: rank.0, seq: *seq })
     }
 
     fn check_lookups(&self, end_seq: u64) {
         for ((key, rank), seq) in &self.map {
-            let visible = (*seq < end_seq).then_some(Hit { rank: rank.0, seq: *seq });
-            assert_eq!(self.table.exact(key, rank.0, end_seq), visible);
-            assert_eq!(self.table.newest(key, end_seq), self.newest(key, end_seq));
+            let visible = (*seq < end_seq).then_some(TableHit { rank: rank.0, seq: *seq });
+            assert_eq!(self.table.get_exact(key, rank.0, end_seq), visible);
+            assert_eq!(self.table.get_newest(key, end_seq), self.newest(key, end_seq));
             let other = [&key[..], b"\0"].concat();
-            assert_eq!(self.table.newest(&other, end_seq), self.newest(&other, end_seq));
+            assert_eq!(self.table.get_newest(&other, end_seq), self.newest(&other, end_seq));
         }
     }
 
@@ -87,7 +88,10 @@ impl Filled {
         expected.reverse();
         assert_eq!(scan(true), expected);
         let all = self.expected(lower, upper, u64::MAX).len();
-        assert_eq!(set.estimate(bounds.0, bounds.1).expect("memory cannot fail"), all as u64);
+        assert_eq!(
+            set.estimate_entries(bounds.0, bounds.1).expect("memory cannot fail"),
+            all as u64
+        );
     }
 }
 
@@ -116,7 +120,7 @@ proptest! {
         ends in vec(any::<prop::sample::Index>(), 2),
         ranges in vec((bound(), bound()), 3),
     ) {
-        let mut filled = Filled::default();
+        let mut filled = MemTableModel::default();
         for keys in &batches {
             filled.add(keys);
         }
@@ -155,12 +159,12 @@ fn a_snapshot_sees_the_newest_revision_below_it() {
         table.insert(b"key", revision, revision * 10);
     }
     table.insert(b"key2", 1, 60);
-    assert_eq!(table.newest(b"key", u64::MAX), Some(Hit { rank: 5, seq: 50 }));
-    assert_eq!(table.newest(b"key", 50), Some(Hit { rank: 4, seq: 40 }));
-    assert_eq!(table.newest(b"key", 10), None);
-    assert_eq!(table.newest(b"ke", u64::MAX), None);
-    assert_eq!(table.exact(b"key", 3, u64::MAX), Some(Hit { rank: 3, seq: 30 }));
-    assert_eq!(table.exact(b"key", 3, 30), None);
+    assert_eq!(table.get_newest(b"key", u64::MAX), Some(TableHit { rank: 5, seq: 50 }));
+    assert_eq!(table.get_newest(b"key", 50), Some(TableHit { rank: 4, seq: 40 }));
+    assert_eq!(table.get_newest(b"key", 10), None);
+    assert_eq!(table.get_newest(b"ke", u64::MAX), None);
+    assert_eq!(table.get_exact(b"key", 3, u64::MAX), Some(TableHit { rank: 3, seq: 30 }));
+    assert_eq!(table.get_exact(b"key", 3, 30), None);
     assert_eq!(table.last_key(), Some(b"key2".to_vec()));
     assert_eq!(table.first_key(), Some(b"key".to_vec()));
     assert_eq!(table.len(), 6);
@@ -211,7 +215,7 @@ fn a_chunk_keeps_no_memory_for_entries_that_were_expected_and_did_not_come() {
 #[test]
 fn batches_with_growing_keys_are_found_before_and_after_they_are_merged() {
     let key = |number: usize| format!("{number:08}").into_bytes();
-    let check = |filled: &Filled| {
+    let check = |filled: &MemTableModel| {
         filled.check_lookups(u64::MAX);
         for first in [0, 7_998, 7_999, 8_000, 15_999, 16_000, 19_999] {
             let (lower, upper) = (Bound::Included(key(first)), Bound::Excluded(key(first + 3)));
@@ -220,11 +224,11 @@ fn batches_with_growing_keys_are_found_before_and_after_they_are_merged() {
             filled.check_range(&Bound::Unbounded, &Bound::Included(key(first)), 18_000);
         }
     };
-    let mut filled = Filled::default();
+    let mut filled = MemTableModel::default();
     for first in (0..20_000).step_by(1_000) {
         filled.add(&(first..first + 1_000).map(key).collect::<Vec<_>>());
     }
-    let chunks = |filled: &Filled| filled.table.runs.load()[0].chunks().len();
+    let chunks = |filled: &MemTableModel| filled.table.runs.load()[0].chunks().len();
     assert_eq!(chunks(&filled), 2, "chunks of 8,000 entries are not copied again");
     check(&filled);
     filled.add(&(0..20_000).step_by(3).map(key).collect::<Vec<_>>());
@@ -250,9 +254,9 @@ fn a_filter_that_begins_with_a_large_batch_still_rejects_absent_keys() {
     let table = MemTable::new();
     let keys: Vec<[u8; 8]> = (0..100_000u64).map(u64::to_be_bytes).collect();
     table.insert_all(keys.len(), keys.iter().zip(0..).map(|(key, seq)| (&key[..], 1, seq)));
-    assert!(keys.iter().all(|key| table.presence.may_contain(key)));
+    assert!(keys.iter().all(|key| table.bloom.may_contain(key)));
     let absent = (100_000..110_000u64).map(u64::to_be_bytes);
-    let passed = absent.filter(|key| table.presence.may_contain(key)).count();
+    let passed = absent.filter(|key| table.bloom.may_contain(key)).count();
     assert!(passed < 600, "{passed} of 10,000 absent keys pass");
 }
 

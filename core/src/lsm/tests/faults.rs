@@ -9,10 +9,10 @@ use crate::error::Code;
 
 #[test]
 fn tables_and_their_folder_are_synced_before_the_write_returns() {
-    let mut room = Room::new(0);
-    let tables = room.write(ascending(600), &small_options());
+    let mut fixture = TableFixture::new(0);
+    let tables = fixture.write(ascending_entries(600), &small_options());
     assert!(tables.len() > 2);
-    let calls = room.disk.take_calls();
+    let calls = fixture.disk.take_calls();
     for table in &tables {
         let name = format!("sync sstable_{:06}.sst", table.meta().number);
         assert!(calls.contains(&name));
@@ -22,11 +22,11 @@ fn tables_and_their_folder_are_synced_before_the_write_returns() {
 
 #[test]
 fn a_manifest_is_replaced_in_four_durable_steps() {
-    let room = Room::new(0);
-    let manifest = Manifest::default();
+    let fixture = TableFixture::new(0);
+    let manifest = TableManifest::default();
     for _ in 0..2 {
-        manifest.store(room.pool.vfs(), Path::new("c"), OWNER).unwrap();
-        let calls = room.disk.take_calls();
+        manifest.store(fixture.pool.vfs(), Path::new("c"), OWNER).unwrap();
+        let calls = fixture.disk.take_calls();
         let expected = [
             "create MANIFEST.tmp",
             "sync MANIFEST.tmp",
@@ -39,88 +39,90 @@ fn a_manifest_is_replaced_in_four_durable_steps() {
 
 #[test]
 fn a_temporary_manifest_left_by_a_crash_does_not_block_the_next_one() {
-    let room = Room::new(0);
-    room.disk.create(Path::new("c/MANIFEST.tmp"), false).unwrap();
-    Manifest::default().store(room.pool.vfs(), Path::new("c"), OWNER).unwrap();
-    assert_eq!(room.disk.names(), ["MANIFEST"]);
+    let fixture = TableFixture::new(0);
+    fixture.disk.create(Path::new("c/MANIFEST.tmp"), false).unwrap();
+    TableManifest::default().store(fixture.pool.vfs(), Path::new("c"), OWNER).unwrap();
+    assert_eq!(fixture.disk.names(), ["MANIFEST"]);
 }
 
 #[test]
 fn a_full_disk_leaves_no_partial_table() {
     for writes in 0..6 {
-        let room = Room::new(0);
-        room.disk.fail_after_writes(writes);
-        let dir = room.files.dir();
-        let written = write_table(&room.pool, dir, OWNER, 1, 0, ascending(600), &small_options());
+        let fixture = TableFixture::new(0);
+        fixture.disk.fail_after_writes(writes);
+        let dir = fixture.files.dir();
+        let written =
+            write_table(&fixture.pool, dir, OWNER, 1, 0, ascending_entries(600), &small_options());
         assert_eq!(written.unwrap_err().code(), Code::StorageFull);
-        assert_eq!(room.disk.names(), [""; 0]);
+        assert_eq!(fixture.disk.names(), [""; 0]);
     }
 }
 
 #[test]
 fn a_cancelled_compaction_gives_up_and_leaves_nothing() {
-    let mut room = Room::new(0);
-    let tables = room.write(ascending(600), &small_options());
-    let before = room.disk.names();
+    let mut fixture = TableFixture::new(0);
+    let tables = fixture.write(ascending_entries(600), &small_options());
+    let before = fixture.disk.names();
     let inputs = tables.iter().map(|table| table.meta().number).collect();
-    let job = Job { level_from: 0, level_to: 1, inputs, trivial_move: false };
+    let job = CompactionJob { level_from: 0, level_to: 1, inputs, is_trivial_move: false };
     let options = small_options();
     let cancel = CancelFlag::default();
-    cancel.request();
+    cancel.cancel();
     let mut number = 100;
-    let mut take_number = || {
+    let mut allocate_number = || {
         number += 1;
         number
     };
-    let result = compaction::run(&job, &tables, &room.files, &mut take_number, &options, &cancel);
+    let result =
+        compaction::run(&job, &tables, &fixture.files, &mut allocate_number, &options, &cancel);
     assert_eq!(result.unwrap_err().code(), Code::Closed);
-    assert_eq!(room.disk.names(), before);
+    assert_eq!(fixture.disk.names(), before);
 }
 
 #[test]
 fn an_obsolete_table_lives_as_long_as_a_scan_reads_it() {
-    let mut room = Room::new(0);
-    let tables = room.write(ascending(600), &small_options());
+    let mut fixture = TableFixture::new(0);
+    let tables = fixture.write(ascending_entries(600), &small_options());
     let set = TableSet::new(Vec::new(), vec![Vec::new(), tables.clone()]);
     let mut scan = set.scan(Bound::Unbounded, Bound::Unbounded, u64::MAX, false);
     scan.next().unwrap().unwrap();
     tables.iter().for_each(|table| table.mark_obsolete());
     drop((set, tables));
     assert_eq!(scan.map(|entry| entry.unwrap().rank).sum::<u64>(), 599);
-    assert_eq!(room.disk.names(), [""; 0]);
+    assert_eq!(fixture.disk.names(), [""; 0]);
 }
 
 #[test]
 fn files_that_no_manifest_names_are_removed_on_open() {
-    let mut room = Room::new(0);
-    let tables = room.write(ascending(600), &small_options());
-    room.disk.create(Path::new("c/other.txt"), false).unwrap();
+    let mut fixture = TableFixture::new(0);
+    let tables = fixture.write(ascending_entries(600), &small_options());
+    fixture.disk.create(Path::new("c/other.txt"), false).unwrap();
     let live = BTreeSet::from([1, 2]);
-    let entries = room.disk.list(room.files.dir()).unwrap();
-    let removed = room.files.remove_unlisted(&live, &entries).unwrap();
+    let entries = fixture.disk.list(fixture.files.dir()).unwrap();
+    let removed = fixture.files.remove_unlisted(&live, &entries).unwrap();
     assert_eq!(removed, (3..=tables.len() as u32).collect::<Vec<_>>());
     let names = ["other.txt", "sstable_000001.sst", "sstable_000002.sst"];
-    assert_eq!(room.disk.names(), names);
+    assert_eq!(fixture.disk.names(), names);
 }
 
 #[test]
 fn a_missing_table_file_is_an_error_and_not_an_absent_key() {
-    let mut room = Room::new(0);
-    let table = room.write(ascending(10), &TableOptions::default()).remove(0);
-    room.forget(&table);
-    room.disk.unlink(&table.path()).unwrap();
-    assert_eq!(table.newest(b"user:00000000003", 99).unwrap_err().code(), Code::Corrupt);
+    let mut fixture = TableFixture::new(0);
+    let table = fixture.write(ascending_entries(10), &TableOptions::default()).remove(0);
+    fixture.close_file(&table);
+    fixture.disk.unlink(&table.path()).unwrap();
+    assert_eq!(table.get_newest(b"user:00000000003", 99).unwrap_err().code(), Code::Corrupt);
 }
 
 #[test]
 fn a_warm_lookup_reads_no_file() {
-    let mut room = Room::new(1 << 20);
-    let table = room.write(ascending(2000), &TableOptions::default()).remove(0);
+    let mut fixture = TableFixture::new(1 << 20);
+    let table = fixture.write(ascending_entries(2000), &TableOptions::default()).remove(0);
     let key = b"user:00000000777";
-    assert_eq!(table.newest(key, u64::MAX).unwrap(), Some(Hit { rank: 1, seq: 2331 }));
-    room.forget(&table);
-    room.disk.unlink(&table.path()).unwrap();
-    assert_eq!(table.newest(key, u64::MAX).unwrap(), Some(Hit { rank: 1, seq: 2331 }));
+    assert_eq!(table.get_newest(key, u64::MAX).unwrap(), Some(TableHit { rank: 1, seq: 2331 }));
+    fixture.close_file(&table);
+    fixture.disk.unlink(&table.path()).unwrap();
+    assert_eq!(table.get_newest(key, u64::MAX).unwrap(), Some(TableHit { rank: 1, seq: 2331 }));
 }
 
 #[test]
@@ -132,7 +134,7 @@ fn readers_see_a_steady_snapshot_while_a_writer_inserts() {
         scope.spawn(|| {
             (500..20_000u64).for_each(|seq| memtable.insert(&(seq % 500).to_be_bytes(), seq, seq));
         });
-        for _ in 0..crate::cases::one_in(3, 20) {
+        for _ in 0..crate::cases::reduced_cases(3, 20) {
             let scan = set.scan(Bound::Unbounded, Bound::Unbounded, 500, false);
             assert_eq!(
                 scan.map(|entry| entry.unwrap().seq).collect::<Vec<_>>(),

@@ -6,8 +6,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::cases::sample;
 use crate::error::Code;
-use crate::lsm::block::{Block, BlockBuilder, Interval};
-use crate::lsm::index::{Index, IndexBuilder, Place};
+use crate::lsm::block::{DataBlock, DataBlockBuilder, RestartInterval};
+use crate::lsm::index::{BlockHandle, IndexBlock, IndexBlockBuilder};
 use crate::lsm::manifest::IndexTables;
 use crate::proof::{ErasureLeaf, Erasures, Positions};
 
@@ -17,11 +17,11 @@ fn is_named_corruption(error: &crate::Error, path: &Path) -> bool {
 }
 
 /// A table with several data blocks, revisions, and more than one filter page.
-fn one_table(room: &mut Room, compression: Compression) -> Arc<Table> {
+fn one_table(fixture: &mut TableFixture, compression: Compression) -> Arc<Table> {
     let entries = (0..520u64).map(|number| {
         let key = format!("user:{:08}", number / 2);
         let rank = 2 - number % 2;
-        Ok(Entry { key: key.into_bytes(), rank, seq: number / 2 + 1000 * rank })
+        Ok(TableEntry { key: key.into_bytes(), rank, seq: number / 2 + 1000 * rank })
     });
     let options = TableOptions {
         block_bytes: 512,
@@ -29,7 +29,7 @@ fn one_table(room: &mut Room, compression: Compression) -> Arc<Table> {
         filter_bits_per_key: 160,
         ..TableOptions::default()
     };
-    let mut tables = room.write(Sorted::new(entries), &options);
+    let mut tables = fixture.write(SortedIter::new(entries), &options);
     assert_eq!(tables.len(), 1);
     tables.remove(0)
 }
@@ -37,24 +37,26 @@ fn one_table(room: &mut Room, compression: Compression) -> Arc<Table> {
 #[test]
 fn flipping_any_byte_of_a_table_is_found_and_named() {
     for compression in [Compression::None, Compression::Lz4] {
-        let mut room = Room::new(0);
-        let table = one_table(&mut room, compression);
-        assert_eq!(collect(&table).unwrap().len(), 520);
+        let mut fixture = TableFixture::new(0);
+        let table = one_table(&mut fixture, compression);
+        assert_eq!(verified_entries(&table).unwrap().len(), 520);
         let path = table.path();
-        let good = room.disk.bytes(&path);
-        assert!(good.len() > 6000);
-        for at in sample(5, 0..good.len()) {
-            let mut bytes = good.clone();
-            bytes[at] ^= 1 << (at % 8);
-            room.disk.set_bytes(&path, bytes);
-            let fresh = &room.open(vec![table.meta().clone()])[0];
-            let error = collect(fresh).expect_err("the flip is found");
-            assert!(is_named_corruption(&error, &path), "byte {at}: {error}");
+        let original = fixture.disk.bytes(&path);
+        assert!(original.len() > 6000);
+        for offset in sample(5, 0..original.len()) {
+            let mut bytes = original.clone();
+            bytes[offset] ^= 1 << (offset % 8);
+            fixture.disk.set_bytes(&path, bytes);
+            let fresh = &fixture.open(vec![table.meta().clone()])[0];
+            let error = verified_entries(fresh).expect_err("the flip is found");
+            assert!(is_named_corruption(&error, &path), "byte {offset}: {error}");
         }
-        for bytes in [&good[..good.len() - 1], &good[..70], &[], &[&good[..], &[0]].concat()] {
-            room.disk.set_bytes(&path, bytes.to_vec());
-            let fresh = &room.open(vec![table.meta().clone()])[0];
-            let error = collect(fresh).expect_err("the length is checked");
+        for bytes in
+            [&original[..original.len() - 1], &original[..70], &[], &[&original[..], &[0]].concat()]
+        {
+            fixture.disk.set_bytes(&path, bytes.to_vec());
+            let fresh = &fixture.open(vec![table.meta().clone()])[0];
+            let error = verified_entries(fresh).expect_err("the length is checked");
             assert!(is_named_corruption(&error, &path), "{error}");
         }
     }
@@ -62,13 +64,13 @@ fn flipping_any_byte_of_a_table_is_found_and_named() {
 
 #[test]
 fn a_lookup_and_a_scan_find_a_flipped_data_block() {
-    let mut room = Room::new(1 << 20);
-    let table = one_table(&mut room, Compression::Lz4);
+    let mut fixture = TableFixture::new(1 << 20);
+    let table = one_table(&mut fixture, Compression::Lz4);
     let path = table.path();
-    let mut bytes = room.disk.bytes(&path);
+    let mut bytes = fixture.disk.bytes(&path);
     bytes[80] ^= 4;
-    room.disk.set_bytes(&path, bytes);
-    let error = table.newest(b"user:00000000", u64::MAX).unwrap_err();
+    fixture.disk.set_bytes(&path, bytes);
+    let error = table.get_newest(b"user:00000000", u64::MAX).unwrap_err();
     assert!(is_named_corruption(&error, &path));
     assert_eq!(error.place().unwrap().1, Some(64));
     let set = TableSet::new(Vec::new(), vec![vec![table.clone()]]);
@@ -76,43 +78,43 @@ fn a_lookup_and_a_scan_find_a_flipped_data_block() {
         set.scan(std::ops::Bound::Unbounded, std::ops::Bound::Unbounded, u64::MAX, false);
     assert!(is_named_corruption(&scan.next().unwrap().unwrap_err(), &path));
     assert!(scan.next().is_none());
-    assert!(table.newest(b"user:00000250", u64::MAX).unwrap().is_some());
+    assert!(table.get_newest(b"user:00000250", u64::MAX).unwrap().is_some());
 }
 
 #[test]
 fn a_table_of_another_manifest_or_owner_is_refused() {
-    let mut room = Room::new(0);
-    let table = one_table(&mut room, Compression::None);
-    let strange = |change: &dyn Fn(&mut TableMeta)| {
+    let mut fixture = TableFixture::new(0);
+    let table = one_table(&mut fixture, Compression::None);
+    let error_with_meta = |change: &dyn Fn(&mut TableMeta)| {
         let mut meta = table.meta().clone();
         change(&mut meta);
-        collect(&room.open(vec![meta])[0]).unwrap_err()
+        verified_entries(&fixture.open(vec![meta])[0]).unwrap_err()
     };
     for error in [
-        strange(&|meta| meta.checksum ^= 1),
-        strange(&|meta| meta.entries += 1),
-        strange(&|meta| meta.min_seq += 1),
-        strange(&|meta| meta.first_key.push(b'x')),
-        strange(&|meta| meta.last_key.push(b'x')),
-        strange(&|meta| meta.file_bytes += 1),
+        error_with_meta(&|meta| meta.checksum ^= 1),
+        error_with_meta(&|meta| meta.entries += 1),
+        error_with_meta(&|meta| meta.min_seq += 1),
+        error_with_meta(&|meta| meta.first_key.push(b'x')),
+        error_with_meta(&|meta| meta.last_key.push(b'x')),
+        error_with_meta(&|meta| meta.file_bytes += 1),
     ] {
         assert!(is_named_corruption(&error, &table.path()), "{error}");
     }
-    let files = Arc::new(TableFiles::primary(room.pool.clone(), Path::new("c"), [8; 16]));
-    let foreign = Table::new(&files, &room.cache, table.meta().clone());
-    assert_eq!(foreign.newest(b"user:00000000", 9999).unwrap_err().code(), Code::Corrupt);
+    let files = Arc::new(TableFiles::primary(fixture.pool.clone(), Path::new("c"), [8; 16]));
+    let foreign = Table::new(&files, &fixture.cache, table.meta().clone());
+    assert_eq!(foreign.get_newest(b"user:00000000", 9999).unwrap_err().code(), Code::Corrupt);
 }
 
 #[test]
 fn entries_out_of_order_are_refused() {
-    let room = Room::new(0);
+    let fixture = TableFixture::new(0);
     let options = TableOptions::default();
     let entry = |key, rank| EntryRef { key, rank, seq: 1 };
     for second in [entry(b"a", 5), entry(b"b", 5), entry(b"b", 6)] {
-        let mut writer = writer::TableWriter::create(&room.files, 1, 0, &options).unwrap();
+        let mut writer = writer::TableWriter::create(&fixture.files, 1, 0, &options).unwrap();
         writer.add(&entry(b"b", 5)).unwrap();
         assert_eq!(writer.add(&second).unwrap_err().code(), Code::Internal);
-        room.files.remove(1);
+        fixture.files.delete_best_effort(1);
     }
 }
 
@@ -123,7 +125,7 @@ fn an_open_table_costs_less_than_three_hundred_bytes() {
 
 #[test]
 fn a_flipped_manifest_is_refused_and_a_foreign_one_too() {
-    let room = Room::new(0);
+    let fixture = TableFixture::new(0);
     let table = TableMeta {
         number: 3,
         level: 1,
@@ -135,7 +137,7 @@ fn a_flipped_manifest_is_refused_and_a_foreign_one_too() {
         max_seq: 50,
         checksum: 77,
     };
-    let manifest = Manifest {
+    let manifest = TableManifest {
         watermark_seq: 51,
         next_number: 4,
         tables: vec![table.clone()],
@@ -157,56 +159,56 @@ fn a_flipped_manifest_is_refused_and_a_foreign_one_too() {
         }),
     };
     let dir = Path::new("c");
-    assert_eq!(Manifest::load(&room.pool, dir, OWNER).unwrap(), None);
-    manifest.store(room.pool.vfs(), dir, OWNER).unwrap();
-    assert_eq!(Manifest::load(&room.pool, dir, OWNER).unwrap(), Some(manifest.clone()));
-    assert!(Manifest::load(&room.pool, dir, [9; 16]).is_err());
+    assert_eq!(TableManifest::load(&fixture.pool, dir, OWNER).unwrap(), None);
+    manifest.store(fixture.pool.vfs(), dir, OWNER).unwrap();
+    assert_eq!(TableManifest::load(&fixture.pool, dir, OWNER).unwrap(), Some(manifest.clone()));
+    assert!(TableManifest::load(&fixture.pool, dir, [9; 16]).is_err());
     let path = dir.join(manifest::MANIFEST_NAME);
-    let good = room.disk.bytes(&path);
-    for at in 0..good.len() {
-        let mut bytes = good.clone();
-        bytes[at] ^= 1 << (at % 8);
-        room.disk.set_bytes(&path, bytes);
-        let error = Manifest::load(&room.pool, dir, OWNER).unwrap_err();
-        assert!(is_named_corruption(&error, &path), "byte {at}: {error}");
+    let original = fixture.disk.bytes(&path);
+    for offset in 0..original.len() {
+        let mut bytes = original.clone();
+        bytes[offset] ^= 1 << (offset % 8);
+        fixture.disk.set_bytes(&path, bytes);
+        let error = TableManifest::load(&fixture.pool, dir, OWNER).unwrap_err();
+        assert!(is_named_corruption(&error, &path), "byte {offset}: {error}");
     }
-    for size in 0..good.len() {
-        room.disk.set_bytes(&path, good[..size].to_vec());
-        let error = Manifest::load(&room.pool, dir, OWNER).unwrap_err();
+    for size in 0..original.len() {
+        fixture.disk.set_bytes(&path, original[..size].to_vec());
+        let error = TableManifest::load(&fixture.pool, dir, OWNER).unwrap_err();
         assert!(is_named_corruption(&error, &path), "cut at {size}: {error}");
     }
 }
 
 #[test]
 fn file_names_carry_their_number_and_nothing_else_is_taken_for_a_table() {
-    let room = Room::new(0);
-    assert_eq!(room.files.path(7), Path::new("c/sstable_000007.sst"));
-    assert_eq!(room.files.number("sstable_000007.sst"), Some(7));
-    assert_eq!(room.files.number("sstable_1234567.sst"), Some(1_234_567));
+    let fixture = TableFixture::new(0);
+    assert_eq!(fixture.files.path(7), Path::new("c/sstable_000007.sst"));
+    assert_eq!(fixture.files.parse_number("sstable_000007.sst"), Some(7));
+    assert_eq!(fixture.files.parse_number("sstable_1234567.sst"), Some(1_234_567));
     for name in ["sstable_7.sst", "sstable_0000007.sst", "sstable_+00007.sst", "x_000007.sst"] {
-        assert_eq!(room.files.number(name), None);
+        assert_eq!(fixture.files.parse_number(name), None);
     }
-    let index = TableFiles::index(room.pool.clone(), Path::new("c/indexes"), OWNER, "by_age");
+    let index = TableFiles::index(fixture.pool.clone(), Path::new("c/indexes"), OWNER, "by_age");
     assert_eq!(index.path(1), Path::new("c/indexes/by_age_000001.idx"));
-    assert_eq!(index.number("by_000001.idx"), None);
+    assert_eq!(index.parse_number("by_000001.idx"), None);
 }
 
 fn read_everything(bytes: &[u8], key: &[u8]) {
-    if let Ok(block) = Block::new(bytes) {
-        let _ = block.newest(key, u64::MAX, u64::MAX);
-        let _ = block.newest(key, 1, 1);
-        let mut interval = Interval::default();
+    if let Ok(block) = DataBlock::new(bytes) {
+        let _ = block.find_newest(key, u64::MAX, u64::MAX);
+        let _ = block.find_newest(key, 1, 1);
+        let mut interval = RestartInterval::default();
         for number in 0..block.restart_count().min(64) {
             if interval.load(&block, number).is_ok() {
                 for slot in 0..interval.count() {
                     let _ = interval.entry(slot);
                 }
-                let _ = interval.before(&Boundary::after(key));
+                let _ = interval.count_before(&SeekBoundary::after(key));
             }
         }
     }
-    if let Ok(index) = Index::new(bytes) {
-        let _ = index.seek(&Boundary::before(key));
+    if let Ok(index) = IndexBlock::new(bytes) {
+        let _ = index.seek(&SeekBoundary::before(key));
         for number in 0..index.count().min(64) {
             let _ = index.entry(number);
         }
@@ -231,14 +233,14 @@ proptest! {
         is_index in any::<bool>(),
     ) {
         let mut bytes = if is_index {
-            let mut builder = IndexBuilder::default();
+            let mut builder = IndexBlockBuilder::default();
             for number in 0..40u32 {
                 let key = format!("user:{number:02}");
-                builder.add(key.as_bytes(), 3, Place { offset: u64::from(number), bytes: 9 });
+                builder.add(key.as_bytes(), 3, BlockHandle { offset: u64::from(number), bytes: 9 });
             }
             builder.finish(b"user:00", b"user:39")
         } else {
-            let mut builder = BlockBuilder::default();
+            let mut builder = DataBlockBuilder::default();
             for number in 0..40u64 {
                 let key = format!("user:{number:02}");
                 builder.add(&EntryRef { key: key.as_bytes(), rank: 1, seq: number });

@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn a_batch_has_the_newest_entry_of_each_key() {
-    let mut room = Room::new(1 << 20);
+    let mut fixture = TableFixture::new(1 << 20);
     let key = |number: u64| format!("user:{number:08}").into_bytes();
     // Every 97th key has three revisions.
     let entries = (0..5000u64).flat_map(|number| {
@@ -14,9 +14,9 @@ fn a_batch_has_the_newest_entry_of_each_key() {
         (1..=revisions).rev().map(move |rank| (number, rank))
     });
     let entries = entries.map(|(number, rank)| {
-        Ok(Entry { key: key(number), rank, seq: 5000 * (rank - 1) + number })
+        Ok(TableEntry { key: key(number), rank, seq: 5000 * (rank - 1) + number })
     });
-    let tables = room.write(Sorted::new(entries), &TableOptions::default());
+    let tables = fixture.write(SortedIter::new(entries), &TableOptions::default());
     // A memtable has newer revisions, and keys between those of the table.
     let memtable = Arc::new(MemTable::new());
     for number in (0..5000).step_by(700) {

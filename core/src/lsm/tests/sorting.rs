@@ -6,13 +6,13 @@ use super::*;
 
 #[test]
 fn a_sorter_returns_all_entries_on_one_level_and_leaves_no_other_file() {
-    let mut room = Room::new(0);
+    let mut fixture = TableFixture::new(0);
     // Enough memory for reading ten tables at once, so that many merges take place.
-    let files = room.files.clone();
-    let cache = room.cache.clone();
-    let mut sorter = Sorter::new(files, cache, small_options(), 40 << 10);
-    let next_number = &mut room.next_number;
-    let mut take_number = || {
+    let files = fixture.files.clone();
+    let cache = fixture.cache.clone();
+    let mut sorter = TableSorter::new(files, cache, small_options(), 40 << 10);
+    let next_number = &mut fixture.next_number;
+    let mut allocate_number = || {
         *next_number += 1;
         *next_number - 1
     };
@@ -26,20 +26,20 @@ fn a_sorter_returns_all_entries_on_one_level_and_leaves_no_other_file() {
                 _ => (seq.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes().to_vec(), 1),
             };
             memtable.insert(&key, rank, seq);
-            expected.push(Entry { key, rank, seq });
+            expected.push(TableEntry { key, rank, seq });
         }
-        sorter.add(memtable.entries(), &mut take_number).unwrap();
-        sorter.merge(&mut take_number).unwrap();
+        sorter.add(memtable.entries(), &mut allocate_number).unwrap();
+        sorter.merge(&mut allocate_number).unwrap();
     }
     let compaction = CompactionOptions { level1_bytes: 1 << 10, ..CompactionOptions::default() };
-    let metas = sorter.finish(&compaction, &mut take_number).unwrap();
+    let metas = sorter.finish(&compaction, &mut allocate_number).unwrap();
 
     let level = metas[0].level;
     assert!(level > 2 && metas.iter().all(|meta| meta.level == level), "level {level}");
-    assert_eq!(room.disk.names().len(), metas.len());
+    assert_eq!(fixture.disk.names().len(), metas.len());
     // Merged tables are deleted one after the other. Otherwise the last merge would need all of them
     // twice.
-    let changes = room.disk.take_calls().into_iter().map(|call| match call.split(' ').next() {
+    let changes = fixture.disk.take_calls().into_iter().map(|call| match call.split(' ').next() {
         Some("create") => 1,
         Some("unlink") => -1,
         _ => 0,
@@ -48,34 +48,34 @@ fn a_sorter_returns_all_entries_on_one_level_and_leaves_no_other_file() {
         *count += change;
         Some(*count)
     });
-    let most = counts.max().unwrap();
+    let files_max = counts.max().unwrap();
     let tables = metas.len() as i32;
-    assert!(most < tables * 3 / 2, "{most} files at once for {tables} tables");
+    assert!(files_max < tables * 3 / 2, "{files_max} files at once for {tables} tables");
     expected.sort_by(|a, b| a.key.cmp(&b.key).then(b.rank.cmp(&a.rank)));
     // This fails if tables overlap.
-    let set = TableSet::open(&room.files, &room.cache, &metas).unwrap();
-    let found = set.scan(Bound::Unbounded, Bound::Unbounded, u64::MAX, false);
-    assert_eq!(found.collect::<Result<Vec<_>>>().unwrap(), expected);
+    let set = TableSet::open(&fixture.files, &fixture.cache, &metas).unwrap();
+    let scan = set.scan(Bound::Unbounded, Bound::Unbounded, u64::MAX, false);
+    assert_eq!(scan.collect::<Result<Vec<_>>>().unwrap(), expected);
 }
 
 #[test]
 fn a_sorter_writes_growing_keys_once() {
-    let mut room = Room::new(0);
-    let files = room.files.clone();
-    let cache = room.cache.clone();
-    let mut sorter = Sorter::new(files, cache, TableOptions::default(), 0);
-    let next_number = &mut room.next_number;
-    let mut take_number = || {
+    let mut fixture = TableFixture::new(0);
+    let files = fixture.files.clone();
+    let cache = fixture.cache.clone();
+    let mut sorter = TableSorter::new(files, cache, TableOptions::default(), 0);
+    let next_number = &mut fixture.next_number;
+    let mut allocate_number = || {
         *next_number += 1;
         *next_number - 1
     };
     for first_seq in (0..1000u64).step_by(50) {
         let memtable = Arc::new(MemTable::new());
         (first_seq..first_seq + 50).for_each(|seq| memtable.insert(&seq.to_be_bytes(), 1, seq));
-        sorter.add(memtable.entries(), &mut take_number).unwrap();
-        sorter.merge(&mut take_number).unwrap();
+        sorter.add(memtable.entries(), &mut allocate_number).unwrap();
+        sorter.merge(&mut allocate_number).unwrap();
     }
-    let metas = sorter.finish(&CompactionOptions::default(), &mut take_number).unwrap();
+    let metas = sorter.finish(&CompactionOptions::default(), &mut allocate_number).unwrap();
     assert_eq!(metas.iter().map(|meta| meta.number).collect::<Vec<_>>(), Vec::from_iter(1..=20));
     assert!(metas.iter().all(|meta| meta.level == 1));
 }

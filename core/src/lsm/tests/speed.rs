@@ -9,8 +9,8 @@ use super::*;
 /// The number of keys. Set `TABLE_KEYS` to change it, for example to separate instructions from
 /// cache misses.
 fn key_count() -> u64 {
-    let wanted = std::env::var("TABLE_KEYS").ok();
-    wanted.and_then(|count| count.parse().ok()).unwrap_or(1_000_000)
+    let configured = std::env::var("TABLE_KEYS").ok();
+    configured.and_then(|count| count.parse().ok()).unwrap_or(1_000_000)
 }
 
 /// A permutation of all numbers. The resulting keys are unordered, and unique for unique numbers.
@@ -33,24 +33,28 @@ fn processor_ns() -> u64 {
     statistics.split(' ').next().and_then(|ns| ns.parse().ok()).unwrap_or(0)
 }
 
-fn measure(what: &str, count: u64, mut work: impl FnMut(u64)) {
+fn measure(label: &str, count: u64, mut work: impl FnMut(u64)) {
     let start = processor_ns();
     (0..count).for_each(&mut work);
-    println!("{what}: {:.0} ns", (processor_ns() - start) as f64 / count as f64);
+    println!("{label}: {:.0} ns", (processor_ns() - start) as f64 / count as f64);
 }
 
 /// One table with keys of sixteen bytes, in random or ascending order.
-fn one_table(room: &mut Room, in_order: bool, options: &TableOptions) -> Vec<Arc<Table>> {
+fn one_table(
+    fixture: &mut TableFixture,
+    in_order: bool,
+    options: &TableOptions,
+) -> Vec<Arc<Table>> {
     let keys_total = key_count();
     let keys = (0..keys_total).map(|number| any_key(number, in_order));
     let mut entries: Vec<([u8; 16], u64)> = keys.zip(0..keys_total).collect();
     entries.sort_unstable();
     let entries = entries.into_iter();
-    let owned = entries.map(|(key, seq)| Ok(Entry { key: key.to_vec(), rank: 1, seq }));
+    let owned = entries.map(|(key, seq)| Ok(TableEntry { key: key.to_vec(), rank: 1, seq }));
     let mut tables = Vec::new();
     let mut owned = Some(owned);
     measure("write of one table", 1, |_| {
-        tables = room.write(Sorted::new(owned.take().expect("once")), options);
+        tables = fixture.write(SortedIter::new(owned.take().expect("once")), options);
     });
     let bytes: u64 = tables.iter().map(|table| table.meta().file_bytes).sum();
     println!("{} tables, {:.1} bytes per entry", tables.len(), bytes as f64 / keys_total as f64);
@@ -78,7 +82,7 @@ fn memtable_insert_and_lookup() {
         });
         measure("newest", 500_000, |number| {
             let number = scatter(number) % 500_000;
-            black_box(memtable.newest(&keys[number as usize], u64::MAX));
+            black_box(memtable.get_newest(&keys[number as usize], u64::MAX));
         });
         println!("{} bytes per entry by estimate", memtable.bytes() / 500_000);
         for size in [100, 1000] {
@@ -91,7 +95,7 @@ fn memtable_insert_and_lookup() {
             });
             measure("newest", 500_000, |number| {
                 let number = scatter(number) % 500_000;
-                black_box(memtable.newest(&keys[number as usize], u64::MAX));
+                black_box(memtable.get_newest(&keys[number as usize], u64::MAX));
             });
             measure("all entries", 1, |_| {
                 let mut entries = memtable.entries();
@@ -120,21 +124,21 @@ fn table_lookup() {
 
 fn lookups(in_order: bool, options: &TableOptions) {
     let keys_total = key_count();
-    let mut room = Room::new(256 << 20);
-    let table = one_table(&mut room, in_order, options).remove(0);
+    let mut fixture = TableFixture::new(256 << 20);
+    let table = one_table(&mut fixture, in_order, options).remove(0);
     let keys: Vec<_> = (0..keys_total).map(|number| any_key(number, in_order)).collect();
     let absent: Vec<_> =
         (keys_total..2 * keys_total).map(|number| any_key(number, in_order)).collect();
-    for what in ["cold", "warm"] {
-        measure(&format!("{what} newest, present"), keys_total, |number| {
+    for label in ["cold", "warm"] {
+        measure(&format!("{label} newest, present"), keys_total, |number| {
             let number = scatter(number) % keys_total;
-            black_box(table.newest(&keys[number as usize], u64::MAX).unwrap());
+            black_box(table.get_newest(&keys[number as usize], u64::MAX).unwrap());
         });
     }
     let mut passed = 0;
     if !in_order {
         measure("newest, absent", keys_total, |number| {
-            let found = table.newest(&absent[number as usize], u64::MAX).unwrap();
+            let found = table.get_newest(&absent[number as usize], u64::MAX).unwrap();
             passed += u64::from(found.is_some());
         });
         assert_eq!(passed, 0);
@@ -151,8 +155,8 @@ fn lookups(in_order: bool, options: &TableOptions) {
         let scan = set.scan(from, Bound::Unbounded, u64::MAX, false);
         black_box(scan.take(10).count());
     });
-    let (hits, misses) = room.cache.hits_and_misses();
-    println!("{hits} hits, {misses} misses, {} bytes cached\n", room.cache.bytes());
+    let (hits, misses) = fixture.cache.hits_and_misses();
+    println!("{hits} hits, {misses} misses, {} bytes cached\n", fixture.cache.bytes());
 }
 
 #[test]
@@ -160,22 +164,22 @@ fn lookups(in_order: bool, options: &TableOptions) {
 fn flush_and_compaction() {
     let memtable = Arc::new(MemTable::new());
     (0..500_000).for_each(|number| memtable.insert(&key(number), 2, key_count() + number));
-    let mut room = Room::new(64 << 20);
+    let mut fixture = TableFixture::new(64 << 20);
     let options = TableOptions::default();
     let mut tables = Vec::new();
-    measure("flush of 500000, all", 1, |_| tables = room.write(memtable.entries(), &options));
-    let older = one_table(&mut room, false, &options);
+    measure("flush of 500000, all", 1, |_| tables = fixture.write(memtable.entries(), &options));
+    let older = one_table(&mut fixture, false, &options);
     tables.extend(older);
     let inputs = tables.iter().map(|table| table.meta().number).collect();
-    let job = Job { level_from: 0, level_to: 1, inputs, trivial_move: false };
+    let job = CompactionJob { level_from: 0, level_to: 1, inputs, is_trivial_move: false };
     let cancel = crate::host::cancel::CancelFlag::default();
     let mut number = 100;
-    let mut take_number = || {
+    let mut allocate_number = || {
         number += 1;
         number
     };
     measure("merge of 1500000, all", 1, |_| {
-        let files = &room.files;
-        compaction::run(&job, &tables, files, &mut take_number, &options, &cancel).unwrap();
+        let files = &fixture.files;
+        compaction::run(&job, &tables, files, &mut allocate_number, &options, &cancel).unwrap();
     });
 }

@@ -1,59 +1,59 @@
 //! Audits map commitments: builds their runs again from the ledger, and compares the roots. Only this proves that a
 //! map leaves nothing out.
 //!
-//! The audit first reads the new leaves, and checks what maps rely on (`log.rs`). It then takes their commitments
+//! The audit first reads the new leaves, and checks what maps rely on (`log_scan.rs`). It then takes their commitments
 //! in order. Each uses the runs of the one before it, so a commitment costs little more than its new leaves.
 
-mod log;
+mod log_scan;
 
 use std::sync::Arc;
 
-use super::{Builder, Folder, Run, stated};
+use super::{MapRun, MapRunBuilder, RunFolder, map_commitment};
 use crate::disk::fields::Field;
-use crate::disk::found::read_found;
-use crate::disk::header::{FileHeader, FileKind, body_of, header_of, with_body};
+use crate::disk::header::{FileHeader, FileKind, body_of, decode_header, encode_file};
+use crate::disk::if_exists::read_if_exists;
 use crate::disk::replace::replace_file;
 use crate::error::{Code, Result};
 use crate::host::bugs::bug;
 use crate::host::cancel::Cancel;
 use crate::ledger::Ledger;
-use crate::proof::answer::{Audited, StatedMap, Statement};
+use crate::proof::answer::{AuditedCommitment, StatedMap, Statement};
 use crate::proof::{LeafKind, Positions, hash_leaf, root_at};
 
-use log::{Log, Seen};
+use log_scan::{AuditProgress, LogScan};
 
 /// The file with the progress of an audit that continues.
-const PROGRESS: &str = "audit";
+const PROGRESS_FILE: &str = "audit";
 
 /// The result for one commitment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Finding {
-    /// Its maps are those of the log. After [`Finding::Unchecked`], this names each map of that commitment that is
+pub enum MapAuditResult {
+    /// Its maps are those of the log. After [`MapAuditResult::Unchecked`], this names each map of that commitment that is
     /// valid.
-    Right(Audited),
+    Valid(AuditedCommitment),
     /// The commitment at this position is invalid, for this reason.
-    Wrong(u64, String),
+    Invalid(u64, String),
     /// The commitment at this position could not be checked. An operator can cause this on purpose, so it proves
     /// nothing.
     Unchecked(u64, String),
 }
 
 /// An audit of one log.
-pub struct Audit<'a> {
+pub struct MapAudit<'a> {
     ledger: &'a Ledger,
-    folder: &'a Folder,
+    folder: &'a RunFolder,
     cancel: &'a dyn Cancel,
     /// Whether an erasure names a position. A database removes documents also while the erasure's leaf is in no
     /// block yet.
     pub is_erased: &'a dyn Fn(u64) -> bool,
     /// Whether the runs are kept for a later audit, and so must be durable.
-    is_continued: bool,
-    log: Log,
-    runs: Vec<Arc<Run>>,
+    is_resumable: bool,
+    log: LogScan,
+    runs: Vec<Arc<MapRun>>,
     /// The erasures before the end of the commitment that is being audited.
     erased: ErasedSoFar,
     /// A record that was erased before the audit could read it.
-    lost_seq: Option<u64>,
+    unreadable_seq: Option<u64>,
 }
 
 /// The combined effect of the first erasures of a log.
@@ -66,63 +66,67 @@ struct ErasedSoFar {
     record_count: u64,
 }
 
-impl<'a> Audit<'a> {
+impl<'a> MapAudit<'a> {
     /// An audit from the first leaf, whose runs are in the empty `folder`. `cancel` is checked between steps, and
     /// ends the audit with an error.
-    pub fn new(ledger: &'a Ledger, folder: &'a Folder, cancel: &'a dyn Cancel) -> Self {
-        Audit {
+    pub fn new(ledger: &'a Ledger, folder: &'a RunFolder, cancel: &'a dyn Cancel) -> Self {
+        MapAudit {
             ledger,
             folder,
             cancel,
             is_erased: &|_| false,
-            is_continued: false,
-            log: Log::default(),
+            is_resumable: false,
+            log: LogScan::default(),
             runs: Vec::new(),
             erased: ErasedSoFar::default(),
-            lost_seq: None,
+            unreadable_seq: None,
         }
     }
 
     /// Whether `folder` has the progress of an audit.
-    pub fn has_begun(folder: &Folder) -> Result<bool> {
-        Ok(read_found(folder.vfs(), &folder.dir().join(PROGRESS), 1)?.is_some())
+    pub fn has_progress(folder: &RunFolder) -> Result<bool> {
+        Ok(read_if_exists(folder.vfs(), &folder.dir().join(PROGRESS_FILE), 1)?.is_some())
     }
 
     /// Continues the audit in `folder`. It begins again if its progress is missing, damaged, or of other leaves.
-    pub fn resume(ledger: &'a Ledger, folder: &'a Folder, cancel: &'a dyn Cancel) -> Result<Self> {
-        let path = folder.dir().join(PROGRESS);
+    pub fn resume(
+        ledger: &'a Ledger,
+        folder: &'a RunFolder,
+        cancel: &'a dyn Cancel,
+    ) -> Result<Self> {
+        let path = folder.dir().join(PROGRESS_FILE);
         let decode = |bytes: Vec<u8>| {
-            header(ledger).check(header_of(&bytes, &path).ok()?, &path).ok()?;
-            Seen::take(&mut body_of(&bytes, &path).ok()?)
+            progress_header(ledger).check(decode_header(&bytes, &path).ok()?, &path).ok()?;
+            AuditProgress::take(&mut body_of(&bytes, &path).ok()?)
         };
-        let seen = read_found(folder.vfs(), &path, usize::MAX)?.and_then(decode);
-        let log = Log::resume(ledger, seen.unwrap_or_default())?;
-        Ok(Audit {
-            is_continued: true,
+        let progress = read_if_exists(folder.vfs(), &path, usize::MAX)?.and_then(decode);
+        let log = LogScan::resume(ledger, progress.unwrap_or_default())?;
+        Ok(MapAudit {
+            is_resumable: true,
             log,
             runs: folder.load(ledger)?,
-            ..Audit::new(ledger, folder, cancel)
+            ..MapAudit::new(ledger, folder, cancel)
         })
     }
 
-    /// Reads the new leaves, and audits their commitments. The maps are built only for those that `is_wanted`
+    /// Reads the new leaves, and audits their commitments. The maps are built only for those that `should_rebuild`
     /// accepts by their position. The others are left out of the result, unless they are invalid for another
     /// reason.
-    pub fn run(&mut self, is_wanted: &dyn Fn(u64) -> bool) -> Result<Vec<Finding>> {
+    pub fn run(&mut self, should_rebuild: &dyn Fn(u64) -> bool) -> Result<Vec<MapAuditResult>> {
         let mut findings = Vec::new();
-        for seq in self.log.read(self.ledger, self.cancel)? {
+        for seq in self.log.read_new_leaves(self.ledger, self.cancel)? {
             self.cancel.check()?;
-            findings.extend(self.audit(seq, is_wanted(seq))?);
+            findings.extend(self.audit_commitment(seq, should_rebuild(seq))?);
         }
         Ok(findings)
     }
 
     /// Removes the entries of all erased records from the runs, and stores the progress.
-    pub fn store(mut self) -> Result<()> {
+    pub fn save_progress(mut self) -> Result<()> {
         self.apply_erasures(u64::MAX);
-        let mut kept = Vec::new();
+        let mut retained = Vec::new();
         for run in &self.runs {
-            let builder = Builder::new(
+            let builder = MapRunBuilder::new(
                 self.ledger,
                 self.folder,
                 &run.footer.definition,
@@ -132,22 +136,22 @@ impl<'a> Audit<'a> {
             match run
                 .compare_erased(&self.erased.positions)
                 .is_le()
-                .then(|| builder.make(run.seqs(), std::slice::from_ref(run)))
+                .then(|| builder.build(run.seqs(), std::slice::from_ref(run)))
             {
                 // The next commitment builds it again.
                 Some(Err(error)) if error.code() == Code::Corrupt => {}
-                made => kept.extend(made.transpose()?),
+                build_result => retained.extend(build_result.transpose()?),
             }
         }
-        self.folder.keep_only(&kept)?;
+        self.folder.remove_all_except(&retained)?;
         self.folder.create()?;
         let mut body = Vec::new();
-        self.log.seen.put(&mut body);
+        self.log.progress.put(&mut body);
         // This also syncs the folder.
         replace_file(
             self.folder.vfs(),
-            &self.folder.dir().join(PROGRESS),
-            &with_body(header(self.ledger).encode(), &body),
+            &self.folder.dir().join(PROGRESS_FILE),
+            &encode_file(progress_header(self.ledger).encode(), &body),
         )
     }
 
@@ -162,153 +166,165 @@ impl<'a> Audit<'a> {
         }
     }
 
-    fn audit(&mut self, seq: u64, is_wanted: bool) -> Result<Vec<Finding>> {
-        let wrong = |why: String| Ok(vec![Finding::Wrong(seq, why)]);
+    fn audit_commitment(&mut self, seq: u64, should_rebuild: bool) -> Result<Vec<MapAuditResult>> {
+        let invalid = |reason: String| Ok(vec![MapAuditResult::Invalid(seq, reason)]);
         // Read and decode the commitment.
-        let leaf = log::leaf(self.ledger.read(seq)?, seq)?;
-        let Some(body) = leaf.body() else { return wrong("its body is withheld".to_owned()) };
-        let statement = match Statement::of_leaf(leaf.kind, seq, &body) {
-            Ok(Some(statement)) => statement,
+        let leaf = log_scan::require_leaf(self.ledger.read(seq)?, seq)?;
+        let Some(body) = leaf.body() else { return invalid("its body is withheld".to_owned()) };
+        let commitment = match Statement::of_leaf(leaf.kind, seq, &body) {
+            Ok(Some(commitment)) => commitment,
             Ok(None) => return Ok(Vec::new()),
             Err(error) if error.code() == Code::Unsupported => {
-                return Ok(vec![Finding::Unchecked(seq, error.detail().to_owned())]);
+                return Ok(vec![MapAuditResult::Unchecked(seq, error.detail().to_owned())]);
             }
-            Err(error) => return wrong(error.detail().to_owned()),
+            Err(error) => return invalid(error.detail().to_owned()),
         };
         // Check its end and its number of erased records against the log.
-        let end = statement.end;
-        let last_end = self.log.seen.stated_end;
+        let end = commitment.end;
+        let last_end = self.log.progress.committed_end;
         if end < last_end {
-            return wrong(format!(
+            return invalid(format!(
                 "it covers {end} leaves, but an earlier statement covers {last_end}"
             ));
         }
-        if log::leaf(self.ledger.read_leaf(end - 1)?, end - 1)?.kind != LeafKind::BlockHeader {
-            return wrong(format!("no block ends after its {end} leaves"));
+        if log_scan::require_leaf(self.ledger.read_leaf(end - 1)?, end - 1)?.kind
+            != LeafKind::BlockHeader
+        {
+            return invalid(format!("no block ends after its {end} leaves"));
         }
-        self.log.seen.stated_end = end;
+        self.log.progress.committed_end = end;
         self.apply_erasures(end);
-        if statement.erased != self.erased.record_count {
-            return wrong(format!(
+        if commitment.erased != self.erased.record_count {
+            return invalid(format!(
                 "it counts {} erased records, but the log has {}",
-                statement.erased, self.erased.record_count
+                commitment.erased, self.erased.record_count
             ));
         }
-        if let Some(why) = self.log.fault_before(end) {
-            return wrong(why.to_owned());
+        if let Some(reason) = self.log.fault_before(end) {
+            return invalid(reason.to_owned());
         }
-        if !is_wanted {
+        if !should_rebuild {
             return Ok(Vec::new());
         }
         // Rebuild each map, and keep only the runs of the maps that this commitment has.
         let mut findings = Vec::new();
-        let mut right_maps = Vec::new();
-        for (at, map) in (0..).zip(&statement.maps) {
+        let mut valid_maps = Vec::new();
+        for (at, map) in (0..).zip(&commitment.maps) {
             match self.audit_map(seq, map)? {
                 Some(finding) => findings.push(finding),
-                None => right_maps.push(at),
+                None => valid_maps.push(at),
             }
         }
-        self.runs
-            .retain(|run| statement.maps.iter().any(|map| map.definition == run.footer.definition));
-        self.folder.keep_only(&self.runs)?;
+        self.runs.retain(|run| {
+            commitment.maps.iter().any(|map| map.definition == run.footer.definition)
+        });
+        self.folder.remove_all_except(&self.runs)?;
         // One invalid map makes the commitment invalid. If a map could not be checked, the valid ones
         // are reported one by one.
         let mut encoded = Vec::new();
         leaf.encode(self.ledger.collection(), &mut encoded)?;
-        let right = Audited {
+        let audited = AuditedCommitment {
             seq,
             leaf_hash: hash_leaf(&encoded),
             end,
             root: root_at(&self.ledger.tiles(), end)?,
             map: None,
         };
-        let worst =
-            findings.into_iter().min_by_key(|finding| !matches!(finding, Finding::Wrong(..)));
-        let of_map = |at: u64| Finding::Right(Audited { map: Some(at), ..right });
+        let worst = findings
+            .into_iter()
+            .min_by_key(|finding| !matches!(finding, MapAuditResult::Invalid(..)));
+        let valid_map =
+            |at: u64| MapAuditResult::Valid(AuditedCommitment { map: Some(at), ..audited });
         Ok(match worst {
-            None => vec![Finding::Right(right)],
-            Some(false_one @ Finding::Wrong(..)) => vec![false_one],
+            None => vec![MapAuditResult::Valid(audited)],
+            Some(invalid_result @ MapAuditResult::Invalid(..)) => vec![invalid_result],
             Some(unchecked) => {
-                [unchecked].into_iter().chain(right_maps.into_iter().map(of_map)).collect()
+                [unchecked].into_iter().chain(valid_maps.into_iter().map(valid_map)).collect()
             }
         })
     }
 
     /// Builds one map of the commitment at `seq`. Returns `None` if it is valid.
-    fn audit_map(&mut self, seq: u64, map: &StatedMap) -> Result<Option<Finding>> {
+    fn audit_map(&mut self, seq: u64, map: &StatedMap) -> Result<Option<MapAuditResult>> {
         let definition = &map.definition;
         let erased = &self.erased.positions;
         let name = match definition.is_of_keys() {
             true => "the map of the keys".to_owned(),
             false => format!("the map of {:?}", definition.fields().collect::<Vec<_>>().join(",")),
         };
-        let unchecked = |lost: u64| {
-            Finding::Unchecked(
+        let unchecked = |missing_seq: u64| {
+            MapAuditResult::Unchecked(
                 seq,
                 format!(
-                    "{name} needs the record of leaf {lost}, which was erased before the audit"
+                    "{name} needs the record of leaf {missing_seq}, which was erased before the audit"
                 ),
             )
         };
         // Without kept runs, each commitment would read the ledger up to the same record.
-        let is_lost_again =
-            |lost: &u64| !self.is_continued && !definition.is_of_keys() && !erased.contains(*lost);
-        if let Some(lost) = self.lost_seq.filter(is_lost_again) {
-            return Ok(Some(unchecked(lost)));
+        let is_still_missing = |missing_seq: &u64| {
+            !self.is_resumable && !definition.is_of_keys() && !erased.contains(*missing_seq)
+        };
+        if let Some(missing_seq) = self.unreadable_seq.filter(is_still_missing) {
+            return Ok(Some(unchecked(missing_seq)));
         }
         // Build the runs. If a kept run is damaged, build its range from the ledger alone.
-        let mut builder = Builder::new(self.ledger, self.folder, definition, erased, self.cancel);
-        builder.is_durable = self.is_continued;
+        let mut builder =
+            MapRunBuilder::new(self.ledger, self.folder, definition, erased, self.cancel);
+        builder.is_durable = self.is_resumable;
         let mut runs = Vec::new();
-        let made = map.runs().try_for_each(|seqs| {
-            let run = match builder.make(seqs.clone(), &self.runs) {
+        let build_result = map.runs().try_for_each(|seqs| {
+            let run = match builder.build(seqs.clone(), &self.runs) {
                 Err(error)
                     if error
                         .place()
                         .is_some_and(|(file, _)| file.starts_with(self.folder.dir()))
                         && error.code() == Code::Corrupt =>
                 {
-                    builder.make(seqs, &[])
+                    builder.build(seqs, &[])
                 }
-                made => made,
+                build_result => build_result,
             };
             run.map(|run| runs.push(run))
         });
         // Keep the new runs for the next commitment, in place of those that they cover.
-        let found = stated(definition, &runs);
-        let lost = builder.missing_seq.get();
-        let made_end = found.ends.last().copied().unwrap_or(0);
+        let rebuilt = map_commitment(definition, &runs);
+        let missing_seq = builder.missing_seq.get();
+        let built_end = rebuilt.ends.last().copied().unwrap_or(0);
         self.runs
-            .retain(|run| run.footer.definition != *definition || run.seqs().start >= made_end);
+            .retain(|run| run.footer.definition != *definition || run.seqs().start >= built_end);
         self.runs.extend(runs);
         // Compare the maps. A missing document makes the commitment invalid unless an erasure explains
         // it.
-        Ok(match (made, lost) {
-            (Ok(()), _) => (found != *map && !bug!("audit_trusts_roots")).then(|| {
-                Finding::Wrong(seq, format!("{name} differs from the one that the log gives"))
+        Ok(match (build_result, missing_seq) {
+            (Ok(()), _) => (rebuilt != *map && !bug!("audit_trusts_roots")).then(|| {
+                MapAuditResult::Invalid(
+                    seq,
+                    format!("{name} differs from the one that the log gives"),
+                )
             }),
-            (Err(_), Some(lost))
-                if self.log.erased.contains(lost)
-                    || self.ledger.hides(lost)
-                    || (self.is_erased)(lost) =>
+            (Err(_), Some(missing_seq))
+                if self.log.erased.contains(missing_seq)
+                    || self.ledger.is_hidden(missing_seq)
+                    || (self.is_erased)(missing_seq) =>
             {
-                self.lost_seq = Some(lost);
-                Some(unchecked(lost))
+                self.unreadable_seq = Some(missing_seq);
+                Some(unchecked(missing_seq))
             }
-            (Err(_), Some(lost)) => Some(Finding::Wrong(
+            (Err(_), Some(missing_seq)) => Some(MapAuditResult::Invalid(
                 seq,
-                format!("the document of leaf {lost} is missing, and no erasure names it"),
+                format!("the document of leaf {missing_seq} is missing, and no erasure names it"),
             )),
-            (Err(error), None) if error.code() == Code::InvalidArgument => Some(Finding::Wrong(
-                seq,
-                format!("{name} cannot contain all records: {}", error.detail()),
-            )),
+            (Err(error), None) if error.code() == Code::InvalidArgument => {
+                Some(MapAuditResult::Invalid(
+                    seq,
+                    format!("{name} cannot contain all records: {}", error.detail()),
+                ))
+            }
             (Err(error), None) => return Err(error),
         })
     }
 }
 
-fn header(ledger: &Ledger) -> FileHeader {
+fn progress_header(ledger: &Ledger) -> FileHeader {
     FileHeader { kind: FileKind::Audit, owner: ledger.collection(), number: 0 }
 }

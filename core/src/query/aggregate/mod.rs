@@ -10,32 +10,32 @@
 //! is the same as missing. Groups, minima and maxima are decoded from this encoding, which has no floats without a
 //! fraction. The result is therefore the same whether it was computed from records or from index entries.
 
-mod extreme;
+mod exact_sum;
 mod groups;
+mod min_max;
+mod partition_range;
 mod period;
-mod share;
+mod serialization;
 mod sort;
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
-mod total;
-mod written;
 
 use std::cmp::Ordering;
 use std::sync::Arc;
 
 use schemars::JsonSchema;
 
-use self::period::{Calendar, Unit};
-use self::sort::Order;
+use self::period::{Calendar, PeriodUnit};
+use self::sort::GroupOrder;
 use super::path::argument;
 use super::{EventTime, Filter, IndexFields, Target};
 use crate::document::{Object, Timestamp, Value};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{AGGREGATE_VALUES_MAX, GROUP_FIELDS_MAX};
 
-pub(crate) use extreme::Kind;
-pub use groups::{Adder, Groups};
+pub use groups::{Aggregator, GroupWriter};
+pub(crate) use min_max::MinMaxKind;
 pub use period::Period;
 
 /// What to compute from the records of a collection: the groups, and the values of each group. The number of records is
@@ -63,7 +63,7 @@ pub struct Aggregate {
     /// Fields. Records with equal values in all of them form a group.
     pub by: Vec<String>,
     /// Also form a group for each period of time.
-    #[schemars(with = "Option<Unit>")]
+    #[schemars(with = "Option<PeriodUnit>")]
     pub per: Option<Period>,
     /// Form a group for each minute instead of each period of `per`. In JSON, this is `"per": "minute"`.
     #[schemars(skip)]
@@ -130,8 +130,8 @@ impl Aggregate {
         Aggregate { per: None, per_minute: true, ..self }
     }
 
-    fn unit(&self) -> Option<Unit> {
-        if self.per_minute { Some(Unit::Minute) } else { self.per.map(Unit::from) }
+    fn unit(&self) -> Option<PeriodUnit> {
+        if self.per_minute { Some(PeriodUnit::Minute) } else { self.per.map(PeriodUnit::from) }
     }
 
     /// Takes the time from `field`. `$time` is the commit time.
@@ -184,7 +184,7 @@ impl Aggregate {
 
 /// A function over the values of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Function {
+enum AggregateFunction {
     Sum,
     Min,
     Max,
@@ -192,15 +192,15 @@ enum Function {
     Distinct,
 }
 
-impl Function {
+impl AggregateFunction {
     /// The name in requests and results.
     fn as_str(self) -> &'static str {
         match self {
-            Function::Sum => "sum",
-            Function::Min => "min",
-            Function::Max => "max",
-            Function::Avg => "avg",
-            Function::Distinct => "distinct",
+            AggregateFunction::Sum => "sum",
+            AggregateFunction::Min => "min",
+            AggregateFunction::Max => "max",
+            AggregateFunction::Avg => "avg",
+            AggregateFunction::Distinct => "distinct",
         }
     }
 }
@@ -208,7 +208,7 @@ impl Function {
 /// A function, and the field to which it is applied.
 #[derive(Clone, Debug)]
 struct Measure {
-    function: Function,
+    function: AggregateFunction,
     target: Target,
     /// The field as the caller wrote it.
     name: Target,
@@ -217,33 +217,41 @@ struct Measure {
 }
 
 impl Measure {
-    fn new(function: Function, name: Target, time: Option<&Arc<EventTime>>) -> Self {
-        let is_extreme = matches!(function, Function::Min | Function::Max);
-        let time = time.filter(|time| is_extreme && time.orders(&name)).cloned();
+    fn new(function: AggregateFunction, name: Target, time: Option<&Arc<EventTime>>) -> Self {
+        let is_extreme = matches!(function, AggregateFunction::Min | AggregateFunction::Max);
+        let time = time.filter(|time| is_extreme && time.sorts_as_time(&name)).cloned();
         let target = time.as_ref().map_or(name.clone(), |time| Target::Field(time.field().clone()));
         Measure { function, target, name, time }
     }
 
     /// How `min` and `max` compare a value. Metadata of the record, such as its key, is never parsed as a number or
     /// a time.
-    fn kind_of(&self, value: &Value) -> Kind {
-        if self.target.field().is_some() { Kind::of(value) } else { Kind::Other }
+    fn kind_of(&self, value: &Value) -> MinMaxKind {
+        if self.target.field().is_some() {
+            MinMaxKind::from_value(value)
+        } else {
+            MinMaxKind::Other
+        }
     }
 
     /// The order of a minimum or a maximum to the other values.
-    fn wanted(&self) -> Ordering {
-        if self.function == Function::Min { Ordering::Less } else { Ordering::Greater }
+    fn winning_order(&self) -> Ordering {
+        if self.function == AggregateFunction::Min { Ordering::Less } else { Ordering::Greater }
     }
 
     /// The value by which a result is sorted among those of other groups.
-    fn rank(&self, value: &Value) -> Value {
-        if self.kind_of(value) == Kind::Other { value.clone() } else { extreme::rank(value) }
+    fn sort_value(&self, value: &Value) -> Value {
+        if self.kind_of(value) == MinMaxKind::Other {
+            value.clone()
+        } else {
+            min_max::sort_value(value)
+        }
     }
 }
 
 /// A period of time, and the field with the time.
 #[derive(Clone, Debug)]
-struct Times {
+struct TimeGrouping {
     calendar: Calendar,
     target: Target,
 }
@@ -253,76 +261,88 @@ struct Times {
 pub struct Aggregation {
     /// The condition that records must match.
     pub filter: Filter,
-    by: Vec<Target>,
+    group_by: Vec<Target>,
     /// The position of the field in `by` that has a group for each of its elements.
-    each: Option<usize>,
-    times: Option<Times>,
+    unnest_index: Option<usize>,
+    time_grouping: Option<TimeGrouping>,
     measures: Vec<Measure>,
-    order: Order,
+    order: GroupOrder,
     limit: Option<u64>,
 }
 
 impl Aggregation {
     /// Parses the description. Returns `invalid_argument` with the invalid part.
-    pub fn parse(given: &Aggregate) -> Result<Self> {
-        Aggregation::with_event_time(given, None)
+    pub fn parse(request: &Aggregate) -> Result<Self> {
+        Aggregation::with_event_time(request, None)
     }
 
     /// Like [`Aggregation::parse`], for a collection with this event time.
     pub(crate) fn with_event_time(
-        given: &Aggregate,
+        request: &Aggregate,
         time: Option<&Arc<EventTime>>,
     ) -> Result<Self> {
-        check_limit("the number of fields to group by", given.by.len(), GROUP_FIELDS_MAX)?;
-        let (by, each) = group_targets(&given.by)?;
+        check_limit("the number of fields to group by", request.by.len(), GROUP_FIELDS_MAX)?;
+        let (group_by, unnest_index) = parse_group_by(&request.by)?;
         let lists = [
-            (Function::Sum, &given.sum),
-            (Function::Min, &given.min),
-            (Function::Max, &given.max),
-            (Function::Avg, &given.avg),
-            (Function::Distinct, &given.distinct),
+            (AggregateFunction::Sum, &request.sum),
+            (AggregateFunction::Min, &request.min),
+            (AggregateFunction::Max, &request.max),
+            (AggregateFunction::Avg, &request.avg),
+            (AggregateFunction::Distinct, &request.distinct),
         ];
         let count = lists.iter().map(|(_, fields)| fields.len()).sum::<usize>();
         check_limit("the number of values per group", count, AGGREGATE_VALUES_MAX)?;
         let mut measures = Vec::with_capacity(count);
         for (function, fields) in lists {
-            let targets = targets(function.as_str(), fields)?;
+            let targets = parse_targets(function.as_str(), fields)?;
             measures.extend(targets.into_iter().map(|name| Measure::new(function, name, time)));
         }
-        let times = match given.unit() {
+        let time_grouping = match request.unit() {
             Some(period) => {
-                let zone = given.time_zone.as_deref().or(time.and_then(|time| time.zone()));
+                let zone = request.time_zone.as_deref().or(time.and_then(|time| time.zone()));
                 let mut calendar = Calendar::new(period, zone.unwrap_or("UTC"))?;
-                let name = given.time.as_deref().or(time.map(|time| time.field().as_str()));
+                let name = request.time.as_deref().or(time.map(|time| time.field().as_str()));
                 let mut target = Target::parse(name.unwrap_or("$time"))
                     .map_err(|error| error.note("it was given as the field with the time"))?;
                 if let Some(time) = time.filter(|time| time.is_named_by(&target)) {
                     target = Target::Field(time.field().clone());
                     calendar.event_time = Some(time.clone());
                 }
-                Some(Times { calendar, target })
+                Some(TimeGrouping { calendar, target })
             }
-            None if given.time.is_some() || given.time_zone.is_some() => {
+            None if request.time.is_some() || request.time_zone.is_some() => {
                 return Err(Error::invalid(
                     "`time` and `time_zone` need `per`: minute, hour, day, week, month or year",
                 ));
             }
             None => None,
         };
-        let order = Order::parse(&given.sort, &given.by, times.is_some(), &measures)?;
-        let filter = Filter::parse(&given.filter)?;
-        Ok(Aggregation { filter, by, each, times, measures, order, limit: given.limit })
+        let order =
+            GroupOrder::parse(&request.sort, &request.by, time_grouping.is_some(), &measures)?;
+        let filter = Filter::parse(&request.filter)?;
+        Ok(Aggregation {
+            filter,
+            group_by,
+            unnest_index,
+            time_grouping,
+            measures,
+            order,
+            limit: request.limit,
+        })
     }
 
     /// Whether all records form one group.
     pub fn is_total(&self) -> bool {
-        self.by.is_empty() && self.times.is_none()
+        self.group_by.is_empty() && self.time_grouping.is_none()
     }
 
     /// The fields that are read of each record. They include its metadata, such as `$key`.
     pub fn targets(&self) -> impl Iterator<Item = &Target> {
-        let measured = self.measures.iter().map(|measure| &measure.target);
-        self.by.iter().chain(self.times.iter().map(|times| &times.target)).chain(measured)
+        let measure_targets = self.measures.iter().map(|measure| &measure.target);
+        self.group_by
+            .iter()
+            .chain(self.time_grouping.iter().map(|time_grouping| &time_grouping.target))
+            .chain(measure_targets)
     }
 
     /// The fields that are read of each record, as users write them.
@@ -333,17 +353,18 @@ impl Aggregation {
     /// Whether the entries of an index contain all values that are needed. An entry does not separate floats from integers,
     /// so sums and averages need the record.
     pub fn is_covered_by(&self, index: &IndexFields) -> bool {
-        let is_exact =
-            |measure: &Measure| !matches!(measure.function, Function::Sum | Function::Avg);
-        self.measures.iter().all(is_exact) && self.targets().all(|target| index.has(target))
+        let is_exact = |measure: &Measure| {
+            !matches!(measure.function, AggregateFunction::Sum | AggregateFunction::Avg)
+        };
+        self.measures.iter().all(is_exact) && self.targets().all(|target| index.contains(target))
     }
 
     /// If only extremes of the whole collection are wanted: the field of each, and whether it is the highest value.
     pub fn extremes(&self) -> Option<Vec<(&Target, bool)>> {
         let extreme = |measure: &Measure| match measure.function {
             _ if measure.time.is_some() => None,
-            Function::Min => Some(false),
-            Function::Max => Some(true),
+            AggregateFunction::Min => Some(false),
+            AggregateFunction::Max => Some(true),
             _ => None,
         };
         let extremes =
@@ -353,22 +374,22 @@ impl Aggregation {
 }
 
 /// Parses the fields of `by`. Also returns the position of the one that is written as `$each(…)`.
-fn group_targets(fields: &[String]) -> Result<(Vec<Target>, Option<usize>)> {
+fn parse_group_by(fields: &[String]) -> Result<(Vec<Target>, Option<usize>)> {
     let arrays = fields.iter().enumerate();
     let mut arrays = arrays.filter_map(|(at, text)| Some((at, argument("$each", text)?)));
-    let Some((at, array)) = arrays.next() else { return Ok((targets("by", fields)?, None)) };
+    let Some((at, array)) = arrays.next() else { return Ok((parse_targets("by", fields)?, None)) };
     if let Some((_, second)) = arrays.next() {
         return Err(Error::invalid(format!(
             "`by` has $each({array}) and $each({second}), whose elements would be combined at will; use one $each per call"
         )));
     }
-    let mut by = targets("by", &[&fields[..at], &fields[at + 1..]].concat())?;
+    let mut by = parse_targets("by", &[&fields[..at], &fields[at + 1..]].concat())?;
     by.insert(at, Target::parse(array).map_err(|error| error.note("it was given in $each(…)"))?);
     Ok((by, Some(at)))
 }
 
 /// The nested names of a field in the result. A name that begins with `$` stays as it is written.
-fn result_names(target: &Target) -> Vec<&str> {
+fn nested_names(target: &Target) -> Vec<&str> {
     match target.field() {
         Some(path) if !path.as_str().starts_with('$') => path.likely_names(),
         _ => vec![target.as_str()],
@@ -376,22 +397,19 @@ fn result_names(target: &Target) -> Vec<&str> {
 }
 
 /// The names of a field in the result. A field inside another one of its `list` keeps its dots, as one name.
-fn placed_names<'t>(
-    target: &'t Target,
-    list: impl IntoIterator<Item = &'t Target>,
-) -> Vec<&'t str> {
-    let names = result_names(target);
+fn result_path<'t>(target: &'t Target, list: impl IntoIterator<Item = &'t Target>) -> Vec<&'t str> {
+    let names = nested_names(target);
     let is_outer = |other: Vec<&str>| other.len() < names.len() && names.starts_with(&other);
-    if list.into_iter().map(result_names).any(is_outer) { vec![target.as_str()] } else { names }
+    if list.into_iter().map(nested_names).any(is_outer) { vec![target.as_str()] } else { names }
 }
 
 /// Parses the fields of one list.
-fn targets(list: &str, fields: &[String]) -> Result<Vec<Target>> {
+fn parse_targets(list: &str, fields: &[String]) -> Result<Vec<Target>> {
     let mut targets: Vec<Target> = Vec::with_capacity(fields.len());
     for text in fields {
         let target = Target::parse(text)
             .map_err(|error| error.note(format!("it was given as a field of `{list}`")))?;
-        if targets.iter().any(|other| result_names(other) == result_names(&target)) {
+        if targets.iter().any(|other| nested_names(other) == nested_names(&target)) {
             return Err(Error::invalid(format!("the field {text} is given twice in `{list}`")));
         }
         targets.push(target);

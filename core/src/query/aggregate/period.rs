@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::document::{Timestamp, Value};
 use crate::error::{Error, Result};
+use crate::query::event_time::{EventTime, find_zone};
 use crate::query::reading::{NANOS_PER_SECOND, Reading, nanos};
-use crate::query::time::{EventTime, zone_named};
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const MINUTE_SECONDS: i64 = 60;
@@ -72,7 +72,7 @@ impl FromStr for Period {
 /// A [`Period`], or a minute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Unit {
+pub(super) enum PeriodUnit {
     Minute,
     Hour,
     Day,
@@ -81,27 +81,27 @@ pub(super) enum Unit {
     Year,
 }
 
-impl Unit {
+impl PeriodUnit {
     /// The same period. `None` for a minute.
     pub fn period(self) -> Option<Period> {
         let all = [Period::Hour, Period::Day, Period::Week, Period::Month, Period::Year];
-        all.into_iter().find(|period| Unit::from(*period) == self)
+        all.into_iter().find(|period| PeriodUnit::from(*period) == self)
     }
 }
 
-impl From<Period> for Unit {
+impl From<Period> for PeriodUnit {
     fn from(period: Period) -> Self {
         match period {
-            Period::Hour => Unit::Hour,
-            Period::Day => Unit::Day,
-            Period::Week => Unit::Week,
-            Period::Month => Unit::Month,
-            Period::Year => Unit::Year,
+            Period::Hour => PeriodUnit::Hour,
+            Period::Day => PeriodUnit::Day,
+            Period::Week => PeriodUnit::Week,
+            Period::Month => PeriodUnit::Month,
+            Period::Year => PeriodUnit::Year,
         }
     }
 }
 
-impl JsonSchema for Unit {
+impl JsonSchema for PeriodUnit {
     fn schema_name() -> Cow<'static, str> {
         "Unit".into()
     }
@@ -117,18 +117,18 @@ impl JsonSchema for Unit {
 
 /// The beginning of a period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Start {
+pub(super) struct PeriodStart {
     /// Seconds since 1970-01-01T00:00:00: for minutes and hours in UTC, for longer periods in local time.
     pub seconds: i64,
     /// For minutes and hours, the offset of local time from UTC in seconds; otherwise 0. It distinguishes the two equal hours at the
     /// end of summer time.
-    pub offset: i64,
+    pub utc_offset_seconds: i64,
 }
 
 /// Divides time into periods.
 #[derive(Clone, Debug)]
 pub(super) struct Calendar {
-    period: Unit,
+    period: PeriodUnit,
     zone: TimeZone,
     /// Reads the values, if they are the event time of their collection.
     pub event_time: Option<Arc<EventTime>>,
@@ -136,39 +136,41 @@ pub(super) struct Calendar {
 
 impl Calendar {
     /// The periods of the time zone `name`.
-    pub fn new(period: impl Into<Unit>, name: &str) -> Result<Self> {
-        Ok(Calendar { period: period.into(), zone: zone_named(name)?, event_time: None })
+    pub fn new(period: impl Into<PeriodUnit>, name: &str) -> Result<Self> {
+        Ok(Calendar { period: period.into(), zone: find_zone(name)?, event_time: None })
     }
 
     /// The period that contains the time `value`: a timestamp, a text in ISO 8601 format, or another value of
     /// [`Reading::Time`]. A text without an offset is a local time. Returns `None` for other values.
-    pub fn start_of(&self, value: &Value) -> Option<Start> {
+    pub fn start_of(&self, value: &Value) -> Option<PeriodStart> {
         if let Some(time) = &self.event_time {
             // A day without a time of day must not become the previous day in another zone.
             let nanos = match self.period {
-                Unit::Minute | Unit::Hour => time.nanos(value)?,
+                PeriodUnit::Minute | PeriodUnit::Hour => time.nanos(value)?,
                 _ => time.nanos_with_days_in(value, &self.zone)?,
             };
-            return Some(self.start(nanos.div_euclid(NANOS_PER_SECOND).try_into().ok()?));
+            return Some(
+                self.start_of_seconds(nanos.div_euclid(NANOS_PER_SECOND).try_into().ok()?),
+            );
         }
-        let other_text = || self.parse(value.as_str()?);
-        let read = || Reading::Time.read(value).as_timestamp().map(Timestamp::nanos);
-        let nanos = nanos(value).or_else(other_text).or_else(read)?;
-        Some(self.start(i64::try_from(nanos.div_euclid(NANOS_PER_SECOND)).ok()?))
+        let other_text = || self.parse_nanos(value.as_str()?);
+        let converted = || Reading::Time.read(value).as_timestamp().map(Timestamp::nanos);
+        let nanos = nanos(value).or_else(other_text).or_else(converted)?;
+        Some(self.start_of_seconds(i64::try_from(nanos.div_euclid(NANOS_PER_SECOND)).ok()?))
     }
 
     /// Whether the periods are shorter than a day.
-    pub fn divides_days(&self) -> bool {
-        matches!(self.period, Unit::Minute | Unit::Hour)
+    pub fn is_shorter_than_day(&self) -> bool {
+        matches!(self.period, PeriodUnit::Minute | PeriodUnit::Hour)
     }
 
     /// Whether a value without a period belongs to the group of null. Otherwise it is an error.
-    pub fn leaves_out(&self, value: &Value) -> bool {
+    pub fn belongs_to_null_group(&self, value: &Value) -> bool {
         value.is_null() || self.event_time.is_some()
     }
 
     /// The nanoseconds since 1970 of a text in ISO 8601 format.
-    fn parse(&self, text: &str) -> Option<i128> {
+    fn parse_nanos(&self, text: &str) -> Option<i128> {
         if let Ok(time) = text.parse::<jiff::Timestamp>() {
             return Some(time.as_nanosecond());
         }
@@ -183,56 +185,66 @@ impl Calendar {
         (local.year() == 9999).then_some(nanos)
     }
 
-    fn start(&self, seconds: i64) -> Start {
+    fn start_of_seconds(&self, seconds: i64) -> PeriodStart {
         let (first, last) = (jiff::Timestamp::MIN, jiff::Timestamp::MAX);
-        let known = seconds.clamp(first.as_second(), last.as_second());
-        let offset = self.zone.to_offset(jiff::Timestamp::from_second(known).unwrap_or(last));
-        let offset = i64::from(offset.seconds());
-        let local = seconds + offset;
+        let clamped = seconds.clamp(first.as_second(), last.as_second());
+        let utc_offset_seconds =
+            self.zone.to_offset(jiff::Timestamp::from_second(clamped).unwrap_or(last));
+        let utc_offset_seconds = i64::from(utc_offset_seconds.seconds());
+        let local = seconds + utc_offset_seconds;
         let days = local.div_euclid(DAY_SECONDS);
         let seconds = match self.period {
-            Unit::Minute | Unit::Hour => {
-                let length = if self.period == Unit::Hour { HOUR_SECONDS } else { MINUTE_SECONDS };
-                return Start { seconds: local - local.rem_euclid(length) - offset, offset };
+            PeriodUnit::Minute | PeriodUnit::Hour => {
+                let length =
+                    if self.period == PeriodUnit::Hour { HOUR_SECONDS } else { MINUTE_SECONDS };
+                return PeriodStart {
+                    seconds: local - local.rem_euclid(length) - utc_offset_seconds,
+                    utc_offset_seconds,
+                };
             }
-            Unit::Day => days * DAY_SECONDS,
+            PeriodUnit::Day => days * DAY_SECONDS,
             // 1970-01-01 was a Thursday.
-            Unit::Week => (days - (days + 3).rem_euclid(7)) * DAY_SECONDS,
-            Unit::Month => civil(local).first_of_month().duration_since(EPOCH).as_secs(),
-            Unit::Year => civil(local).first_of_year().duration_since(EPOCH).as_secs(),
+            PeriodUnit::Week => (days - (days + 3).rem_euclid(7)) * DAY_SECONDS,
+            PeriodUnit::Month => civil_time(local).first_of_month().duration_since(EPOCH).as_secs(),
+            PeriodUnit::Year => civil_time(local).first_of_year().duration_since(EPOCH).as_secs(),
         };
-        Start { seconds: seconds.div_euclid(DAY_SECONDS) * DAY_SECONDS, offset: 0 }
+        PeriodStart {
+            seconds: seconds.div_euclid(DAY_SECONDS) * DAY_SECONDS,
+            utc_offset_seconds: 0,
+        }
     }
 
     /// The first second after `seconds` that may belong to another period. `None` outside of the years that have rules.
-    pub fn next_change(&self, seconds: i64) -> Option<i64> {
+    pub fn next_boundary(&self, seconds: i64) -> Option<i64> {
         let time = jiff::Timestamp::from_second(seconds).ok()?;
         let length = match self.period {
-            Unit::Minute => MINUTE_SECONDS,
-            Unit::Hour => HOUR_SECONDS,
-            Unit::Day | Unit::Week | Unit::Month | Unit::Year => DAY_SECONDS,
+            PeriodUnit::Minute => MINUTE_SECONDS,
+            PeriodUnit::Hour => HOUR_SECONDS,
+            PeriodUnit::Day | PeriodUnit::Week | PeriodUnit::Month | PeriodUnit::Year => {
+                DAY_SECONDS
+            }
         };
         let local = seconds + i64::from(self.zone.to_offset(time).seconds());
         let end = seconds + length - local.rem_euclid(length);
-        let new_offset = self.zone.following(time).next().map(|it| it.timestamp().as_second());
-        Some(new_offset.map_or(end, |new_offset| new_offset.min(end)))
+        let next_transition = self.zone.following(time).next().map(|it| it.timestamp().as_second());
+        Some(next_transition.map_or(end, |next_transition| next_transition.min(end)))
     }
 
     /// The period as text: `2026`, `2026-01`, `2026-01-05`, or `2026-01-05T13:00:00+01:00`. A week is written as its Monday.
-    pub fn text(&self, start: Start) -> String {
-        let from = civil(start.seconds + start.offset);
+    pub fn format(&self, start: PeriodStart) -> String {
+        let from = civil_time(start.seconds + start.utc_offset_seconds);
         let year = from.year();
         let month = from.month();
         let day = from.day();
         match self.period {
-            Unit::Year => format!("{year:04}"),
-            Unit::Month => format!("{year:04}-{month:02}"),
-            Unit::Week | Unit::Day => format!("{year:04}-{month:02}-{day:02}"),
-            Unit::Minute | Unit::Hour => {
+            PeriodUnit::Year => format!("{year:04}"),
+            PeriodUnit::Month => format!("{year:04}-{month:02}"),
+            PeriodUnit::Week | PeriodUnit::Day => format!("{year:04}-{month:02}-{day:02}"),
+            PeriodUnit::Minute | PeriodUnit::Hour => {
                 let hour = from.hour();
                 let minute = from.minute();
-                let sign = if start.offset < 0 { '-' } else { '+' };
-                let minutes = start.offset.abs() / 60;
+                let sign = if start.utc_offset_seconds < 0 { '-' } else { '+' };
+                let minutes = start.utc_offset_seconds.abs() / 60;
                 let offset = format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60);
                 format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:00{offset}")
             }
@@ -241,7 +253,7 @@ impl Calendar {
 }
 
 /// Date and time, `seconds` after 1970. A local time after the year 9999 has no text, so it counts as the end of this year.
-fn civil(seconds: i64) -> DateTime {
+fn civil_time(seconds: i64) -> DateTime {
     EPOCH.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(DateTime::MAX)
 }
 
@@ -250,10 +262,10 @@ fn civil(seconds: i64) -> DateTime {
 mod tests {
     use super::*;
 
-    fn text(period: Period, zone: &str, time: &str) -> String {
+    fn period_text(period: Period, zone: &str, time: &str) -> String {
         let calendar = Calendar::new(period, zone).unwrap();
         let time = Value::Timestamp(Timestamp::parse(time).unwrap());
-        calendar.text(calendar.start_of(&time).unwrap())
+        calendar.format(calendar.start_of(&time).unwrap())
     }
 
     #[test]
@@ -270,21 +282,21 @@ mod tests {
             (Period::Hour, "UTC", "1969-12-31T23:59:59.5Z", "1969-12-31T23:00:00+00:00"),
             (Period::Year, "Europe/Zurich", "9999-12-31T23:59:59Z", "9999"),
         ] {
-            assert_eq!(text(period, zone, time), expected, "{period:?} {zone} {time}");
+            assert_eq!(period_text(period, zone, time), expected, "{period:?} {zone} {time}");
         }
     }
 
     #[test]
     fn the_hour_that_is_repeated_when_summer_time_ends_is_two_periods() {
         let hours = ["2026-10-25T00:30:00Z", "2026-10-25T01:30:00Z"]
-            .map(|time| text(Period::Hour, "Europe/Zurich", time));
+            .map(|time| period_text(Period::Hour, "Europe/Zurich", time));
         assert_eq!(hours, ["2026-10-25T02:00:00+02:00", "2026-10-25T02:00:00+01:00"]);
     }
 
     #[test]
     fn texts_are_times_with_an_offset_or_local_times() {
         let calendar = Calendar::new(Period::Hour, "Europe/Zurich").unwrap();
-        let hour = |text: &str| calendar.start_of(&text.into()).map(|start| calendar.text(start));
+        let hour = |text: &str| calendar.start_of(&text.into()).map(|start| calendar.format(start));
         let expected = Some("2026-07-01T10:00:00+02:00".to_owned());
         for time in ["2026-07-01T08:15:00.123456789Z", "2026-07-01T10:15:00", "2026-07-01 10:15"] {
             assert_eq!(hour(time), expected, "{time}");

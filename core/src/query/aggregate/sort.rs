@@ -3,13 +3,13 @@
 use super::Measure;
 use crate::error::{Error, Result, check_limit};
 use crate::limits::SORT_FIELDS_MAX;
-use crate::query::index_key::direction;
+use crate::query::index_key::split_direction;
 
 /// A value in the result of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Column {
+pub(super) enum ResultColumn {
     /// The value of a field that forms the groups, by its position in `by`.
-    By(usize),
+    GroupField(usize),
     /// The period.
     Time,
     /// The number of records.
@@ -21,41 +21,42 @@ pub(super) enum Column {
 /// One value by which the groups are sorted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GroupSortField {
-    pub column: Column,
+    pub column: ResultColumn,
     pub descending: bool,
 }
 
 /// The values to sort by.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Order {
+pub(super) struct GroupOrder {
     pub fields: Vec<GroupSortField>,
 }
 
-impl Order {
+impl GroupOrder {
     /// Parses names of values. Returns `invalid_argument` for a value that the result does not have.
     pub fn parse(
-        given: &[String],
+        sort_fields: &[String],
         by: &[String],
-        has_times: bool,
+        has_time_grouping: bool,
         measures: &[Measure],
     ) -> Result<Self> {
-        check_limit("the number of fields of a sort", given.len(), SORT_FIELDS_MAX)?;
-        let mut columns: Vec<(String, Column)> = Vec::new();
+        check_limit("the number of fields of a sort", sort_fields.len(), SORT_FIELDS_MAX)?;
+        let mut columns: Vec<(String, ResultColumn)> = Vec::new();
         let by = by.iter().enumerate();
-        columns.extend(by.map(|(at, field)| (format!("by.{field}"), Column::By(at))));
-        columns.extend(has_times.then(|| ("time".to_owned(), Column::Time)));
-        columns.push(("count".to_owned(), Column::Count));
+        columns.extend(by.map(|(at, field)| (format!("by.{field}"), ResultColumn::GroupField(at))));
+        columns.extend(has_time_grouping.then(|| ("time".to_owned(), ResultColumn::Time)));
+        columns.push(("count".to_owned(), ResultColumn::Count));
         columns.extend(measures.iter().enumerate().map(|(at, measure)| {
             let name = format!("{}.{}", measure.function.as_str(), measure.name.as_str());
-            (name, Column::Measure(at))
+            (name, ResultColumn::Measure(at))
         }));
-        let mut order: Vec<GroupSortField> = Vec::with_capacity(given.len());
-        for text in given {
-            let (name, descending) = direction(text);
-            let Some((_, column)) = columns.iter().find(|(known, _)| known == name) else {
-                let known: Vec<&str> = columns.iter().map(|(name, _)| name.as_str()).collect();
-                let known = known.join(", ");
-                let detail = format!("the groups have no value {name:?} to sort by; use {known}");
+        let mut order: Vec<GroupSortField> = Vec::with_capacity(sort_fields.len());
+        for text in sort_fields {
+            let (name, descending) = split_direction(text);
+            let Some((_, column)) = columns.iter().find(|(available, _)| available == name) else {
+                let available: Vec<&str> = columns.iter().map(|(name, _)| name.as_str()).collect();
+                let available = available.join(", ");
+                let detail =
+                    format!("the groups have no value {name:?} to sort by; use {available}");
                 return Err(Error::invalid(detail));
             };
             if order.iter().any(|other| other.column == *column) {
@@ -65,13 +66,12 @@ impl Order {
         }
         // The group keys break ties. So trailing sort fields that only repeat the order of the keys are dropped.
         let repeats_keys = |fields: &[GroupSortField]| {
-            fields
-                .iter()
-                .enumerate()
-                .all(|(at, field)| field.column == Column::By(at) && !field.descending)
+            fields.iter().enumerate().all(|(at, field)| {
+                field.column == ResultColumn::GroupField(at) && !field.descending
+            })
         };
         let length = (0..order.len()).find(|start| repeats_keys(&order[*start..]));
         order.truncate(length.unwrap_or(order.len()));
-        Ok(Order { fields: order })
+        Ok(GroupOrder { fields: order })
     }
 }

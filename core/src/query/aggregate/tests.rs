@@ -3,7 +3,7 @@
 use super::*;
 use crate::document::{Document, Timestamp, Value};
 use crate::host::parallel::Workers;
-use crate::query::{Encoded, IndexEntry, IndexFields};
+use crate::query::{EncodedRecord, IndexEntry, IndexFields};
 use crate::{Code, doc};
 
 fn sales() -> Vec<Document> {
@@ -16,15 +16,15 @@ fn sales() -> Vec<Document> {
     ]
 }
 
-fn try_group(given: &Aggregate, documents: &[Document]) -> Result<Vec<Document>> {
-    let aggregation = Aggregation::parse(given)?;
-    let groups = Groups::new(&aggregation, Workers::one(), u64::MAX);
-    let mut adder = groups.adder();
+fn try_aggregate(request: &Aggregate, documents: &[Document]) -> Result<Vec<Document>> {
+    let aggregation = Aggregation::parse(request)?;
+    let groups = Aggregator::new(&aggregation, Workers::single(), u64::MAX);
+    let mut writer = groups.writer();
     for (seq, document) in documents.iter().enumerate() {
         let key = format!("k-{seq}");
         let time_us = seq as i64 * 3_600_000_000;
-        adder.add(
-            &Encoded {
+        writer.add(
+            &EncodedRecord {
                 key: &key,
                 seq: seq as u64,
                 time_us,
@@ -34,17 +34,17 @@ fn try_group(given: &Aggregate, documents: &[Document]) -> Result<Vec<Document>>
             1,
         )?;
     }
-    adder.flush()?;
+    writer.flush()?;
     groups.finish()
 }
 
-fn group(given: &Aggregate, documents: &[Document]) -> Vec<Document> {
-    try_group(given, documents).unwrap()
+fn aggregate(request: &Aggregate, documents: &[Document]) -> Vec<Document> {
+    try_aggregate(request, documents).unwrap()
 }
 
 #[test]
 fn null_and_missing_are_one_group_and_have_no_part_in_functions() {
-    let wanted = Aggregate::new().by("shop").sum("cents").avg("cents").distinct("kind.name");
+    let request = Aggregate::new().by("shop").sum("cents").avg("cents").distinct("kind.name");
     let expected = [
         doc! { "by": { "shop": null }, "count": 2, "sum": { "cents": 1 }, "avg": { "cents": 1.0 },
         "distinct": { "kind": { "name": 1 } } },
@@ -53,23 +53,23 @@ fn null_and_missing_are_one_group_and_have_no_part_in_functions() {
         doc! { "by": { "shop": "b" }, "count": 1, "sum": { "cents": 7.5 }, "avg": { "cents": 7.5 },
         "distinct": { "kind": { "name": 1 } } },
     ];
-    assert_eq!(group(&wanted, &sales()), expected);
+    assert_eq!(aggregate(&request, &sales()), expected);
 }
 
 #[test]
 fn without_groups_there_is_one_result_even_without_records() {
-    let wanted = Aggregate::new().sum("cents").min("cents").distinct("cents");
+    let request = Aggregate::new().sum("cents").min("cents").distinct("cents");
     let nothing = doc! { "count": 0, "sum": { "cents": null }, "min": { "cents": null },
     "distinct": { "cents": 0 } };
-    assert_eq!(group(&wanted, &[]), [nothing]);
-    assert!(group(&wanted.clone().by("shop"), &[]).is_empty());
+    assert_eq!(aggregate(&request, &[]), [nothing]);
+    assert!(aggregate(&request.clone().by("shop"), &[]).is_empty());
 }
 
 #[test]
 fn groups_are_sorted_by_any_value_of_the_result() {
     let shops = |sort: &str, limit: u64| -> Vec<Option<Value>> {
-        let wanted = Aggregate::new().by("shop").max("cents").sort(sort).limit(limit);
-        group(&wanted, &sales()).iter().map(|group| group.get("by.shop").unwrap()).collect()
+        let request = Aggregate::new().by("shop").max("cents").sort(sort).limit(limit);
+        aggregate(&request, &sales()).iter().map(|group| group.get("by.shop").unwrap()).collect()
     };
     let none = Some(Value::Null);
     let a = Some("a".into());
@@ -83,7 +83,7 @@ fn groups_are_sorted_by_any_value_of_the_result() {
 
 #[test]
 fn periods_are_groups_in_the_order_of_time() {
-    let wanted = Aggregate::new().per(Period::Hour).time("at").time_zone("Europe/Zurich");
+    let request = Aggregate::new().per(Period::Hour).time("at").time_zone("Europe/Zurich");
     let at = |time: &str| doc! { "at": Timestamp::parse(time).unwrap() };
     let documents = [
         at("2026-10-25T01:10:00Z"),
@@ -91,67 +91,70 @@ fn periods_are_groups_in_the_order_of_time() {
         at("2026-10-25T01:50:00Z"),
         doc! {},
     ];
-    let times = |wanted: &Aggregate| -> Vec<Option<Value>> {
-        group(wanted, &documents).iter().map(|group| group.get("time").unwrap()).collect()
+    let times = |request: &Aggregate| -> Vec<Option<Value>> {
+        aggregate(request, &documents).iter().map(|group| group.get("time").unwrap()).collect()
     };
     let mut expected = vec![
         Some(Value::Null),
         Some("2026-10-25T02:00:00+02:00".into()),
         Some("2026-10-25T02:00:00+01:00".into()),
     ];
-    assert_eq!(times(&wanted), expected);
+    assert_eq!(times(&request), expected);
     expected.reverse();
-    assert_eq!(times(&wanted.clone().sort("-time")), expected);
-    let error = try_group(&wanted, &[doc! { "at": 12 }]).unwrap_err();
+    assert_eq!(times(&request.clone().sort("-time")), expected);
+    let error = try_aggregate(&request, &[doc! { "at": 12 }]).unwrap_err();
     assert!(error.detail().contains("found 12 in record \"k-0\""), "{error}");
 }
 
 #[test]
 fn records_and_index_entries_give_the_same_groups() {
-    let wanted = Aggregate::new().by("shop").min("cents").max("cents").distinct("cents");
-    let aggregation = Aggregation::parse(&wanted).unwrap();
+    let request = Aggregate::new().by("shop").min("cents").max("cents").distinct("cents");
+    let aggregation = Aggregation::parse(&request).unwrap();
     let fields = IndexFields::parse(&["-cents", "shop"]).unwrap();
     assert!(aggregation.is_covered_by(&fields));
     assert!(!aggregation.is_covered_by(&IndexFields::parse(&["shop"]).unwrap()));
     let sum = Aggregation::parse(&Aggregate::new().sum("cents")).unwrap();
     assert!(!sum.is_covered_by(&fields), "entries do not tell 2.0 from 2");
-    let groups = Groups::new(&aggregation, Workers::one(), u64::MAX);
-    let mut adder = groups.adder();
+    let groups = Aggregator::new(&aggregation, Workers::single(), u64::MAX);
+    let mut writer = groups.writer();
     for document in sales() {
         let keys = fields.keys(&document.to_object()).unwrap().keys;
-        adder.add(&IndexEntry::decode(&fields, &keys[0], 1).unwrap(), 1).unwrap();
+        writer.add(&IndexEntry::decode(&fields, &keys[0], 1).unwrap(), 1).unwrap();
     }
-    adder.flush().unwrap();
-    assert_eq!(groups.finish().unwrap(), group(&wanted, &sales()));
+    writer.flush().unwrap();
+    assert_eq!(groups.finish().unwrap(), aggregate(&request, &sales()));
 }
 
 #[test]
 fn a_sum_that_does_not_fit_and_a_value_without_a_sum_are_refused() {
-    let wanted = Aggregate::new().sum("n");
-    let error = try_group(&wanted, &[doc! { "n": i64::MAX }, doc! { "n": 1 }]).unwrap_err();
+    let request = Aggregate::new().sum("n");
+    let error = try_aggregate(&request, &[doc! { "n": i64::MAX }, doc! { "n": 1 }]).unwrap_err();
     assert!(error.detail().contains("use smaller groups"), "{error}");
-    let error = try_group(&wanted, &[doc! { "n": "1,2" }]).unwrap_err();
+    let error = try_aggregate(&request, &[doc! { "n": "1,2" }]).unwrap_err();
     assert!(error.detail().contains("or decimal text such as -12.50, found \"1,2\""));
 }
 
 /// The groups if a pass may use `bytes_max`, and the number of passes.
-fn group_within(bytes_max: u64, given: &Aggregate) -> Result<(Vec<Document>, u64)> {
+fn aggregate_with_budget(bytes_max: u64, request: &Aggregate) -> Result<(Vec<Document>, u64)> {
     let row = |n: i64| doc! { "few": n % 3, "many": n * n % 211, "n": n, "tags": [n % 50, n % 7] };
-    let aggregation = Aggregation::parse(given)?;
+    let aggregation = Aggregation::parse(request)?;
     // The result with unlimited memory is the reference, so it has one worker.
     let workers = Workers::exactly(if bytes_max == u64::MAX { 1 } else { 3 });
-    let mut groups = Groups::new(&aggregation, workers.clone(), bytes_max);
+    let mut groups = Aggregator::new(&aggregation, workers.clone(), bytes_max);
     let mut passes = 0;
     loop {
         // Each task fills the memory further, and adds to groups that the others have too.
         workers.map_each((0..300).step_by(60), |first| {
-            let mut adder = groups.adder();
+            let mut writer = groups.writer();
             for document in (first..first + 60).map(row) {
                 let provenance = Default::default();
                 let document = &document;
-                adder.add(&Encoded { key: "k", seq: 1, time_us: 0, provenance, document }, 1)?;
+                writer.add(
+                    &EncodedRecord { key: "k", seq: 1, time_us: 0, provenance, document },
+                    1,
+                )?;
             }
-            adder.flush()
+            writer.flush()
         })?;
         passes += 1;
         if !groups.next_pass()? {
@@ -163,18 +166,18 @@ fn group_within(bytes_max: u64, given: &Aggregate) -> Result<(Vec<Document>, u64
 #[test]
 fn several_passes_give_the_same_groups_as_one() {
     let values = Aggregate::new().sum("n").min("n").distinct("n").distinct("many");
-    for wanted in [
+    for request in [
         values.clone(),
         values.clone().by("few"),
         values.clone().by("many"),
         values.clone().by("many").sort("-count").sort("-distinct.n").limit(5),
         values.by("$each(tags)").sort("sum.n").limit(20),
     ] {
-        let (expected, _) = group_within(u64::MAX, &wanted).unwrap();
+        let (expected, _) = aggregate_with_budget(u64::MAX, &request).unwrap();
         for bytes_max in [4000, 7000] {
-            let (found, passes) = group_within(bytes_max, &wanted).unwrap();
-            assert!(passes > 1, "{wanted:?}");
-            assert_eq!(found, expected, "{wanted:?}");
+            let (found, passes) = aggregate_with_budget(bytes_max, &request).unwrap();
+            assert!(passes > 1, "{request:?}");
+            assert_eq!(found, expected, "{request:?}");
         }
     }
 }
@@ -182,16 +185,17 @@ fn several_passes_give_the_same_groups_as_one() {
 #[test]
 fn a_limit_returns_the_first_of_all_groups() {
     let groups = Aggregate::new().by("few").by("many").sum("n");
-    for wanted in [
+    for request in [
         groups.clone(),
         groups.clone().sort("-count"),
         groups.clone().sort("-count").sort("-by.many"),
         groups.sort("by.few").sort("-sum.n"),
     ] {
-        let (all, _) = group_within(u64::MAX, &wanted).unwrap();
+        let (all, _) = aggregate_with_budget(u64::MAX, &request).unwrap();
         for limit in [0, 1, 7] {
-            let (first, _) = group_within(u64::MAX, &wanted.clone().limit(limit)).unwrap();
-            assert_eq!(first, all[..limit as usize], "{wanted:?}");
+            let (first, _) =
+                aggregate_with_budget(u64::MAX, &request.clone().limit(limit)).unwrap();
+            assert_eq!(first, all[..limit as usize], "{request:?}");
         }
     }
 }
@@ -199,9 +203,9 @@ fn a_limit_returns_the_first_of_all_groups() {
 #[test]
 fn sorting_by_the_keys_gives_the_order_of_their_values() {
     let groups = Aggregate::new().by("few").by("many");
-    let pairs = |wanted: Aggregate| -> Vec<[Option<i64>; 2]> {
+    let pairs = |request: Aggregate| -> Vec<[Option<i64>; 2]> {
         let value = |group: &Document, name: &str| group.get(name).unwrap()?.as_i64();
-        let (all, _) = group_within(u64::MAX, &wanted).unwrap();
+        let (all, _) = aggregate_with_budget(u64::MAX, &request).unwrap();
         all.iter().map(|group| [value(group, "by.few"), value(group, "by.many")]).collect()
     };
     assert!(pairs(groups.clone().sort("by.few").sort("by.many")).is_sorted());
@@ -210,8 +214,8 @@ fn sorting_by_the_keys_gives_the_order_of_their_values() {
 
 #[test]
 fn groups_that_need_too_many_passes_are_refused() {
-    for wanted in [Aggregate::new().by("n"), Aggregate::new().distinct("n")] {
-        let error = group_within(80, &wanted).unwrap_err();
+    for request in [Aggregate::new().by("n"), Aggregate::new().distinct("n")] {
+        let error = aggregate_with_budget(80, &request).unwrap_err();
         assert_eq!(error.code(), Code::TooLarge);
         assert!(error.detail().contains("use a filter"), "{error}");
     }
@@ -219,7 +223,7 @@ fn groups_that_need_too_many_passes_are_refused() {
 
 #[test]
 fn an_invalid_part_is_named() {
-    for (wanted, named) in [
+    for (request, expected_text) in [
         (Aggregate::new().sum("a").sum("a"), "a is given twice in `sum`"),
         (Aggregate::new().min("$id"), "a field of `min`"),
         (Aggregate::new().by("a").sort("a"), "use by.a, count"),
@@ -227,8 +231,8 @@ fn an_invalid_part_is_named() {
         (Aggregate::new().time_zone("UTC"), "need `per`"),
         (Aggregate::new().filter(doc! { "a": { "$near": 1 } }.to_object()), "$near"),
     ] {
-        let error = Aggregation::parse(&wanted).unwrap_err();
-        assert!(error.detail().contains(named), "{error}");
+        let error = Aggregation::parse(&request).unwrap_err();
+        assert!(error.detail().contains(expected_text), "{error}");
     }
     assert!(Aggregation::parse(&Aggregate::new().sum("a").max("a").by("a")).is_ok());
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::RowValues;
 use crate::document::{DocumentRef, Value, compare_names};
 use crate::error::Result;
-use crate::query::{Reached, Source, Target};
+use crate::query::{PathValues, RecordSource, Target};
 
 /// Reads the same targets from many records.
 #[derive(Clone, Debug)]
@@ -15,7 +15,7 @@ pub struct RowReader {
     /// The value for each of `names` in the current record.
     values: Vec<Value>,
     /// For each column, the position of its name in `names`.
-    places: Vec<Option<usize>>,
+    name_indexes: Vec<Option<usize>>,
     /// Whether `values` are those of the current record.
     has_values: bool,
 }
@@ -23,23 +23,23 @@ pub struct RowReader {
 impl RowReader {
     /// A column is named by its position in `targets`. Those without a target are not read.
     pub fn new<'t>(targets: impl Iterator<Item = Option<&'t Target>> + Clone) -> Self {
-        let own_names = targets.map(|target| target.and_then(top_level_name));
+        let target_names = targets.map(|target| target.and_then(top_level_name));
         let mut names: Vec<String> = Vec::new();
         let search = |names: &[String], name: &str| {
-            names.binary_search_by(|known| compare_names(known, name))
+            names.binary_search_by(|existing| compare_names(existing, name))
         };
-        for name in own_names.clone().flatten() {
-            if let Err(place) = search(&names, name) {
-                names.insert(place, name.to_owned());
+        for name in target_names.clone().flatten() {
+            if let Err(index) = search(&names, name) {
+                names.insert(index, name.to_owned());
             }
         }
-        let places = own_names.map(|name| search(&names, name?).ok()).collect();
-        RowReader { values: vec![Value::Null; names.len()], names, places, has_values: false }
+        let name_indexes = target_names.map(|name| search(&names, name?).ok()).collect();
+        RowReader { values: vec![Value::Null; names.len()], names, name_indexes, has_values: false }
     }
 
     /// Moves to the record with this document.
     #[inline]
-    pub fn begin(&mut self, document: DocumentRef<'_>) {
+    pub fn load_record(&mut self, document: DocumentRef<'_>) {
         // In a damaged document, `values` searches each field alone, and returns the error for those that it affects.
         self.has_values = document.read_named(&self.names, &mut self.values).is_ok();
     }
@@ -50,11 +50,11 @@ impl RowReader {
         &'a self,
         column: usize,
         target: &Target,
-        record: &'a impl Source,
+        record: &'a impl RecordSource,
     ) -> Result<RowValues<'a>> {
-        match self.places[column].filter(|_| self.has_values) {
-            Some(place) => Ok(Reached::One(Cow::Borrowed(&self.values[place])).into()),
-            None => RowValues::of(record, target),
+        match self.name_indexes[column].filter(|_| self.has_values) {
+            Some(index) => Ok(PathValues::One(Cow::Borrowed(&self.values[index])).into()),
+            None => RowValues::from_record(record, target),
         }
     }
 }

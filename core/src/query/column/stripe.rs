@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use super::{Column, OTHER, Row};
+use super::{Column, RowIndex, UNSTORED_CODE};
 use crate::document::Value;
 use crate::error::{Code, Error, Result};
-use crate::query::{FieldPath, Reached, Source, Target};
+use crate::query::{FieldPath, PathValues, RecordSource, Target};
 
 /// Columns that begin at the same leaf.
 #[derive(Debug)]
@@ -19,30 +19,33 @@ pub struct Stripe {
 
 /// The rows of a stripe that may match a filter, each list in ascending order.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Selection {
+pub struct RowSelection {
     /// The rows that match.
-    pub sure: Vec<Row>,
+    pub matched: Vec<RowIndex>,
     /// The rows for which the columns lack a value. Only their records can decide.
-    pub unsure: Vec<Row>,
+    pub undecided: Vec<RowIndex>,
 }
 
 impl Stripe {
     /// The column of a field.
     pub fn column(&self, target: &Target) -> Option<&Column> {
-        self.columns.iter().find(|(own, _)| own == target).map(|(_, column)| column)
+        self.columns
+            .iter()
+            .find(|(column_target, _)| column_target == target)
+            .map(|(_, column)| column)
     }
 
-    pub(in super::super) fn needed(&self, target: &Target) -> Result<&Column> {
-        self.column(target).ok_or_else(|| absent(target.as_str()))
+    pub(in super::super) fn required_column(&self, target: &Target) -> Result<&Column> {
+        self.column(target).ok_or_else(|| missing_column_error(target.as_str()))
     }
 
     /// The sequence number of a row.
-    pub fn seq(&self, row: Row) -> u64 {
+    pub fn seq(&self, row: RowIndex) -> u64 {
         self.first_seq + u64::from(row)
     }
 
     /// The rows of the records among the leaves `seqs`, which all columns must reach.
-    pub fn records(&self, seqs: &Range<u64>) -> Vec<Row> {
+    pub fn record_rows(&self, seqs: &Range<u64>) -> Vec<RowIndex> {
         let row = |seq: u64| (seq - self.first_seq) as usize;
         let mut next = row(seqs.start);
         let end = row(seqs.end);
@@ -51,72 +54,73 @@ impl Stripe {
         gaps.sort_unstable_by_key(|gap| gap.start);
         let mut rows = Vec::with_capacity(end - next);
         for gap in gaps.into_iter().chain(std::iter::once(end..end)) {
-            rows.extend(next as Row..gap.start.min(end) as Row);
+            rows.extend(next as RowIndex..gap.start.min(end) as RowIndex);
             next = next.max(gap.end);
         }
         rows
     }
 
     /// Marks a row as undecided if the columns do not store its values of `targets`.
-    pub fn require(&self, targets: &[Target], selection: &mut Selection) {
+    pub fn require_values(&self, targets: &[Target], selection: &mut RowSelection) {
         for target in targets {
             match self.column(target) {
-                Some(column) if !column.flat().has_others() => {}
+                Some(column) if !column.flat_column().has_unstored() => {}
                 Some(column) => {
-                    let flat = column.flat();
-                    let span = column.spans();
-                    selection.doubt(|row| span(row).any(|at| flat.code(at) == OTHER));
+                    let flat = column.flat_column();
+                    let span = column.element_ranges();
+                    selection
+                        .mark_undecided(|row| span(row).any(|at| flat.code(at) == UNSTORED_CODE));
                 }
-                None => selection.doubt(|_| true),
+                None => selection.mark_undecided(|_| true),
             }
         }
     }
 
     /// Removes and returns the rows that have no single value for one of `targets`. For a sort or a group, the
     /// values in the objects of an array form one array.
-    pub fn take_arrays<'t>(
+    pub fn take_array_rows<'t>(
         &self,
         targets: impl IntoIterator<Item = &'t Target>,
-        rows: &mut Vec<Row>,
-    ) -> Vec<Row> {
+        rows: &mut Vec<RowIndex>,
+    ) -> Vec<RowIndex> {
         let mut taken = Vec::new();
         let columns = targets.into_iter().flat_map(|it| self.column(it));
         for column in columns.filter(|column| column.has_elements()) {
-            taken.extend(rows.extract_if(.., |row| column.code(*row) == OTHER));
+            taken.extend(rows.extract_if(.., |row| column.code(*row) == UNSTORED_CODE));
         }
         taken
     }
 
     /// A row as a record. It has only the values of the columns, and its sequence number.
-    pub fn source(&self, row: Row) -> impl Source + '_ {
-        RowOf { stripe: self, row }
+    pub fn source(&self, row: RowIndex) -> impl RecordSource + '_ {
+        StripeRow { stripe: self, row }
     }
 }
 
-impl Selection {
+impl RowSelection {
     /// Moves the rows for which `is_undecided` returns true from `matched` to `undecided`.
-    pub fn doubt(&mut self, is_unsure: impl Fn(Row) -> bool) {
-        self.unsure.extend(self.sure.extract_if(.., |row| is_unsure(*row)));
-        self.unsure.sort();
+    pub fn mark_undecided(&mut self, is_undecided: impl Fn(RowIndex) -> bool) {
+        self.undecided.extend(self.matched.extract_if(.., |row| is_undecided(*row)));
+        self.undecided.sort();
     }
 }
 
-struct RowOf<'a> {
+struct StripeRow<'a> {
     stripe: &'a Stripe,
-    row: Row,
+    row: RowIndex,
 }
 
-impl RowOf<'_> {
+impl StripeRow<'_> {
     fn value(&self, name: &str) -> Result<Value> {
         let found = self.stripe.columns.iter().find(|(target, _)| target.as_str() == name);
-        let (_, column) = found.ok_or_else(|| absent(name))?;
+        let (_, column) = found.ok_or_else(|| missing_column_error(name))?;
         column.value(column.code(self.row))
     }
 }
 
-impl Source for RowOf<'_> {
+impl RecordSource for StripeRow<'_> {
     fn key(&self) -> Result<&str> {
-        Err(absent(Target::Key.as_str()))
+        Err(missing_column_error(Target::Key.as_str()))
     }
 
     fn seq(&self) -> u64 {
@@ -125,7 +129,7 @@ impl Source for RowOf<'_> {
 
     fn time_us(&self) -> Result<i64> {
         let name = Target::Time.as_str();
-        Ok(self.value(name)?.as_timestamp().ok_or_else(|| absent(name))?.micros())
+        Ok(self.value(name)?.as_timestamp().ok_or_else(|| missing_column_error(name))?.micros())
     }
 
     fn actor(&self) -> Result<Value> {
@@ -140,12 +144,12 @@ impl Source for RowOf<'_> {
         self.value(Target::Transaction.as_str())
     }
 
-    fn field(&self, path: &FieldPath) -> Result<Reached<'_>> {
-        Ok(Reached::One(Cow::Owned(self.value(path.as_str())?)))
+    fn field(&self, path: &FieldPath) -> Result<PathValues<'_>> {
+        Ok(PathValues::One(Cow::Owned(self.value(path.as_str())?)))
     }
 }
 
 /// Cannot occur: a row counts as matched only if the columns have all values that its reader needs.
-fn absent(name: &str) -> Error {
+fn missing_column_error(name: &str) -> Error {
     Error::new(Code::Internal, format!("a row of columns does not contain {name}"))
 }

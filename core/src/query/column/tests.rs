@@ -4,32 +4,32 @@ use std::borrow::Cow;
 
 use proptest::prelude::*;
 
-use super::numbers::Scale;
-use super::texts::Notation;
+use super::numbers::NumberScale;
+use super::numeric_text::TimeNotation;
 use super::*;
 use crate::doc;
 use crate::document::Timestamp;
-use crate::query::{Encoded, Target};
+use crate::query::{EncodedRecord, Target};
 
-fn one(value: &Value) -> RowValues<'_> {
-    Reached::One(Cow::Borrowed(value)).into()
+fn single_value(value: &Value) -> RowValues<'_> {
+    PathValues::One(Cow::Borrowed(value)).into()
 }
 
-fn bytes_of(values: &[Value]) -> Bytes {
-    let mut builder = Builder::new(1 << 20);
+fn encode_column(values: &[Value]) -> Bytes {
+    let mut builder = ColumnBuilder::new(1 << 20);
     let mut bytes = Vec::new();
-    values.iter().for_each(|value| builder.push(&one(value)));
+    values.iter().for_each(|value| builder.push(&single_value(value)));
     builder.finish(&mut bytes);
     bytes.into()
 }
 
 /// The column of these values, after checking that it has each of them.
 fn column(values: &[Value]) -> Column {
-    let column = Column::parse(&bytes_of(values)).unwrap();
-    assert!(column.is_sound());
+    let column = Column::parse(&encode_column(values)).unwrap();
+    assert!(column.is_valid());
     for (row, value) in (0..).zip(values) {
-        assert!(column.has(row, &one(value)), "{value:?}");
-        if column.code(row) != OTHER {
+        assert!(column.is_consistent_with(row, &single_value(value)), "{value:?}");
+        if column.code(row) != UNSTORED_CODE {
             let mut found = Vec::new();
             let mut expected = Vec::new();
             column.encode(column.code(row), &mut found).unwrap();
@@ -40,20 +40,20 @@ fn column(values: &[Value]) -> Column {
     column
 }
 
-fn scale(values: &[Value]) -> Option<Scale> {
+fn detected_scale(values: &[Value]) -> Option<NumberScale> {
     column(values).only_numbers().map(|numbers| numbers.scale)
 }
 
 #[test]
 fn numbers_and_times_of_one_notation_need_no_list() {
-    let amounts = |are_whole_ones_integers| Some(Scale::Amounts { are_whole_ones_integers });
-    let texts = |digits, offset| Notation::of_rfc_3339(digits, offset).map(Scale::Times);
-    let like = |text| Some(Scale::Times(Notation::of(text).unwrap()));
-    let decimals = |digits| Some(Scale::Decimals { digits });
+    let amounts = |whole_as_integers| Some(NumberScale::Amounts { whole_as_integers });
+    let texts = |digits, offset| TimeNotation::rfc_3339(digits, offset).map(NumberScale::TimeTexts);
+    let same_notation = |text| Some(NumberScale::TimeTexts(TimeNotation::detect(text).unwrap()));
+    let decimals = |digits| Some(NumberScale::DecimalTexts { digits });
     let cases: [(&[Value], _); 23] = [
-        (&["2026-01-31".into(), "1969-12-31".into()], like("2000-01-01")),
-        (&["2026-01-31 12:00:00".into()], like("2000-01-01 00:00:00")),
-        (&["2026-01-31 12:00:00.25+01".into()], like("2000-01-01 00:00:00.00+01")),
+        (&["2026-01-31".into(), "1969-12-31".into()], same_notation("2000-01-01")),
+        (&["2026-01-31 12:00:00".into()], same_notation("2000-01-01 00:00:00")),
+        (&["2026-01-31 12:00:00.25+01".into()], same_notation("2000-01-01 00:00:00.00+01")),
         (&["2026-01-31T12:00:00.25Z".into(), "2026-01-31T12:00:01Z".into()], texts(0, None)),
         (&["2026-02-30".into()], None),
         (&["12.50".into(), "-0.05".into(), "9000000000000.00".into()], decimals(2)),
@@ -62,10 +62,10 @@ fn numbers_and_times_of_one_notation_need_no_list() {
         (&["-0.00".into()], None),
         (&["012.5".into()], None),
         (&["12".into()], None),
-        (&[7.into(), Value::Null, (-3).into()], Some(Scale::Integers)),
+        (&[7.into(), Value::Null, (-3).into()], Some(NumberScale::Integers)),
         (&[12.into(), 19.99.into()], amounts(true)),
         (&[12.0.into(), 0.000_001.into()], amounts(false)),
-        (&[Timestamp::from_micros(-5).into()], Some(Scale::Timestamps)),
+        (&[Timestamp::from_micros(-5).into()], Some(NumberScale::Timestamps)),
         (&["2026-01-31T12:00:00Z".into(), "1969-12-31T23:59:59Z".into()], texts(0, None)),
         (&["2026-01-31T12:00:00.250Z".into(), "2026-01-31T12:00:01.000Z".into()], texts(3, None)),
         (&["2026-01-31T00:10:00.000001-00:30".into()], texts(6, Some(-30))),
@@ -77,7 +77,7 @@ fn numbers_and_times_of_one_notation_need_no_list() {
     ];
     for (values, expected) in cases {
         let repeated: Vec<Value> = values.iter().cycle().take(100).cloned().collect();
-        assert_eq!(scale(&repeated), expected, "{values:?}");
+        assert_eq!(detected_scale(&repeated), expected, "{values:?}");
     }
 }
 
@@ -85,9 +85,9 @@ fn numbers_and_times_of_one_notation_need_no_list() {
 fn a_code_has_only_the_bits_that_the_values_need() {
     let seconds =
         (0..4096).map(|at| Timestamp::from_micros((1_800_000_000 + at) * 1_000_000).into());
-    assert!(bytes_of(&seconds.collect::<Vec<_>>()).len() < 4096 * 13 / 8 + 64);
+    assert!(encode_column(&seconds.collect::<Vec<_>>()).len() < 4096 * 13 / 8 + 64);
     let actions = (0..4096).map(|at| format!("action {}", at % 6).into());
-    assert!(bytes_of(&actions.collect::<Vec<_>>()).len() < 4096 * 3 / 8 + 160);
+    assert!(encode_column(&actions.collect::<Vec<_>>()).len() < 4096 * 3 / 8 + 160);
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn a_few_exceptions_among_many_numbers_are_left_to_their_records() {
     values[0] = "unknown".into();
     let found = column(&values);
     assert!(found.numbers().is_some() && found.only_numbers().is_none());
-    assert_eq!((found.code(0), found.code(1)), (OTHER, FIRST));
+    assert_eq!((found.code(0), found.code(1)), (UNSTORED_CODE, FIRST_VALUE_CODE));
 }
 
 #[test]
@@ -104,15 +104,21 @@ fn long_values_and_those_without_an_exact_entry_are_left_to_their_records() {
     let values =
         ["x".repeat(300).into(), (-0.0).into(), Value::Array(vec![2.0.into()]), "x".into()];
     let found = column(&values);
-    assert_eq!(found.codes(&[0, 1, 2, 3]).collect::<Vec<_>>(), [OTHER, OTHER, OTHER, FIRST]);
-    let mut builder = Builder::new(7);
+    assert_eq!(
+        found.codes(&[0, 1, 2, 3]).collect::<Vec<_>>(),
+        [UNSTORED_CODE, UNSTORED_CODE, UNSTORED_CODE, FIRST_VALUE_CODE]
+    );
+    let mut builder = ColumnBuilder::new(7);
     let mut bytes = Vec::new();
     for text in ["a", "b", "c", "a"] {
-        builder.push(&one(&text.into()));
+        builder.push(&single_value(&text.into()));
     }
     builder.finish(&mut bytes);
     let full = Column::parse(&bytes.into()).unwrap();
-    assert_eq!(full.codes(&[0, 1, 2, 3]).collect::<Vec<_>>(), [FIRST, FIRST + 1, OTHER, FIRST]);
+    assert_eq!(
+        full.codes(&[0, 1, 2, 3]).collect::<Vec<_>>(),
+        [FIRST_VALUE_CODE, FIRST_VALUE_CODE + 1, UNSTORED_CODE, FIRST_VALUE_CODE]
+    );
 }
 
 #[test]
@@ -122,9 +128,9 @@ fn times_of_the_first_version_count_in_utc() {
     let offset_minutes = Some((-30_i16).cast_unsigned());
     let noon_s = 43_200_i64;
     (3_u8, digits, offset_minutes, noon_s * 1_000_000_000, 250_000_000_u64, 4_u64).put(&mut bytes);
-    let numbers = Numbers::take(&mut &bytes[..]).unwrap();
-    assert_eq!(numbers.value(FIRST + 1), "1970-01-01T11:30:00.250-00:30".into());
-    assert_eq!(numbers.seconds().unwrap()(FIRST + 4), noon_s + 1);
+    let numbers = NumberRange::take(&mut &bytes[..]).unwrap();
+    assert_eq!(numbers.value(FIRST_VALUE_CODE + 1), "1970-01-01T11:30:00.250-00:30".into());
+    assert_eq!(numbers.seconds_decoder().unwrap()(FIRST_VALUE_CODE + 4), noon_s + 1);
 }
 
 #[test]
@@ -138,29 +144,33 @@ fn the_values_in_arrays_are_kept_and_verified() {
     ];
     let target = Target::parse("a.n").unwrap();
     let provenance = Default::default();
-    let record = |document| Encoded { key: "k", seq: 1, time_us: 0, provenance, document };
+    let record = |document| EncodedRecord { key: "k", seq: 1, time_us: 0, provenance, document };
     let records = documents.each_ref().map(record);
-    let values = records.each_ref().map(|record| RowValues::of(record, &target).unwrap());
+    let values = records.each_ref().map(|record| RowValues::from_record(record, &target).unwrap());
     // There is room for 12 elements.
-    let mut builder = Builder::new(48);
+    let mut builder = ColumnBuilder::new(48);
     let mut bytes = Vec::new();
     values.iter().for_each(|values| builder.push(values));
     builder.finish(&mut bytes);
     let column = Column::parse(&bytes.clone().into()).unwrap();
-    assert!(column.is_sound());
-    let objects: Vec<_> = (0..5).map(|row| column.objects(row, "a".len())).collect();
+    assert!(column.is_valid());
+    let objects: Vec<_> = (0..5).map(|row| column.object_count(row, "a".len())).collect();
     assert_eq!(objects, [None, Some(3), Some(0), None, None]);
-    assert_eq!(column.spread(&[1, 4]).lacking().collect::<Vec<_>>(), [1]);
-    for (row, own) in (0..4).zip(&values) {
-        assert_eq!(values.iter().filter(|it| column.has(row, it)).count(), 1, "{row}");
-        assert!(column.has(row, own), "{row}");
+    assert_eq!(column.flatten(&[1, 4]).unstored_rows().collect::<Vec<_>>(), [1]);
+    for (row, row_values) in (0..4).zip(&values) {
+        assert_eq!(
+            values.iter().filter(|it| column.is_consistent_with(row, it)).count(),
+            1,
+            "{row}"
+        );
+        assert!(column.is_consistent_with(row, row_values), "{row}");
     }
     for (at, bit) in (0..bytes.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
         let mut changed = bytes.clone();
         changed[at] ^= 1 << bit;
-        if let Some(column) = Column::parse(&changed.into()).filter(Column::is_sound) {
-            let rows: Vec<Row> = (0..column.rows() as Row).collect();
-            assert!(column.different_elements(&rows).0.len() >= rows.len());
+        if let Some(column) = Column::parse(&changed.into()).filter(Column::is_valid) {
+            let rows: Vec<RowIndex> = (0..column.rows() as RowIndex).collect();
+            assert!(column.distinct_elements(&rows).0.len() >= rows.len());
         }
     }
 }
@@ -187,12 +197,12 @@ proptest! {
     fn codes_have_the_order_of_their_values(values in prop::collection::vec(any_value(), 0..8)) {
         let column = column(&values);
         let mut known: Vec<_> = (0..).map(|row| column.code(row)).take(values.len()).zip(&values).collect();
-        known.retain(|(code, _)| *code != OTHER);
+        known.retain(|(code, _)| *code != UNSTORED_CODE);
         known.sort_by_key(|(code, _)| *code);
         let beginning = |(_, value): &(u64, &Value)| {
             let mut encoded = Vec::new();
             order::encode(value, false, &mut encoded);
-            encoded.truncate(column.ordered_bytes().unwrap_or(usize::MAX));
+            encoded.truncate(column.ordered_prefix_len().unwrap_or(usize::MAX));
             encoded
         };
         prop_assert!(known.iter().map(beginning).is_sorted());
@@ -203,11 +213,11 @@ proptest! {
         values in prop::collection::vec(any_value(), 1..8),
         (at, mask) in (any::<usize>(), 1..=u8::MAX),
     ) {
-        let mut bytes = bytes_of(&values).to_vec();
+        let mut bytes = encode_column(&values).to_vec();
         let at = at % bytes.len();
         bytes[at] ^= mask;
-        if let Some(column) = Column::parse(&bytes.into()).filter(Column::is_sound) {
-            for code in (0..column.rows()).map(|row| column.code(row as Row)) {
+        if let Some(column) = Column::parse(&bytes.into()).filter(Column::is_valid) {
+            for code in (0..column.rows()).map(|row| column.code(row as RowIndex)) {
                 let error = column.value(code).err().map(|error| error.code());
                 prop_assert!(matches!(error, None | Some(Code::Corrupt)));
             }

@@ -3,14 +3,15 @@
 
 use std::ops::Range;
 
-use super::unfit::is_numeric;
-use super::{Filter, Node, Side, Test};
+use super::type_mismatch::starts_like_number;
+use super::{CompareOp, Filter, FilterNode, ValueTest};
 use crate::document::Value;
 use crate::error::{Code, Error, Result};
 use crate::query::Target;
-use crate::query::column::numbers::Scale;
+use crate::query::column::numbers::NumberScale;
 use crate::query::column::{
-    Column, FIRST, NULL, Numbers, OTHER, ROWS_MAX, Row, Selection, Stripe, first_code,
+    Column, FIRST_VALUE_CODE, NULL_CODE, NumberRange, ROWS_MAX, RowIndex, RowSelection, Stripe,
+    UNSTORED_CODE, first_matching_code,
 };
 use crate::query::order::{compare, same_type};
 use crate::query::reading::nanos;
@@ -21,15 +22,15 @@ const ROWS_PER_OPERAND: usize = 32;
 const TEXTS_PER_ROW: u64 = 16;
 
 /// Returns whether a condition accepts each of some rows.
-pub(super) type Verdicts<'a> = &'a mut dyn FnMut(&Target, &Test) -> Result<Vec<bool>>;
+pub(super) type TestEvaluator<'a> = &'a mut dyn FnMut(&Target, &ValueTest) -> Result<Vec<bool>>;
 
 impl Filter {
     /// The distinct values whose columns can narrow this filter, in the order in which they occur.
     pub fn targets(&self) -> Vec<Target> {
-        let mut found = Vec::new();
+        let mut targets = Vec::new();
         let usable = self.0.conjuncts().iter().filter(|node| !node.needs_record());
-        usable.for_each(|node| node.add_targets(&mut found));
-        found
+        usable.for_each(|node| node.add_targets(&mut targets));
+        targets
     }
 
     /// Whether a condition needs the record, whichever columns there are.
@@ -38,34 +39,39 @@ impl Filter {
     }
 
     /// Whether no row of a stripe can match. `range` returns the range of a column without reading it, if it is known.
-    pub fn excludes(&self, range: impl Fn(&Target) -> Option<Numbers>) -> bool {
+    pub fn excludes(&self, range: impl Fn(&Target) -> Option<NumberRange>) -> bool {
         self.0.conjuncts().iter().any(|node| match node {
-            Node::Is(target, test @ (Test::Side(..) | Test::Moment(..))) => {
+            FilterNode::Condition(
+                target,
+                test @ (ValueTest::Compare(..) | ValueTest::Moment(..)),
+            ) => {
                 // A stripe with type mismatches is read, so that the query reports them.
-                let numbers = range(target).filter(|numbers| !test.doubts_scale(numbers));
-                numbers.and_then(|it| test.interval(&it)).is_some_and(|codes| codes.is_empty())
+                let numbers = range(target).filter(|numbers| !test.may_mismatch_range(numbers));
+                numbers
+                    .and_then(|it| test.accepted_code_range(&it))
+                    .is_some_and(|codes| codes.is_empty())
             }
             _ => false,
         })
     }
 
     /// Whether a condition can meet a value of a type that it cannot compare.
-    pub(crate) fn can_doubt(&self) -> bool {
-        !self.typed_tests().is_empty()
+    pub(crate) fn can_mismatch(&self) -> bool {
+        !self.type_sensitive_tests().is_empty()
     }
 
-    /// Whether a column may have a value that a condition cannot compare. Rows with the code [`OTHER`] do not count.
-    pub(crate) fn doubts_columns(&self, stripe: &Stripe, rows: &[Row]) -> Result<bool> {
-        for (path, tests) in self.typed_tests() {
-            let has_reading = path.reading().is_some();
+    /// Whether a column may have a value that a condition cannot compare. Rows with the code [`UNSTORED_CODE`] do not count.
+    pub(crate) fn may_mismatch_stripe(&self, stripe: &Stripe, rows: &[RowIndex]) -> Result<bool> {
+        for (path, tests) in self.type_sensitive_tests() {
+            let has_conversion = path.reading().is_some();
             let target = Target::Field(path);
-            let has_null = |column: &Column| column.codes(rows).any(|code| code == NULL);
-            if has_reading && stripe.column(&target).is_some_and(has_null) {
+            let has_null = |column: &Column| column.codes(rows).any(|code| code == NULL_CODE);
+            if has_conversion && stripe.column(&target).is_some_and(has_null) {
                 return Ok(true);
             }
-            for (target, test) in tests.iter().flat_map(|test| test.on_columns(&target)) {
+            for (target, test) in tests.iter().flat_map(|test| test.column_tests(&target)) {
                 if let Some(column) = stripe.column(&target)
-                    && test.doubts_column(column.flat())?
+                    && test.may_mismatch_column(column.flat_column())?
                 {
                     return Ok(true);
                 }
@@ -75,7 +81,7 @@ impl Filter {
     }
 
     /// Returns those of `rows` that may match. The stripe need not have the columns of all conditions.
-    pub fn narrow(&self, stripe: &Stripe, mut rows: Vec<Row>) -> Result<Selection> {
+    pub fn narrow(&self, stripe: &Stripe, mut rows: Vec<RowIndex>) -> Result<RowSelection> {
         let mut is_complete = true;
         let mut undecided = Vec::new();
         for node in self.0.conjuncts() {
@@ -83,181 +89,213 @@ impl Filter {
                 is_complete = false;
                 continue;
             }
-            let mut unsure = Vec::new();
-            let mut accepted = node.verdicts(rows.len(), &mut |target, test| {
-                test.verdicts_in(stripe, target, &rows, &mut unsure)
+            let mut undecided_positions = Vec::new();
+            let mut accepted = node.evaluate_rows(rows.len(), &mut |target, test| {
+                test.evaluate_stripe(stripe, target, &rows, &mut undecided_positions)
             })?;
-            for at in unsure {
+            for at in undecided_positions {
                 undecided.resize(ROWS_MAX as usize, false);
                 accepted[at] = true;
                 undecided[rows[at] as usize] = true;
             }
-            keep(&mut rows, &accepted);
+            retain_accepted(&mut rows, &accepted);
         }
-        let mut selection = Selection { sure: rows, unsure: Vec::new() };
+        let mut selection = RowSelection { matched: rows, undecided: Vec::new() };
         if !is_complete || !undecided.is_empty() {
-            selection.doubt(|row| !is_complete || undecided[row as usize]);
+            selection.mark_undecided(|row| !is_complete || undecided[row as usize]);
         }
         Ok(selection)
     }
 }
 
 /// Keeps the accepted rows. The loop has no branch, because the processor could not predict it.
-fn keep(rows: &mut Vec<Row>, accepted: &[bool]) {
-    let mut kept = 0;
+fn retain_accepted(rows: &mut Vec<RowIndex>, accepted: &[bool]) {
+    let mut kept_count = 0;
     for (at, is_accepted) in accepted.iter().enumerate() {
-        rows[kept] = rows[at];
-        kept += usize::from(*is_accepted);
+        rows[kept_count] = rows[at];
+        kept_count += usize::from(*is_accepted);
     }
-    rows.truncate(kept);
+    rows.truncate(kept_count);
 }
 
-impl Node {
+impl FilterNode {
     /// Keys have no columns. Texts that are searched for words are rarely short enough for one.
     fn needs_record(&self) -> bool {
-        self.conditions_any(&|node| matches!(node, Node::Words(..) | Node::Is(Target::Key, _)))
+        self.any_condition(&|node| {
+            matches!(node, FilterNode::Words(..) | FilterNode::Condition(Target::Key, _))
+        })
     }
 
     fn targets(&self) -> Vec<Target> {
-        let mut found = Vec::new();
-        self.add_targets(&mut found);
-        found
+        let mut targets = Vec::new();
+        self.add_targets(&mut targets);
+        targets
     }
 
-    fn add_targets(&self, found: &mut Vec<Target>) {
+    fn add_targets(&self, targets: &mut Vec<Target>) {
         match self {
-            Node::And(nodes) | Node::Or(nodes) => nodes.iter().for_each(|it| it.add_targets(found)),
-            Node::Not(node) => node.add_targets(found),
-            Node::Is(target, test) => {
-                for (target, _) in test.on_columns(target) {
-                    found.extend((!found.contains(&target)).then_some(target));
+            FilterNode::And(nodes) | FilterNode::Or(nodes) => {
+                nodes.iter().for_each(|it| it.add_targets(targets))
+            }
+            FilterNode::Not(node) => node.add_targets(targets),
+            FilterNode::Condition(target, test) => {
+                for (target, _) in test.column_tests(target) {
+                    targets.extend((!targets.contains(&target)).then_some(target));
                 }
             }
-            Node::Words(..) => {}
+            FilterNode::Words(..) => {}
         }
     }
 
     /// Whether each of `count` rows is accepted.
-    pub(super) fn verdicts(&self, count: usize, of_test: Verdicts<'_>) -> Result<Vec<bool>> {
+    pub(super) fn evaluate_rows(
+        &self,
+        count: usize,
+        evaluate_test: TestEvaluator<'_>,
+    ) -> Result<Vec<bool>> {
         match self {
-            Node::And(nodes) | Node::Or(nodes) => {
-                let needs_all = matches!(self, Node::And(_));
+            FilterNode::And(nodes) | FilterNode::Or(nodes) => {
+                let needs_all = matches!(self, FilterNode::And(_));
                 let mut all = vec![needs_all; count];
                 for node in nodes {
-                    for (known, verdict) in all.iter_mut().zip(node.verdicts(count, of_test)?) {
-                        *known = if needs_all { *known & verdict } else { *known | verdict };
+                    for (combined, verdict) in
+                        all.iter_mut().zip(node.evaluate_rows(count, evaluate_test)?)
+                    {
+                        *combined =
+                            if needs_all { *combined & verdict } else { *combined | verdict };
                     }
                 }
                 Ok(all)
             }
-            Node::Not(node) => {
-                Ok(node.verdicts(count, of_test)?.into_iter().map(|it| !it).collect())
+            FilterNode::Not(node) => {
+                Ok(node.evaluate_rows(count, evaluate_test)?.into_iter().map(|it| !it).collect())
             }
-            Node::Is(target, test) => of_test(target, test),
-            Node::Words(..) => Err(Error::new(Code::Internal, "words were searched in columns")),
+            FilterNode::Condition(target, test) => evaluate_test(target, test),
+            FilterNode::Words(..) => {
+                Err(Error::new(Code::Internal, "words were searched in columns"))
+            }
         }
     }
 }
 
-impl Test {
+impl ValueTest {
     /// The columns that decide this test of `target`, each with its test. `$elemMatch` has those of the objects'
     /// fields.
-    fn on_columns(&self, target: &Target) -> Vec<(Target, &Test)> {
-        let inner = if let Test::Element(element) = self { element.tests_in(target) } else { None };
+    fn column_tests(&self, target: &Target) -> Vec<(Target, &ValueTest)> {
+        let inner = if let ValueTest::ElemMatch(element) = self {
+            element.column_tests(target)
+        } else {
+            None
+        };
         inner.unwrap_or_else(|| vec![(target.clone(), self)])
     }
 
     /// Whether each of `rows` is accepted. Appends the positions of those that only their records can decide to
     /// `unsure`.
-    fn verdicts_in(
+    fn evaluate_stripe(
         &self,
         stripe: &Stripe,
         target: &Target,
-        rows: &[Row],
-        unsure: &mut Vec<usize>,
+        rows: &[RowIndex],
+        undecided_positions: &mut Vec<usize>,
     ) -> Result<Vec<bool>> {
         match self {
-            Test::Element(element) if element.tests_in(target).is_some() => {
-                element.verdicts(stripe, target, rows, unsure)
+            ValueTest::ElemMatch(element) if element.column_tests(target).is_some() => {
+                element.evaluate_stripe(stripe, target, rows, undecided_positions)
             }
-            Test::Exists(false) => {
-                let exists = Test::Exists(true).verdicts_in(stripe, target, rows, unsure)?;
+            ValueTest::Exists(false) => {
+                let exists = ValueTest::Exists(true).evaluate_stripe(
+                    stripe,
+                    target,
+                    rows,
+                    undecided_positions,
+                )?;
                 Ok(exists.into_iter().map(|it| !it).collect())
             }
             _ => {
-                let spread = stripe.needed(target)?.spread(rows);
-                unsure.extend(spread.lacking());
-                Ok(spread.any(self.verdicts(spread.column, &spread.rows)?, rows.len()))
+                let flattened = stripe.required_column(target)?.flatten(rows);
+                undecided_positions.extend(flattened.unstored_rows());
+                Ok(flattened.any_per_parent(
+                    self.evaluate_column(flattened.column, &flattened.rows)?,
+                    rows.len(),
+                ))
             }
         }
     }
 
     /// Whether a numeric column may have type mismatches. They are at its ends, or next to the operand of a range.
-    fn doubts_scale(&self, numbers: &Numbers) -> bool {
-        let (low, high) = (FIRST, numbers.highest());
-        let interval = self.interval(numbers);
-        let has_unfit_anywhere = match (self, numbers.scale) {
-            (Test::Side(_, Value::String(_)), Scale::Times(_) | Scale::Decimals { .. }) => {
-                interval.is_none()
+    fn may_mismatch_range(&self, numbers: &NumberRange) -> bool {
+        let (low, high) = (FIRST_VALUE_CODE, numbers.max_code());
+        let interval = self.accepted_code_range(numbers);
+        let may_mismatch_anywhere = match (self, numbers.scale) {
+            (
+                ValueTest::Compare(_, Value::String(_)),
+                NumberScale::TimeTexts(_) | NumberScale::DecimalTexts { .. },
+            ) => interval.is_none(),
+            (ValueTest::Moment(..), NumberScale::TimeTexts(notation)) => {
+                notation.is_date_only() && interval.is_none()
             }
-            (Test::Moment(..), Scale::Times(notation)) => notation.is_day() && interval.is_none(),
-            (_, Scale::Times(it)) if !it.has_zone() => {
-                self.listed().iter().any(|operand| operand.as_timestamp().is_some())
+            (_, NumberScale::TimeTexts(it)) if !it.has_zone() => {
+                self.equality_operands().iter().any(|operand| operand.as_timestamp().is_some())
             }
-            (_, Scale::Decimals { .. }) => self.listed().iter().any(|it| it.as_f64().is_some()),
+            (_, NumberScale::DecimalTexts { .. }) => {
+                self.equality_operands().iter().any(|it| it.as_f64().is_some())
+            }
             _ => false,
         };
         let Range { start, end } = interval.unwrap_or(low..high);
         let codes = [low, high, start.saturating_sub(1), start, end.saturating_sub(1), end];
         let lowest = numbers.value(low);
-        let is_other = |operand: &Value| match (operand, &lowest) {
+        let has_other_type = |operand: &Value| match (operand, &lowest) {
             (Value::String(_), Value::String(_)) => false,
-            (Value::String(text), _) => is_numeric(text),
+            (Value::String(text), _) => starts_like_number(text),
             _ => false,
         };
-        has_unfit_anywhere
-            || self.listed().iter().any(is_other)
+        may_mismatch_anywhere
+            || self.equality_operands().iter().any(has_other_type)
             || codes
                 .iter()
-                .any(|code| self.unfit_in(&numbers.value(low.max(high.min(*code)))).is_some())
+                .any(|code| self.find_mismatch(&numbers.value(low.max(high.min(*code)))).is_some())
     }
 
-    fn doubts_column(&self, column: &Column) -> Result<bool> {
+    fn may_mismatch_column(&self, column: &Column) -> Result<bool> {
         if let Some(numbers) = column.numbers() {
-            return Ok(self.doubts_scale(numbers));
+            return Ok(self.may_mismatch_range(numbers));
         }
-        if column.highest() < FIRST {
+        if column.max_code() < FIRST_VALUE_CODE {
             return Ok(false);
         }
         // The values are sorted by type, so the ends show whether all have that of the operand.
-        let ends = [column.value(FIRST)?, column.value(column.highest())?];
+        let ends = [column.value(FIRST_VALUE_CODE)?, column.value(column.max_code())?];
         let fits = |operand: &Value| ends.iter().all(|end| same_type(end, operand));
         let is_uniform = match self {
-            Test::Equals(_) | Test::In(_) => self.listed().iter().all(fits),
-            Test::Side(_, operand) => fits(operand) && !operand.as_str().is_some_and(is_numeric),
-            Test::Moment(..) | Test::Element(_) => false,
+            ValueTest::Equals(_) | ValueTest::In(_) => self.equality_operands().iter().all(fits),
+            ValueTest::Compare(_, operand) => {
+                fits(operand) && !operand.as_str().is_some_and(starts_like_number)
+            }
+            ValueTest::Moment(..) | ValueTest::ElemMatch(_) => false,
             _ => fits(&"".into()),
         };
-        for code in (FIRST..=column.highest()).take_while(|_| !is_uniform) {
-            if self.unfit_in(&column.value(code)?).is_some() {
+        for code in (FIRST_VALUE_CODE..=column.max_code()).take_while(|_| !is_uniform) {
+            if self.find_mismatch(&column.value(code)?).is_some() {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// Whether each of `rows` is accepted. The result has no meaning for a row with the code [`OTHER`].
-    pub(super) fn verdicts(&self, column: &Column, rows: &[Row]) -> Result<Vec<bool>> {
+    /// Whether each of `rows` is accepted. The result has no meaning for a row with the code [`UNSTORED_CODE`].
+    pub(super) fn evaluate_column(&self, column: &Column, rows: &[RowIndex]) -> Result<Vec<bool>> {
         let codes = column.codes(rows);
-        let intervals = self.intervals(column, rows.len())?;
-        let has_table = column.highest() <= 2 * ROWS_MAX.max(rows.len() as u64);
+        let intervals = self.accepted_code_ranges(column, rows.len())?;
+        let fits_lookup_table = column.max_code() <= 2 * ROWS_MAX.max(rows.len() as u64);
         let accepts = |code| match column.text(code).filter(|_| self.searches_text()) {
             Some(text) => Ok(self.accepts_text(text)),
-            None => Ok(code != OTHER && self.accepts(&column.value(code)?)),
+            None => Ok(code != UNSTORED_CODE && self.accepts(&column.value(code)?)),
         };
-        if let Test::Contains(part) = self
-            && column.highest() <= TEXTS_PER_ROW * rows.len() as u64
-            && let Some(contains) = column.containing(part, accepts)?
+        if let ValueTest::Contains(part) = self
+            && column.max_code() <= TEXTS_PER_ROW * rows.len() as u64
+            && let Some(contains) = column.codes_containing(part, accepts)?
         {
             return Ok(codes.map(|code| contains[code as usize]).collect());
         }
@@ -266,21 +304,21 @@ impl Test {
             Some(&[Range { start, end }]) => {
                 return Ok(codes.map(|code| code.wrapping_sub(start) < end - start).collect());
             }
-            Some(all) if !has_table => {
+            Some(all) if !fits_lookup_table => {
                 let next = |code| all.get(all.partition_point(|it| it.end <= code));
                 return Ok(codes
                     .map(|code| next(code).is_some_and(|it| it.start <= code))
                     .collect());
             }
-            None if !has_table => return codes.map(accepts).collect(),
+            None if !fits_lookup_table => return codes.map(accepts).collect(),
             Some(all) => {
-                is_accepted.resize(column.highest() as usize + 1, false);
+                is_accepted.resize(column.max_code() as usize + 1, false);
                 all.iter()
                     .for_each(|it| is_accepted[it.start as usize..it.end as usize].fill(true));
             }
             None => {
                 // Only the values that these rows have are checked.
-                is_accepted.resize(column.highest() as usize + 1, false);
+                is_accepted.resize(column.max_code() as usize + 1, false);
                 codes.clone().for_each(|code| is_accepted[code as usize] = true);
                 for (code, verdict) in (0..).zip(&mut is_accepted).filter(|(_, occurs)| **occurs) {
                     *verdict = accepts(code)?;
@@ -291,28 +329,40 @@ impl Test {
     }
 
     fn searches_text(&self) -> bool {
-        use Test::{Contains, ContainsFolded, Matches, Prefix};
+        use ValueTest::{Contains, ContainsFolded, Matches, Prefix};
         matches!(self, Prefix(_) | Contains(_) | ContainsFolded(_) | Matches(_))
     }
 
     /// The accepted codes in ascending order, if binary searches find them faster than a look at so many rows.
-    fn intervals(&self, column: &Column, rows: usize) -> Result<Option<Vec<Range<u64>>>> {
-        let all = FIRST..column.highest() + 1;
+    fn accepted_code_ranges(
+        &self,
+        column: &Column,
+        rows: usize,
+    ) -> Result<Option<Vec<Range<u64>>>> {
+        let all = FIRST_VALUE_CODE..column.max_code() + 1;
         let interval = match (self, column.numbers()) {
-            (Test::Exists(there), _) => Some(if *there { all } else { NULL..FIRST }),
-            (Test::Equals(_) | Test::In(_), _) => return equal_codes(self.listed(), column, rows),
-            (_, Some(numbers)) => self.interval(numbers),
-            (Test::Prefix(prefix), None) => column.beginning_with(prefix)?,
+            (ValueTest::Exists(must_exist), _) => {
+                Some(if *must_exist { all } else { NULL_CODE..FIRST_VALUE_CODE })
+            }
+            (ValueTest::Equals(_) | ValueTest::In(_), _) => {
+                return equal_codes(self.equality_operands(), column, rows);
+            }
+            (_, Some(numbers)) => self.accepted_code_range(numbers),
+            (ValueTest::Prefix(prefix), None) => column.codes_with_prefix(prefix)?,
             // Other operands also read the values as amounts or times.
             (
-                Test::Side(side, operand @ (Value::Int(_) | Value::Float(_) | Value::String(_))),
+                ValueTest::Compare(
+                    op,
+                    operand @ (Value::Int(_) | Value::Float(_) | Value::String(_)),
+                ),
                 _,
             ) if (operand.as_str().is_none() || nanos(operand).is_none())
-                && column.has_only(|value| same_type(value, operand))? =>
+                && column.has_only_type(|value| same_type(value, operand))? =>
             {
-                let is_high = matches!(side, Side::Above | Side::AtLeast);
-                let edge = column.first_value(all.clone(), |it| self.accepts(it) == is_high)?;
-                Some(if is_high { edge..all.end } else { FIRST..edge })
+                let is_lower_bound = matches!(op, CompareOp::Above | CompareOp::AtLeast);
+                let edge = column
+                    .first_matching_value(all.clone(), |it| self.accepts(it) == is_lower_bound)?;
+                Some(if is_lower_bound { edge..all.end } else { FIRST_VALUE_CODE..edge })
             }
             _ => None,
         };
@@ -320,44 +370,55 @@ impl Test {
     }
 
     /// The codes that are accepted, if they are consecutive. Null is never among them.
-    fn interval(&self, numbers: &Numbers) -> Option<Range<u64>> {
-        let (side, is_ordered) = match self {
-            Test::Side(side, operand) => (side, numbers.is_ordered_for(operand)),
-            Test::Moment(side, _, time) => (side, numbers.is_ordered_as(time)),
+    fn accepted_code_range(&self, numbers: &NumberRange) -> Option<Range<u64>> {
+        let (op, is_ordered) = match self {
+            ValueTest::Compare(op, operand) => (op, numbers.is_ordered_for(operand)),
+            ValueTest::Moment(op, _, time) => (op, numbers.is_ordered_as(time)),
             _ => return None,
         };
         if !is_ordered || self.accepts(&Value::Null) {
             return None;
         }
-        let all = FIRST..numbers.highest() + 1;
+        let all = FIRST_VALUE_CODE..numbers.max_code() + 1;
         let accepts = |code| self.accepts(&numbers.value(code));
         // Most stripes are wholly inside or outside of a range of times.
-        Some(match (accepts(all.start), accepts(all.end - 1), side) {
+        Some(match (accepts(all.start), accepts(all.end - 1), op) {
             (true, true, _) => all,
-            (false, false, _) => FIRST..FIRST,
-            (.., Side::Above | Side::AtLeast) => first_code(all.clone(), accepts)..all.end,
-            (.., Side::Below | Side::AtMost) => FIRST..first_code(all, |code| !accepts(code)),
+            (false, false, _) => FIRST_VALUE_CODE..FIRST_VALUE_CODE,
+            (.., CompareOp::Above | CompareOp::AtLeast) => {
+                first_matching_code(all.clone(), accepts)..all.end
+            }
+            (.., CompareOp::Below | CompareOp::AtMost) => {
+                FIRST_VALUE_CODE..first_matching_code(all, |code| !accepts(code))
+            }
         })
     }
 }
 
 /// The codes of the values that equal one of the sorted operands. `None` if a row could also have them as elements
 /// or in another type, or if looking at so many rows is faster.
-fn equal_codes(listed: &[Value], column: &Column, rows: usize) -> Result<Option<Vec<Range<u64>>>> {
+fn equal_codes(
+    operands: &[Value],
+    column: &Column,
+    rows: usize,
+) -> Result<Option<Vec<Range<u64>>>> {
     let is_scalar = |it: &Value| !matches!(it, Value::Array(_) | Value::Object(_));
-    if listed.len() > (rows / ROWS_PER_OPERAND).min(column.highest() as usize).max(1)
-        || column.ordered_bytes().is_some()
-        || !listed.last().is_some_and(|last| is_scalar(last) && last.as_timestamp().is_none())
-        || !column.has_only(is_scalar)?
+    if operands.len() > (rows / ROWS_PER_OPERAND).min(column.max_code() as usize).max(1)
+        || column.ordered_prefix_len().is_some()
+        || !operands.last().is_some_and(|last| is_scalar(last) && last.as_timestamp().is_none())
+        || !column.has_only_type(is_scalar)?
     {
         return Ok(None);
     }
     let codes = |operand: &Value| {
-        let end = column.highest() + 1;
-        let start = column.first_value(NULL..end, |value| compare(value, operand).is_ge())?;
+        let end = column.max_code() + 1;
+        let start =
+            column.first_matching_value(NULL_CODE..end, |value| compare(value, operand).is_ge())?;
         // A dictionary has at most two equal values: an integer and a float.
         Ok(start
-            ..column.first_value(start..end.min(start + 2), |it| compare(it, operand).is_gt())?)
+            ..column.first_matching_value(start..end.min(start + 2), |it| {
+                compare(it, operand).is_gt()
+            })?)
     };
-    listed.iter().map(codes).collect::<Result<_>>().map(Some)
+    operands.iter().map(codes).collect::<Result<_>>().map(Some)
 }

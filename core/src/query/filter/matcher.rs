@@ -3,62 +3,65 @@
 use std::sync::Arc;
 
 use crate::document::Value;
-use crate::host::quick;
-use crate::query::network::{Network, addresses_in};
-use crate::schema::pattern::{Pattern, Patterns};
+use crate::host::non_blocking;
+use crate::query::cidr::{IpNetwork, addresses_in};
+use crate::schema::pattern::{PatternCompiler, RegexPattern};
 
 /// The compiled operand of `$regex` or `$cidr`.
 #[derive(Clone, Debug)]
-pub(in crate::query) struct Matcher {
+pub(in crate::query) struct TextMatcher {
     /// The operand as it was written.
     pub operand: Value,
-    program: Program,
+    compiled: CompiledOperand,
 }
 
 #[derive(Clone, Debug)]
-enum Program {
-    Pattern(Arc<Pattern>),
-    Networks(Vec<Network>),
+enum CompiledOperand {
+    Pattern(Arc<RegexPattern>),
+    Networks(Vec<IpNetwork>),
 }
 
-impl Matcher {
+impl TextMatcher {
     /// Compiles the operand of `$regex` within the budget of `patterns`, or returns the rule that it breaks.
-    pub fn pattern(operand: &Value, patterns: &mut Patterns<'_>) -> Result<Self, String> {
+    pub fn pattern(operand: &Value, patterns: &mut PatternCompiler<'_>) -> Result<Self, String> {
         let text = operand.as_str().ok_or("$regex takes a string")?;
         // Compiling can take milliseconds.
-        quick::check().map_err(|error| error.to_string())?;
+        non_blocking::check_may_block().map_err(|error| error.to_string())?;
         let invalid = |reason| format!("$regex takes a regular expression ({reason})");
-        let program = Program::Pattern(patterns.compile(text).map_err(invalid)?);
-        Ok(Matcher { operand: operand.clone(), program })
+        let compiled = CompiledOperand::Pattern(patterns.compile(text).map_err(invalid)?);
+        Ok(TextMatcher { operand: operand.clone(), compiled })
     }
 
     /// Parses the operand of `$cidr`, or returns the rule that it breaks.
     pub fn networks(operand: &Value) -> Result<Self, String> {
         let texts = operand.as_array().unwrap_or(std::slice::from_ref(operand));
-        let networks: Option<_> = texts.iter().map(|it| Network::parse(it.as_str()?)).collect();
+        let networks: Option<_> = texts.iter().map(|it| IpNetwork::parse(it.as_str()?)).collect();
         let rule = "$cidr takes a network such as \"10.0.0.0/8\", or an array of networks";
-        Ok(Matcher { operand: operand.clone(), program: Program::Networks(networks.ok_or(rule)?) })
+        Ok(TextMatcher {
+            operand: operand.clone(),
+            compiled: CompiledOperand::Networks(networks.ok_or(rule)?),
+        })
     }
 
     /// The name of the operator.
     pub fn operator(&self) -> &'static str {
-        match self.program {
-            Program::Pattern(_) => "$regex",
-            Program::Networks(_) => "$cidr",
+        match self.compiled {
+            CompiledOperand::Pattern(_) => "$regex",
+            CompiledOperand::Networks(_) => "$cidr",
         }
     }
 
     pub fn accepts(&self, text: &str) -> bool {
-        match &self.program {
-            Program::Pattern(pattern) => pattern.is_found_in(text),
-            Program::Networks(networks) => {
-                addresses_in(text).any(|it| networks.iter().any(|own| own.contains(it)))
+        match &self.compiled {
+            CompiledOperand::Pattern(pattern) => pattern.is_found_in(text),
+            CompiledOperand::Networks(networks) => {
+                addresses_in(text).any(|it| networks.iter().any(|network| network.contains(it)))
             }
         }
     }
 }
 
-impl PartialEq for Matcher {
+impl PartialEq for TextMatcher {
     fn eq(&self, other: &Self) -> bool {
         self.operator() == other.operator() && self.operand == other.operand
     }
@@ -69,7 +72,7 @@ impl PartialEq for Matcher {
 mod tests {
     use crate::doc;
     use crate::limits::{FILTER_NETWORKS_MAX, SCHEMA_PATTERN_BYTES_MAX};
-    use crate::query::{Encoded, Filter};
+    use crate::query::{EncodedRecord, Filter};
 
     fn accepts(operator: &str, operand: &str, text: &str) -> bool {
         let condition = crate::Object::from_iter([(operator, operand)]);
@@ -77,7 +80,7 @@ mod tests {
         assert_eq!(Filter::parse(&filter.to_object()).unwrap(), filter);
         let document = &doc! { "a": [5, text] };
         let provenance = Default::default();
-        filter.check(&Encoded { key: "k", seq: 1, time_us: 0, provenance, document }).unwrap()
+        filter.check(&EncodedRecord { key: "k", seq: 1, time_us: 0, provenance, document }).unwrap()
     }
 
     #[test]

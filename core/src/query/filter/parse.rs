@@ -2,23 +2,23 @@
 //! position, the operator, the expected and the found value. Only an exceeded limit stops parsing
 //! immediately.
 
-use super::element::Element;
-use super::{Filter, Matcher, Node, Side, Test, across, fold};
+use super::elem_match::ElemMatch;
+use super::{CompareOp, Filter, FilterNode, TextMatcher, ValueTest, coercion, fold_case};
 use crate::document::{Object, Value};
 use crate::error::{Error, Result, Violation, check_limit};
 use crate::limits::{
     DOCUMENT_DEPTH_MAX, FILTER_CONDITIONS_MAX, FILTER_DEPTH_MAX, FILTER_FAULTS_MAX,
     FILTER_NETWORKS_MAX, FILTER_VALUES_MAX, FILTER_WORDS_MAX, SEARCH_BYTES_MAX,
 };
-use crate::query::words::{Phrase, WORDS};
+use crate::query::words::{Phrase, WORDS_OPERATOR};
 use crate::query::{FieldPath, Target};
-use crate::schema::pattern::Patterns;
+use crate::schema::pattern::PatternCompiler;
 
 const OPERATORS: &str = "one of the operators $eq $ne $gt $gte $lt $lte $in $nin $exists $prefix $contains \
                          $icontains $regex $cidr $words $elemMatch $not";
 const COMPARABLE: &str = "a boolean, number, string, binary or timestamp";
 /// Operators of MongoDB that BlockDB lacks, with what replaces them.
-const OF_MONGODB: &[(&str, &str)] = &[
+const MONGODB_OPERATOR_HINTS: &[(&str, &str)] = &[
     ("$all", "use $and with one condition for each value"),
     ("$nor", "use $not around $or"),
     ("$options", "begin the pattern of $regex with its flags, such as (?i)"),
@@ -26,71 +26,77 @@ const OF_MONGODB: &[(&str, &str)] = &[
     ("$text", "use $words"),
 ];
 
-pub(super) fn parse(object: &Object) -> Result<Node> {
+pub(super) fn parse(object: &Object) -> Result<FilterNode> {
     let mut parser = Parser::default();
     let node = parser.filter(object, "", 1)?;
-    if parser.faults.is_empty() { Ok(node) } else { Err(malformed(parser.faults)) }
+    if parser.violations.is_empty() { Ok(node) } else { Err(malformed(parser.violations)) }
 }
 
-fn malformed(faults: Vec<Violation>) -> Error {
-    let listed: Vec<String> = faults.iter().take(3).map(sentence).collect();
-    let more = match faults.len() - listed.len() {
+fn malformed(violations: Vec<Violation>) -> Error {
+    let messages: Vec<String> = violations.iter().take(3).map(describe_violation).collect();
+    let more = match violations.len() - messages.len() {
         0 => String::new(),
         more => format!("; and {more} more"),
     };
-    Error::invalid(format!("the filter is malformed: {}{more}", listed.join("; ")))
-        .with_errors(faults)
+    Error::invalid(format!("the filter is malformed: {}{more}", messages.join("; ")))
+        .with_errors(violations)
 }
 
 /// `size: expected one of the operators …, found "$near"`. A rule that begins with an operator is a
 /// sentence: `$in takes an array of values`.
-fn sentence(fault: &Violation) -> String {
-    let Violation { path, rule, found } = fault;
-    let place = if path.is_empty() { String::new() } else { format!("{path}: ") };
+fn describe_violation(violation: &Violation) -> String {
+    let Violation { path, rule, found } = violation;
+    let location = if path.is_empty() { String::new() } else { format!("{path}: ") };
     let expected = if rule.starts_with('$') { "" } else { "expected " };
-    let advice = OF_MONGODB.iter().find(|(name, _)| found.trim_matches('"') == *name);
+    let advice = MONGODB_OPERATOR_HINTS.iter().find(|(name, _)| found.trim_matches('"') == *name);
     let advice = advice.map(|(_, advice)| format!(" ({advice})")).unwrap_or_default();
-    format!("{place}{expected}{rule}, found {found}{advice}")
+    format!("{location}{expected}{rule}, found {found}{advice}")
 }
 
 /// Collects the errors, and counts the parts of the filter that have a limit.
 #[derive(Default)]
 struct Parser {
-    faults: Vec<Violation>,
+    violations: Vec<Violation>,
     conditions: usize,
     values: usize,
     words: usize,
     networks: usize,
-    patterns: Option<Patterns<'static>>,
+    patterns: Option<PatternCompiler<'static>>,
 }
 
 impl Parser {
     /// Parses a filter object at nesting level `depth`.
-    fn filter(&mut self, object: &Object, place: &str, depth: usize) -> Result<Node> {
+    fn filter(&mut self, object: &Object, location: &str, depth: usize) -> Result<FilterNode> {
         check_depth(depth)?;
         self.count_condition()?;
         let mut nodes = Vec::with_capacity(object.len());
         for (name, value) in object.iter() {
-            let here = join(place, name);
+            let child_location = join(location, name);
             nodes.push(match name {
-                "$and" => Node::and(self.branches(name, value, &here, depth)?),
-                "$or" => Node::or(self.branches(name, value, &here, depth)?),
+                "$and" => FilterNode::and(self.branches(name, value, &child_location, depth)?),
+                "$or" => FilterNode::or(self.branches(name, value, &child_location, depth)?),
                 "$not" => match value {
-                    Value::Object(inner) => self.filter(inner, &here, depth + 1)?.negate(),
-                    other => self.fault(&here, "$not takes a filter", found(other)),
+                    Value::Object(inner) => {
+                        self.filter(inner, &child_location, depth + 1)?.negate()
+                    }
+                    other => self.add_violation(
+                        &child_location,
+                        "$not takes a filter",
+                        describe_value(other),
+                    ),
                 },
-                WORDS => self.words(None, value, place)?,
+                WORDS_OPERATOR => self.words(None, value, location)?,
                 _ => match Target::parse(name) {
-                    Ok(target) => self.field(&target, value, &here, depth)?,
+                    Ok(target) => self.field(&target, value, &child_location, depth)?,
                     Err(error) => {
                         let rule =
                             "a field path, $key or another value of the record, $and, $or or $not";
-                        self.fault(place, rule, error.detail().to_owned())
+                        self.add_violation(location, rule, error.detail().to_owned())
                     }
                 },
             });
         }
-        Ok(Node::and(nodes))
+        Ok(FilterNode::and(nodes))
     }
 
     /// Parses the filters of `$and` and `$or`.
@@ -98,34 +104,45 @@ impl Parser {
         &mut self,
         name: &str,
         value: &Value,
-        place: &str,
+        location: &str,
         depth: usize,
-    ) -> Result<Vec<Node>> {
+    ) -> Result<Vec<FilterNode>> {
         let rule = format!("{name} takes an array of at least one filter");
         let Some(items) = value.as_array().filter(|items| !items.is_empty()) else {
-            let found =
-                if value.as_array().is_some() { "an empty array".into() } else { found(value) };
-            return Ok(vec![self.fault(place, &rule, found)]);
+            let found = if value.as_array().is_some() {
+                "an empty array".into()
+            } else {
+                describe_value(value)
+            };
+            return Ok(vec![self.add_violation(location, &rule, found)]);
         };
         let mut nodes = Vec::new();
         for (index, item) in items.iter().enumerate() {
-            let here = join(place, &index.to_string());
+            let child_location = join(location, &index.to_string());
             nodes.push(match item {
-                Value::Object(inner) => self.filter(inner, &here, depth + 1)?,
-                other => self.fault(&here, &rule, found(other)),
+                Value::Object(inner) => self.filter(inner, &child_location, depth + 1)?,
+                other => self.add_violation(&child_location, &rule, describe_value(other)),
             });
         }
         Ok(nodes)
     }
 
     /// Parses the condition of a field: operators, or a value for equality.
-    fn field(&mut self, target: &Target, value: &Value, place: &str, depth: usize) -> Result<Node> {
+    fn field(
+        &mut self,
+        target: &Target,
+        value: &Value,
+        location: &str,
+        depth: usize,
+    ) -> Result<FilterNode> {
         match value {
-            _ if across::marked(value).is_some() => self.condition(target, "$eq", value, place),
-            Value::Object(object) if object.iter().any(|(name, _)| name.starts_with('$')) => {
-                self.operators(target, object, place, depth)
+            _ if coercion::decimal_tag_value(value).is_some() => {
+                self.condition(target, "$eq", value, location)
             }
-            _ => self.condition(target, "$eq", value, place),
+            Value::Object(object) if object.iter().any(|(name, _)| name.starts_with('$')) => {
+                self.operators(target, object, location, depth)
+            }
+            _ => self.condition(target, "$eq", value, location),
         }
     }
 
@@ -133,9 +150,9 @@ impl Parser {
         &mut self,
         target: &Target,
         object: &Object,
-        place: &str,
+        location: &str,
         depth: usize,
-    ) -> Result<Node> {
+    ) -> Result<FilterNode> {
         check_depth(depth)?;
         let mut nodes = Vec::with_capacity(object.len());
         for (name, operand) in object.iter() {
@@ -143,47 +160,49 @@ impl Parser {
                 ("$not", Value::Object(inner))
                     if inner.iter().any(|(name, _)| name.starts_with('$')) =>
                 {
-                    self.operators(target, inner, &join(place, name), depth + 1)?.negate()
+                    self.operators(target, inner, &join(location, name), depth + 1)?.negate()
                 }
                 ("$not", other) => {
                     let rule = "$not of a field takes an object of operators";
-                    self.fault(place, rule, found(other))
+                    self.add_violation(location, rule, describe_value(other))
                 }
                 ("$elemMatch", operand) => {
-                    self.element(target, operand, &join(place, name), depth + 1)?
+                    self.elem_match(target, operand, &join(location, name), depth + 1)?
                 }
-                (WORDS, operand) => match target.field().filter(|path| path.reading().is_none()) {
-                    Some(path) => self.words(Some(path), operand, place)?,
-                    None => self.fault(
-                        place,
-                        "$words takes a field of the document",
-                        target.to_string(),
-                    ),
-                },
-                (name, operand) => self.condition(target, name, operand, place)?,
+                (WORDS_OPERATOR, operand) => {
+                    match target.field().filter(|path| path.reading().is_none()) {
+                        Some(path) => self.words(Some(path), operand, location)?,
+                        None => self.add_violation(
+                            location,
+                            "$words takes a field of the document",
+                            target.to_string(),
+                        ),
+                    }
+                }
+                (name, operand) => self.condition(target, name, operand, location)?,
             });
         }
-        Ok(Node::and(nodes))
+        Ok(FilterNode::and(nodes))
     }
 
     /// Parses `$elemMatch`. It takes operators for the elements themselves, or a filter for their fields.
-    fn element(
+    fn elem_match(
         &mut self,
         target: &Target,
         operand: &Value,
-        place: &str,
+        location: &str,
         depth: usize,
-    ) -> Result<Node> {
+    ) -> Result<FilterNode> {
         self.count_condition()?;
         if target.field().is_none() {
             let rule = "$elemMatch takes a field of the document";
-            return Ok(self.fault(place, rule, target.as_str().to_owned()));
+            return Ok(self.add_violation(location, rule, target.as_str().to_owned()));
         }
         let Value::Object(conditions) = operand else {
-            return Ok(self.fault(
-                place,
+            return Ok(self.add_violation(
+                location,
                 "$elemMatch takes an object of conditions",
-                found(operand),
+                describe_value(operand),
             ));
         };
         let is_operator = |name: &str| {
@@ -191,34 +210,49 @@ impl Parser {
                 && !matches!(name, "$and" | "$or" | "$not")
                 && FieldPath::parse(name).is_err()
         };
-        let is_itself = conditions.iter().any(|(name, _)| is_operator(name) && !is_own(name));
-        let node = match is_itself {
-            true => self.operators(target, conditions, place, depth)?,
-            false => self.filter(conditions, place, depth)?,
+        let tests_whole_element =
+            conditions.iter().any(|(name, _)| is_operator(name) && !is_metadata(name));
+        let node = match tests_whole_element {
+            true => self.operators(target, conditions, location, depth)?,
+            false => self.filter(conditions, location, depth)?,
         };
-        if node.targets_any(&|target: &Target| target.field().is_none()) {
+        if node.any_target(&|target: &Target| target.field().is_none()) {
             let found = "a value of the record itself".to_owned();
-            return Ok(self.fault(place, "$elemMatch takes fields of the elements", found));
+            return Ok(self.add_violation(
+                location,
+                "$elemMatch takes fields of the elements",
+                found,
+            ));
         }
-        Ok(Node::Is(target.clone(), Test::Element(Box::new(Element { node, is_itself }))))
+        Ok(FilterNode::Condition(
+            target.clone(),
+            ValueTest::ElemMatch(Box::new(ElemMatch { node, tests_whole_element })),
+        ))
     }
 
     /// Parses `$words`, for the texts at `path` or for all. Each word or phrase becomes a condition.
-    fn words(&mut self, path: Option<&FieldPath>, operand: &Value, place: &str) -> Result<Node> {
+    fn words(
+        &mut self,
+        path: Option<&FieldPath>,
+        operand: &Value,
+        location: &str,
+    ) -> Result<FilterNode> {
         self.count_condition()?;
         let search = operand.as_str().unwrap_or_default();
         check_limit("the length of an operand of $words in bytes", search.len(), SEARCH_BYTES_MAX)?;
-        let phrases = Phrase::all_in(search);
+        let phrases = Phrase::parse_all(search);
         if phrases.is_empty() {
-            return Ok(self.fault(
-                place,
+            return Ok(self.add_violation(
+                location,
                 "$words takes a string with letters or digits",
-                found(operand),
+                describe_value(operand),
             ));
         }
         self.words += phrases.iter().map(Phrase::word_count).sum::<usize>();
         check_limit("the number of words in $words of one filter", self.words, FILTER_WORDS_MAX)?;
-        Ok(Node::and(phrases.into_iter().map(|phrase| Node::Words(path.cloned(), phrase))))
+        Ok(FilterNode::and(
+            phrases.into_iter().map(|phrase| FilterNode::Words(path.cloned(), phrase)),
+        ))
     }
 
     /// Parses one operator with its operand.
@@ -227,53 +261,79 @@ impl Parser {
         target: &Target,
         name: &str,
         operand: &Value,
-        place: &str,
-    ) -> Result<Node> {
+        location: &str,
+    ) -> Result<FilterNode> {
         self.count_condition()?;
         let test = match name {
-            "$eq" => return Ok(self.any_of(target, name, std::slice::from_ref(operand), place)),
+            "$eq" => return Ok(self.any_of(target, name, std::slice::from_ref(operand), location)),
             "$ne" => {
                 let operand = std::slice::from_ref(operand);
-                return Ok(self.any_of(target, name, operand, place).negate());
+                return Ok(self.any_of(target, name, operand, location).negate());
             }
-            "$in" => return self.list(target, name, operand, place),
-            "$nin" => return Ok(self.list(target, name, operand, place)?.negate()),
-            "$gt" => self.side(target, name, Side::Above, operand, place),
-            "$gte" => self.side(target, name, Side::AtLeast, operand, place),
-            "$lt" => self.side(target, name, Side::Below, operand, place),
-            "$lte" => self.side(target, name, Side::AtMost, operand, place),
+            "$in" => return self.list(target, name, operand, location),
+            "$nin" => return Ok(self.list(target, name, operand, location)?.negate()),
+            "$gt" => self.comparison(target, name, CompareOp::Above, operand, location),
+            "$gte" => self.comparison(target, name, CompareOp::AtLeast, operand, location),
+            "$lt" => self.comparison(target, name, CompareOp::Below, operand, location),
+            "$lte" => self.comparison(target, name, CompareOp::AtMost, operand, location),
             "$exists" => match operand {
-                Value::Bool(there) => Ok(Test::Exists(*there)),
-                other => Err(self.fault(place, "$exists takes true or false", found(other))),
+                Value::Bool(must_exist) => Ok(ValueTest::Exists(*must_exist)),
+                other => Err(self.add_violation(
+                    location,
+                    "$exists takes true or false",
+                    describe_value(other),
+                )),
             },
             "$prefix" => match operand {
-                Value::String(text) if self.fits(target, name, operand, place) => {
-                    Ok(Test::Prefix(text.clone()))
+                Value::String(text) if self.check_operand_type(target, name, operand, location) => {
+                    Ok(ValueTest::Prefix(text.clone()))
                 }
-                Value::String(_) => Err(Node::nothing()),
-                other => Err(self.fault(place, "$prefix takes a string", found(other))),
+                Value::String(_) => Err(FilterNode::nothing()),
+                other => Err(self.add_violation(
+                    location,
+                    "$prefix takes a string",
+                    describe_value(other),
+                )),
             },
             "$contains" | "$icontains" => match operand {
-                Value::String(text) if self.fits(target, name, operand, place) => Ok(match name {
-                    "$contains" => Test::Contains(text.clone()),
-                    _ => Test::ContainsFolded(fold(text)),
-                }),
-                Value::String(_) => Err(Node::nothing()),
-                other => Err(self.fault(place, &format!("{name} takes a string"), found(other))),
+                Value::String(text) if self.check_operand_type(target, name, operand, location) => {
+                    Ok(match name {
+                        "$contains" => ValueTest::Contains(text.clone()),
+                        _ => ValueTest::ContainsFolded(fold_case(text)),
+                    })
+                }
+                Value::String(_) => Err(FilterNode::nothing()),
+                other => Err(self.add_violation(
+                    location,
+                    &format!("{name} takes a string"),
+                    describe_value(other),
+                )),
             },
-            "$regex" | "$cidr" => self.matcher(target, name, operand, place)?.map(Test::Matches),
-            name if name.starts_with('$') => Err(self.fault(place, OPERATORS, quoted(name))),
+            "$regex" | "$cidr" => {
+                self.matcher(target, name, operand, location)?.map(ValueTest::Matches)
+            }
+            name if name.starts_with('$') => {
+                Err(self.add_violation(location, OPERATORS, quoted(name)))
+            }
             name => {
                 let rule = "only operators, or an object to compare with ({\"$eq\": {…}} if its \
                             names begin with $)";
-                Err(self.fault(place, rule, format!("operators and the name {}", quoted(name))))
+                Err(self.add_violation(
+                    location,
+                    rule,
+                    format!("operators and the name {}", quoted(name)),
+                ))
             }
         };
         Ok(match (test, target) {
-            (Err(faulty), _) => faulty,
-            (Ok(Test::Exists(true)), own) if own.is_always_there() => Node::all(),
-            (Ok(Test::Exists(false)), own) if own.is_always_there() => Node::nothing(),
-            (Ok(test), _) => Node::Is(target.clone(), test),
+            (Err(placeholder), _) => placeholder,
+            (Ok(ValueTest::Exists(true)), metadata) if metadata.is_always_there() => {
+                FilterNode::all()
+            }
+            (Ok(ValueTest::Exists(false)), metadata) if metadata.is_always_there() => {
+                FilterNode::nothing()
+            }
+            (Ok(test), _) => FilterNode::Condition(target.clone(), test),
         })
     }
 
@@ -283,27 +343,38 @@ impl Parser {
         target: &Target,
         name: &str,
         operand: &Value,
-        place: &str,
-    ) -> Result<Result<Matcher, Node>> {
+        location: &str,
+    ) -> Result<Result<TextMatcher, FilterNode>> {
         let parsed = if name == "$regex" {
-            Matcher::pattern(operand, self.patterns.get_or_insert_with(Patterns::of_filter))
+            TextMatcher::pattern(
+                operand,
+                self.patterns.get_or_insert_with(PatternCompiler::for_filter),
+            )
         } else {
             self.networks += operand.as_array().map_or(1, <[Value]>::len);
             check_limit("the number of networks of a filter", self.networks, FILTER_NETWORKS_MAX)?;
-            Matcher::networks(operand)
+            TextMatcher::networks(operand)
         };
         Ok(match parsed {
-            Ok(matcher) if self.fits(target, name, &"".into(), place) => Ok(matcher),
-            Ok(_) => Err(Node::nothing()),
-            Err(rule) => Err(self.fault(place, &rule, found(operand))),
+            Ok(matcher) if self.check_operand_type(target, name, &"".into(), location) => {
+                Ok(matcher)
+            }
+            Ok(_) => Err(FilterNode::nothing()),
+            Err(rule) => Err(self.add_violation(location, &rule, describe_value(operand))),
         })
     }
 
     /// Parses `$in` and `$nin`.
-    fn list(&mut self, target: &Target, name: &str, operand: &Value, place: &str) -> Result<Node> {
+    fn list(
+        &mut self,
+        target: &Target,
+        name: &str,
+        operand: &Value,
+        location: &str,
+    ) -> Result<FilterNode> {
         let Value::Array(values) = operand else {
             let rule = format!("{name} takes an array of values");
-            return Ok(self.fault(place, &rule, found(operand)));
+            return Ok(self.add_violation(location, &rule, describe_value(operand)));
         };
         self.values += values.len();
         check_limit(
@@ -311,53 +382,84 @@ impl Parser {
             self.values,
             FILTER_VALUES_MAX,
         )?;
-        Ok(self.any_of(target, name, values, place))
+        Ok(self.any_of(target, name, values, location))
     }
 
-    fn any_of(&mut self, target: &Target, name: &str, values: &[Value], place: &str) -> Node {
+    fn any_of(
+        &mut self,
+        target: &Target,
+        name: &str,
+        values: &[Value],
+        location: &str,
+    ) -> FilterNode {
         // `all` would stop at the first invalid value.
-        let faults = values.iter().filter(|value| !self.operand(target, name, value, place));
-        match faults.count() {
-            0 => Node::any_of(target.clone(), values.iter().flat_map(equal_values).collect()),
-            _ => Node::nothing(),
+        let violations =
+            values.iter().filter(|value| !self.check_operand(target, name, value, location));
+        match violations.count() {
+            0 => FilterNode::any_of(target.clone(), values.iter().flat_map(equal_values).collect()),
+            _ => FilterNode::nothing(),
         }
     }
 
     #[allow(clippy::result_large_err, reason = "a filter is parsed once")]
-    fn side(
+    fn comparison(
         &mut self,
         target: &Target,
         name: &str,
-        side: Side,
+        op: CompareOp,
         operand: &Value,
-        place: &str,
-    ) -> Result<Test, Node> {
-        let is_whole = matches!(operand, Value::Null | Value::Array(_) | Value::Object(_));
-        if is_whole && across::marked(operand).is_none() {
-            return Err(self.fault(place, &format!("{name} takes {COMPARABLE}"), found(operand)));
+        location: &str,
+    ) -> Result<ValueTest, FilterNode> {
+        let is_unordered = matches!(operand, Value::Null | Value::Array(_) | Value::Object(_));
+        if is_unordered && coercion::decimal_tag_value(operand).is_none() {
+            return Err(self.add_violation(
+                location,
+                &format!("{name} takes {COMPARABLE}"),
+                describe_value(operand),
+            ));
         }
-        match self.operand(target, name, operand, place) {
-            true => Ok(Test::Side(side, bound(operand))),
-            false => Err(Node::nothing()),
+        match self.check_operand(target, name, operand, location) {
+            true => Ok(ValueTest::Compare(op, range_operand(operand))),
+            false => Err(FilterNode::nothing()),
         }
     }
 
     /// Checks that documents can contain the operand, and that its type fits the target.
-    fn operand(&mut self, target: &Target, name: &str, operand: &Value, place: &str) -> bool {
-        if let Err(what) = check_value(operand, 1) {
-            self.fault(place, &format!("{name} takes a value that a document can hold"), what);
+    fn check_operand(
+        &mut self,
+        target: &Target,
+        name: &str,
+        operand: &Value,
+        location: &str,
+    ) -> bool {
+        if let Err(problem) = check_value(operand, 1) {
+            self.add_violation(
+                location,
+                &format!("{name} takes a value that a document can hold"),
+                problem,
+            );
             return false;
         }
-        if let Some(text) = across::marked(operand).filter(|_| !is_decimal(operand)) {
-            self.fault(place, "$decimal takes decimal text, such as \"12.50\"", found(text));
+        if let Some(text) = coercion::decimal_tag_value(operand).filter(|_| !is_decimal(operand)) {
+            self.add_violation(
+                location,
+                "$decimal takes decimal text, such as \"12.50\"",
+                describe_value(text),
+            );
             return false;
         }
-        self.fits(target, name, operand, place)
+        self.check_operand_type(target, name, operand, location)
     }
 
     /// Checks the type of an operand for metadata such as `$seq`. Another type would never match, which is
     /// certainly a mistake.
-    fn fits(&mut self, target: &Target, name: &str, operand: &Value, place: &str) -> bool {
+    fn check_operand_type(
+        &mut self,
+        target: &Target,
+        name: &str,
+        operand: &Value,
+        location: &str,
+    ) -> bool {
         let expected = match (target, operand) {
             (Target::Key, Value::String(_))
             | (Target::Seq | Target::Revision, Value::Int(_) | Value::Float(_))
@@ -370,7 +472,7 @@ impl Parser {
             (Target::Time, _) => "timestamps, {\"$timestamp\": \"<RFC 3339>\"} in JSON",
         };
         let rule = format!("{name} of {} takes {expected}", target.as_str());
-        self.fault(place, &rule, found(operand));
+        self.add_violation(location, &rule, describe_value(operand));
         false
     }
 
@@ -380,30 +482,35 @@ impl Parser {
     }
 
     /// Records an error. The returned node is never used.
-    fn fault(&mut self, place: &str, rule: &str, found: String) -> Node {
-        if self.faults.len() < FILTER_FAULTS_MAX {
-            self.faults.push(Violation { path: place.to_owned(), rule: rule.to_owned(), found });
+    fn add_violation(&mut self, location: &str, rule: &str, found: String) -> FilterNode {
+        if self.violations.len() < FILTER_FAULTS_MAX {
+            self.violations.push(Violation {
+                path: location.to_owned(),
+                rule: rule.to_owned(),
+                found,
+            });
         }
-        Node::nothing()
+        FilterNode::nothing()
     }
 }
 
 /// Whether the name is metadata of the record, such as `$key`. Elements have no metadata.
-fn is_own(name: &str) -> bool {
+fn is_metadata(name: &str) -> bool {
     Target::parse(name).is_ok_and(|target| target.field().is_none())
 }
 
 /// Whether a decimal operand is valid, also when it is written without an exponent.
 fn is_decimal(operand: &Value) -> bool {
-    let plain = across::decimal_of(operand).map(|decimal| across::decimal_operand(&decimal));
-    plain.is_some_and(|plain| across::decimal_of(&plain).is_some())
+    let plain =
+        coercion::parse_decimal_operand(operand).map(|decimal| coercion::decimal_operand(&decimal));
+    plain.is_some_and(|plain| coercion::parse_decimal_operand(&plain).is_some())
 }
 
 /// The operand of a range. A decimal becomes a number if one is equal to it, because an index has numbers in their
 /// order.
-fn bound(operand: &Value) -> Value {
-    match across::decimal_of(operand) {
-        Some(decimal) => decimal.exact().unwrap_or_else(|| across::decimal_operand(&decimal)),
+fn range_operand(operand: &Value) -> Value {
+    match coercion::parse_decimal_operand(operand) {
+        Some(decimal) => decimal.exact().unwrap_or_else(|| coercion::decimal_operand(&decimal)),
         None => operand.clone(),
     }
 }
@@ -411,9 +518,9 @@ fn bound(operand: &Value) -> Value {
 /// The values for which the operand of an equality stands. For a decimal, they are the equal number and all equal
 /// texts.
 fn equal_values(operand: &Value) -> impl Iterator<Item = Value> {
-    let values = match across::decimal_of(operand) {
-        Some(decimal) => [decimal.exact(), Some(across::decimal_operand(&decimal))],
-        None => [Some(across::as_stored(operand)), None],
+    let values = match coercion::parse_decimal_operand(operand) {
+        Some(decimal) => [decimal.exact(), Some(coercion::decimal_operand(&decimal))],
+        None => [Some(coercion::to_stored_form(operand)), None],
     };
     values.into_iter().flatten()
 }
@@ -437,12 +544,12 @@ fn check_value(value: &Value, depth: usize) -> Result<(), String> {
     }
 }
 
-fn join(place: &str, name: &str) -> String {
-    if place.is_empty() { name.to_owned() } else { format!("{place}.{name}") }
+fn join(location: &str, name: &str) -> String {
+    if location.is_empty() { name.to_owned() } else { format!("{location}.{name}") }
 }
 
 /// A short description of a value.
-fn found(value: &Value) -> String {
+fn describe_value(value: &Value) -> String {
     match value {
         Value::Null => "null".to_owned(),
         Value::Bool(value) => value.to_string(),

@@ -1,9 +1,9 @@
 //! Converts filters back: shortened for users in `explain`, and as canonical bytes to which a
 //! cursor is bound.
 
-use super::{Filter, Node, Side, Test};
+use super::{CompareOp, Filter, FilterNode, ValueTest};
 use crate::document::{Object, Timestamp, Value};
-use crate::query::words::WORDS;
+use crate::query::words::WORDS_OPERATOR;
 use crate::query::{FieldPath, Target, order};
 
 /// Limits for array items, characters and levels. The rest is replaced by an ellipsis.
@@ -18,39 +18,41 @@ impl Filter {
     }
 
     /// Writes bytes that are equal for equal filters.
-    pub(in super::super) fn write_identity(&self, out: &mut Vec<u8>) {
-        write_identity(&self.0, out);
+    pub(in super::super) fn write_canonical(&self, out: &mut Vec<u8>) {
+        write_canonical(&self.0, out);
     }
 }
 
-impl Node {
+impl FilterNode {
     /// The node in the filter's own syntax for users.
     pub(in super::super) fn to_object(&self) -> Object {
         render(self)
     }
 }
 
-fn render(node: &Node) -> Object {
+fn render(node: &FilterNode) -> Object {
     match node {
-        Node::And(nodes) => conjunction(nodes),
-        Node::Or(nodes) if nodes.is_empty() => {
+        FilterNode::And(nodes) => render_and(nodes),
+        FilterNode::Or(nodes) if nodes.is_empty() => {
             Object::from_iter([("$not", Value::Object(Object::new()))])
         }
-        Node::Or(nodes) => Object::from_iter([("$or", branches(nodes))]),
-        Node::Not(node) => match node.as_ref() {
-            Node::Is(target, test) => {
+        FilterNode::Or(nodes) => Object::from_iter([("$or", render_branches(nodes))]),
+        FilterNode::Not(node) => match node.as_ref() {
+            FilterNode::Condition(target, test) => {
                 let negated = match test {
-                    Test::Equals(value) => ("$ne", shorten(value, 0)),
-                    Test::In(values) => ("$nin", shorten_all(values, 0)),
-                    test => ("$not", Value::Object(operators(test))),
+                    ValueTest::Equals(value) => ("$ne", shorten(value, 0)),
+                    ValueTest::In(values) => ("$nin", shorten_all(values, 0)),
+                    test => ("$not", Value::Object(render_test(test))),
                 };
                 Object::from_iter([(target.as_str(), Object::from_iter([negated]))])
             }
             node => Object::from_iter([("$not", render(node))]),
         },
-        Node::Is(target, test) => Object::from_iter([(target.as_str(), operators(test))]),
-        Node::Words(path, phrase) => {
-            let operator = Object::from_iter([(WORDS, shorten_text(&phrase.to_string()))]);
+        FilterNode::Condition(target, test) => {
+            Object::from_iter([(target.as_str(), render_test(test))])
+        }
+        FilterNode::Words(path, phrase) => {
+            let operator = Object::from_iter([(WORDS_OPERATOR, shorten_text(&phrase.to_string()))]);
             match path {
                 Some(path) => Object::from_iter([(path.as_str(), operator)]),
                 None => operator,
@@ -60,56 +62,56 @@ fn render(node: &Node) -> Object {
 }
 
 /// Conditions on different targets are fields of one object, as users write them.
-fn conjunction(nodes: &[Node]) -> Object {
+fn render_and(nodes: &[FilterNode]) -> Object {
     let mut object = Object::new();
     for node in nodes {
         for (name, value) in render(node) {
             match (object.get_mut(&name), value) {
                 (None, value) => drop(object.insert(name, value)),
-                (Some(Value::Object(there)), Value::Object(more))
+                (Some(Value::Object(existing)), Value::Object(more))
                     if name != "$not"
-                        && more.iter().all(|(operator, _)| !there.contains(operator)) =>
+                        && more.iter().all(|(operator, _)| !existing.contains(operator)) =>
                 {
-                    there.extend(more);
+                    existing.extend(more);
                 }
-                _ => return Object::from_iter([("$and", branches(nodes))]),
+                _ => return Object::from_iter([("$and", render_branches(nodes))]),
             }
         }
     }
     object
 }
 
-fn branches(nodes: &[Node]) -> Value {
+fn render_branches(nodes: &[FilterNode]) -> Value {
     let shown = nodes.iter().take(SHOWN_ITEMS_MAX).map(|node| Value::Object(render(node)));
-    cut(shown.collect(), nodes.len())
+    with_ellipsis(shown.collect(), nodes.len())
 }
 
-fn operators(test: &Test) -> Object {
+fn render_test(test: &ValueTest) -> Object {
     let (name, value) = match test {
-        Test::Equals(value) => ("$eq", shorten(value, 0)),
-        Test::In(values) => ("$in", shorten_all(values, 0)),
-        Test::Side(Side::Above, value) => ("$gt", shorten(value, 0)),
-        Test::Side(Side::AtLeast, value) => ("$gte", shorten(value, 0)),
-        Test::Side(Side::Below, value) => ("$lt", shorten(value, 0)),
-        Test::Side(Side::AtMost, value) => ("$lte", shorten(value, 0)),
-        Test::Prefix(prefix) => ("$prefix", Value::String(shorten_text(prefix))),
-        Test::Contains(text) => ("$contains", Value::String(shorten_text(text))),
-        Test::ContainsFolded(text) => ("$icontains", Value::String(shorten_text(text))),
-        Test::Matches(matcher) => (matcher.operator(), shorten(&matcher.operand, 0)),
-        Test::Element(element) => {
+        ValueTest::Equals(value) => ("$eq", shorten(value, 0)),
+        ValueTest::In(values) => ("$in", shorten_all(values, 0)),
+        ValueTest::Compare(CompareOp::Above, value) => ("$gt", shorten(value, 0)),
+        ValueTest::Compare(CompareOp::AtLeast, value) => ("$gte", shorten(value, 0)),
+        ValueTest::Compare(CompareOp::Below, value) => ("$lt", shorten(value, 0)),
+        ValueTest::Compare(CompareOp::AtMost, value) => ("$lte", shorten(value, 0)),
+        ValueTest::Prefix(prefix) => ("$prefix", Value::String(shorten_text(prefix))),
+        ValueTest::Contains(text) => ("$contains", Value::String(shorten_text(text))),
+        ValueTest::ContainsFolded(text) => ("$icontains", Value::String(shorten_text(text))),
+        ValueTest::Matches(matcher) => (matcher.operator(), shorten(&matcher.operand, 0)),
+        ValueTest::ElemMatch(element) => {
             let shown = render(&element.node);
             // Operators for the element itself are shown without the name of a field.
-            let operators = match element.is_itself {
+            let operators = match element.tests_whole_element {
                 true => shown.iter().next().map(|(_, operators)| operators.clone()),
                 false => None,
             };
             ("$elemMatch", operators.unwrap_or(Value::Object(shown)))
         }
-        Test::Exists(there) => ("$exists", Value::Bool(*there)),
-        Test::Moment(side, nanos, _) => {
-            return operators(&Test::Side(*side, Timestamp::from_nanos(*nanos).into()));
+        ValueTest::Exists(must_exist) => ("$exists", Value::Bool(*must_exist)),
+        ValueTest::Moment(op, nanos, _) => {
+            return render_test(&ValueTest::Compare(*op, Timestamp::from_nanos(*nanos).into()));
         }
-        Test::Unfit(_) => ("$unfit", Value::Bool(true)),
+        ValueTest::Mismatch(_) => ("$unfit", Value::Bool(true)),
     };
     Object::from_iter([(name, value)])
 }
@@ -137,10 +139,10 @@ fn shorten(value: &Value, depth: usize) -> Value {
 
 fn shorten_all(values: &[Value], depth: usize) -> Value {
     let shown = values.iter().take(SHOWN_ITEMS_MAX).map(|value| shorten(value, depth));
-    cut(shown.collect(), values.len())
+    with_ellipsis(shown.collect(), values.len())
 }
 
-fn cut(mut shown: Vec<Value>, count: usize) -> Value {
+fn with_ellipsis(mut shown: Vec<Value>, count: usize) -> Value {
     if count > shown.len() {
         shown.push(ellipsis(count - shown.len()));
     }
@@ -160,22 +162,22 @@ fn shorten_text(text: &str) -> String {
 
 /// Every node starts with its type and contains its length, so that different trees have different
 /// bytes.
-fn write_identity(node: &Node, out: &mut Vec<u8>) {
+fn write_canonical(node: &FilterNode, out: &mut Vec<u8>) {
     match node {
-        Node::And(nodes) | Node::Or(nodes) => {
-            out.push(if matches!(node, Node::And(_)) { b'&' } else { b'|' });
+        FilterNode::And(nodes) | FilterNode::Or(nodes) => {
+            out.push(if matches!(node, FilterNode::And(_)) { b'&' } else { b'|' });
             out.extend_from_slice(&(nodes.len() as u64).to_le_bytes());
-            nodes.iter().for_each(|node| write_identity(node, out));
+            nodes.iter().for_each(|node| write_canonical(node, out));
         }
-        Node::Not(node) => {
+        FilterNode::Not(node) => {
             out.push(b'!');
-            write_identity(node, out);
+            write_canonical(node, out);
         }
-        Node::Is(target, test) => {
+        FilterNode::Condition(target, test) => {
             out.push(b'?');
             write_condition(target, test, out);
         }
-        Node::Words(path, phrase) => {
+        FilterNode::Words(path, phrase) => {
             out.push(b'w');
             order::encode_text(path.as_ref().map_or("", FieldPath::as_str), false, out);
             order::encode_text(&phrase.to_string(), false, out);
@@ -183,46 +185,48 @@ fn write_identity(node: &Node, out: &mut Vec<u8>) {
     }
 }
 
-fn write_condition(target: &Target, test: &Test, out: &mut Vec<u8>) {
+fn write_condition(target: &Target, test: &ValueTest, out: &mut Vec<u8>) {
     order::encode_text(target.as_str(), false, out);
     let value = |value: &Value, out: &mut Vec<u8>| order::encode(value, false, out);
     match test {
-        Test::Equals(operand) => {
+        ValueTest::Equals(operand) => {
             out.push(b'=');
             value(operand, out);
         }
-        Test::In(values) => {
+        ValueTest::In(values) => {
             out.push(b'i');
             out.extend_from_slice(&(values.len() as u64).to_le_bytes());
             values.iter().for_each(|operand| value(operand, out));
         }
-        Test::Side(side, operand) => {
-            out.push(match side {
-                Side::Above => b'>',
-                Side::AtLeast => b'G',
-                Side::Below => b'<',
-                Side::AtMost => b'L',
+        ValueTest::Compare(op, operand) => {
+            out.push(match op {
+                CompareOp::Above => b'>',
+                CompareOp::AtLeast => b'G',
+                CompareOp::Below => b'<',
+                CompareOp::AtMost => b'L',
             });
             value(operand, out);
         }
-        Test::Prefix(prefix) => {
+        ValueTest::Prefix(prefix) => {
             out.push(b'p');
             order::encode_text(prefix, false, out);
         }
-        Test::Contains(text) | Test::ContainsFolded(text) => {
-            out.push(if matches!(test, Test::Contains(_)) { b'c' } else { b'C' });
+        ValueTest::Contains(text) | ValueTest::ContainsFolded(text) => {
+            out.push(if matches!(test, ValueTest::Contains(_)) { b'c' } else { b'C' });
             order::encode_text(text, false, out);
         }
-        Test::Matches(matcher) => {
+        ValueTest::Matches(matcher) => {
             order::encode_text(matcher.operator(), false, out);
             value(&matcher.operand, out);
         }
-        Test::Element(element) => {
-            out.push(if element.is_itself { b'a' } else { b'A' });
-            write_identity(&element.node, out);
+        ValueTest::ElemMatch(element) => {
+            out.push(if element.tests_whole_element { b'a' } else { b'A' });
+            write_canonical(&element.node, out);
         }
         // Cursors contain the hash of this text, so a change of the `Debug` output invalidates them.
-        Test::Moment(..) | Test::Unfit(_) => order::encode_text(&format!("{test:?}"), false, out),
-        Test::Exists(there) => out.push(if *there { b'e' } else { b'm' }),
+        ValueTest::Moment(..) | ValueTest::Mismatch(_) => {
+            order::encode_text(&format!("{test:?}"), false, out)
+        }
+        ValueTest::Exists(must_exist) => out.push(if *must_exist { b'e' } else { b'm' }),
     }
 }

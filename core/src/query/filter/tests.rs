@@ -10,7 +10,7 @@ use crate::error::Code;
 use crate::limits::{
     FILTER_CONDITIONS_MAX, FILTER_DEPTH_MAX, FILTER_FAULTS_MAX, FILTER_VALUES_MAX,
 };
-use crate::query::Encoded;
+use crate::query::EncodedRecord;
 
 fn json(text: &str) -> Object {
     Document::from_json(text).unwrap_or_else(|error| panic!("{text}: {error}")).to_object()
@@ -19,7 +19,7 @@ fn json(text: &str) -> Object {
 fn accepts(filter: &str, document: &str) -> bool {
     let filter = Filter::parse(&json(filter)).unwrap_or_else(|error| panic!("{filter}: {error}"));
     let document = Document::from_json(document).unwrap();
-    let record = Encoded {
+    let record = EncodedRecord {
         key: "k-7",
         seq: 42,
         time_us: 1_000_000,
@@ -32,7 +32,7 @@ fn accepts(filter: &str, document: &str) -> bool {
 /// A filter, the documents that it accepts, and those that it refuses.
 type Case<'a> = (&'a str, &'a [&'a str], &'a [&'a str]);
 
-fn check(cases: &[Case<'_>]) {
+fn assert_cases(cases: &[Case<'_>]) {
     for (filter, accepted, refused) in cases {
         for document in *accepted {
             assert!(accepts(filter, document), "{filter} accepts {document}");
@@ -45,7 +45,7 @@ fn check(cases: &[Case<'_>]) {
 
 #[test]
 fn a_value_is_equal_by_its_value_and_its_type() {
-    check(&[
+    assert_cases(&[
         ("{}", &["{}", r#"{"a":1}"#], &[]),
         (r#"{"a":12}"#, &[r#"{"a":12}"#, r#"{"a":12.0}"#], &[r#"{"a":13}"#, r#"{"a":"12"}"#, "{}"]),
         (r#"{"a":0}"#, &[r#"{"a":-0.0}"#], &[r#"{"a":false}"#, r#"{"a":null}"#]),
@@ -59,7 +59,7 @@ fn a_value_is_equal_by_its_value_and_its_type() {
 
 #[test]
 fn a_text_is_found_within_a_value_also_in_another_case() {
-    check(&[
+    assert_cases(&[
         (
             r#"{"a":{"$contains":"ob"}}"#,
             &[r#"{"a":"Bob"}"#, r#"{"a":["x","ob"]}"#],
@@ -79,7 +79,7 @@ fn a_text_is_found_within_a_value_also_in_another_case() {
 #[test]
 fn one_element_satisfies_all_conditions_of_elem_match() {
     let scores = r#"{"s":[{"type":"exam","n":3},{"type":"quiz","n":9}]}"#;
-    check(&[
+    assert_cases(&[
         (r#"{"s":{"$elemMatch":{"type":"exam","n":{"$lt":5}}}}"#, &[scores], &["{}"]),
         (r#"{"s":{"$elemMatch":{"type":"exam","n":{"$gt":5}}}}"#, &[], &[scores]),
         (r#"{"s":{"$elemMatch":{"$or":[{"n":1},{"n":9}]}}}"#, &[scores], &[r#"{"s":{"n":9}}"#]),
@@ -102,7 +102,7 @@ fn one_element_satisfies_all_conditions_of_elem_match() {
 
 #[test]
 fn a_scalar_matches_an_array_that_contains_it() {
-    check(&[
+    assert_cases(&[
         (r#"{"a":1}"#, &[r#"{"a":[2,1.0]}"#], &[r#"{"a":[]}"#, r#"{"a":[[1]]}"#]),
         (r#"{"a":{"$gte":"b","$lt":"b"}}"#, &[r#"{"a":["a","c"]}"#], &[r#"{"a":"b"}"#]),
         (
@@ -121,7 +121,7 @@ fn a_path_reaches_into_the_objects_of_an_array() {
     let one = r#"{"a":[{"b":1},{"c":2}]}"#;
     let none = r#"{"a":[{"b":null},[{"b":1}],1]}"#;
     let empty = r#"{"a":[]}"#;
-    check(&[
+    assert_cases(&[
         (r#"{"a.b":1}"#, &[both, one], &[none, empty]),
         (r#"{"a.b":[2,3]}"#, &[both], &[one]),
         (r#"{"a.b":[1]}"#, &[], &[both, one]),
@@ -137,7 +137,7 @@ fn a_path_reaches_into_the_objects_of_an_array() {
 
 #[test]
 fn arrays_and_objects_are_equal_as_a_whole() {
-    check(&[
+    assert_cases(&[
         (
             r#"{"a":[1,2]}"#,
             &[r#"{"a":[1,2.0]}"#, r#"{"a":[[1,2],3]}"#],
@@ -157,7 +157,7 @@ fn arrays_and_objects_are_equal_as_a_whole() {
 
 #[test]
 fn null_matches_a_missing_field_and_exists_treats_null_as_missing() {
-    check(&[
+    assert_cases(&[
         (
             r#"{"a":null}"#,
             &["{}", r#"{"a":null}"#, r#"{"a":[1,null]}"#],
@@ -181,7 +181,7 @@ fn null_matches_a_missing_field_and_exists_treats_null_as_missing() {
 
 #[test]
 fn negations_match_missing_fields_and_arrays_without_a_matching_element() {
-    check(&[
+    assert_cases(&[
         (
             r#"{"a":{"$ne":1}}"#,
             &["{}", r#"{"a":"1"}"#, r#"{"a":[2]}"#],
@@ -203,7 +203,7 @@ fn negations_match_missing_fields_and_arrays_without_a_matching_element() {
 
 #[test]
 fn values_of_different_types_do_not_compare() {
-    check(&[
+    assert_cases(&[
         (
             r#"{"a":{"$gt":1}}"#,
             &[r#"{"a":1.5}"#, r#"{"a":2}"#],
@@ -236,7 +236,7 @@ fn values_of_different_types_do_not_compare() {
 
 #[test]
 fn choices_and_conjunctions_nest() {
-    check(&[
+    assert_cases(&[
         (r#"{"$or":[{"a":1},{"b":1}]}"#, &[r#"{"a":1}"#, r#"{"b":1}"#], &["{}"]),
         (
             r#"{"$or":[{"a":1},{"a":{"$in":[2,3]}}]}"#,
@@ -281,7 +281,7 @@ fn filters_can_test_the_key_the_sequence_number_and_the_time() {
     }
 }
 
-fn faults(filter: &str) -> Vec<(String, String, String)> {
+fn violations_of(filter: &str) -> Vec<(String, String, String)> {
     let error = Filter::parse(&json(filter)).unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument, "{filter}: {error}");
     let errors = error.errors().iter();
@@ -290,7 +290,7 @@ fn faults(filter: &str) -> Vec<(String, String, String)> {
 
 #[test]
 fn a_filter_error_names_its_path_its_operator_and_the_expected_value() {
-    for (filter, place, rule, found) in [
+    for (filter, location, rule, found) in [
         (r#"{"a":{"$gt":null}}"#, "a", "$gt takes a boolean, number, string", "null"),
         (r#"{"a":{"$lte":[1]}}"#, "a", "$lte takes a boolean", "an array"),
         (r#"{"a.b":{"$gte":{"x":1}}}"#, "a.b", "$gte takes a boolean", "an object"),
@@ -329,19 +329,20 @@ fn a_filter_error_names_its_path_its_operator_and_the_expected_value() {
             "the string",
         ),
     ] {
-        let faults = faults(filter);
-        assert_eq!(faults.len(), 1, "{filter}: {faults:?}");
-        let (path, told, what) = &faults[0];
-        assert_eq!(path, place, "{filter}");
-        assert!(told.starts_with(rule), "{filter}: {told}");
-        assert!(what.contains(found), "{filter}: {what}");
+        let violations = violations_of(filter);
+        assert_eq!(violations.len(), 1, "{filter}: {violations:?}");
+        let (path, actual_rule, actual_found) = &violations[0];
+        assert_eq!(path, location, "{filter}");
+        assert!(actual_rule.starts_with(rule), "{filter}: {actual_rule}");
+        assert!(actual_found.contains(found), "{filter}: {actual_found}");
     }
 }
 
 #[test]
 fn all_errors_of_a_filter_are_reported_at_once() {
     let filter = r#"{"a":{"$gt":null,"$in":1},"$x":1,"$or":[{"b":{"$bad":1}},3]}"#;
-    let found: Vec<String> = faults(filter).into_iter().map(|(place, ..)| place).collect();
+    let found: Vec<String> =
+        violations_of(filter).into_iter().map(|(location, ..)| location).collect();
     assert_eq!(found, ["a", "a", "", "$or.0.b", "$or.1"]);
     let error = Filter::parse(&json(filter)).unwrap_err();
     assert!(error.detail().contains("a: $in takes an array of values, found 1"), "{error}");
@@ -370,12 +371,12 @@ fn nested(levels: usize) -> Object {
 #[test]
 fn nesting_conditions_and_lists_are_bounded() {
     assert!(Filter::parse(&nested(FILTER_DEPTH_MAX)).is_ok());
-    let within = |levels: usize| {
+    let nested_operators = |levels: usize| {
         let operators = |inner: Object, _| [("$not", Value::Object(inner))].into_iter().collect();
         let inner = (1..levels).fold(doc! { "$gt": 1 }.to_object(), operators);
         Object::from_iter([("a", Value::Object(inner))])
     };
-    assert!(Filter::parse(&within(FILTER_DEPTH_MAX)).is_ok());
+    assert!(Filter::parse(&nested_operators(FILTER_DEPTH_MAX)).is_ok());
     let wide =
         |count: usize| (0..count).map(|at| (format!("f{at}"), Value::Int(1))).collect::<Object>();
     assert!(Filter::parse(&wide(FILTER_CONDITIONS_MAX - 1)).is_ok());
@@ -387,7 +388,7 @@ fn nesting_conditions_and_lists_are_bounded() {
     let empty: Vec<Value> = vec![Value::Object(Object::new()); FILTER_CONDITIONS_MAX];
     for (filter, limit) in [
         (nested(FILTER_DEPTH_MAX + 1), "nesting of a filter is limited to 32"),
-        (within(FILTER_DEPTH_MAX + 1), "nesting of a filter is limited to 32"),
+        (nested_operators(FILTER_DEPTH_MAX + 1), "nesting of a filter is limited to 32"),
         (nested(1_000), "nesting of a filter is limited to 32"),
         (wide(FILTER_CONDITIONS_MAX), "conditions of a filter is limited to 1000"),
         (Object::from_iter([("$or", empty)]), "conditions of a filter is limited to 1000"),
@@ -468,7 +469,7 @@ proptest! {
         match Filter::parse(&filter) {
             Ok(filter) => {
                 if let Ok(document) = Document::from_value(&document) {
-                    let record = Encoded { key: "a", seq: 1, time_us: 1, provenance: Default::default(), document: &document };
+                    let record = EncodedRecord { key: "a", seq: 1, time_us: 1, provenance: Default::default(), document: &document };
                     filter.check(&record).unwrap();
                 }
                 filter.to_object();

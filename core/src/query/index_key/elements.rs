@@ -20,7 +20,7 @@ type Encodings = BTreeSet<Vec<u8>>;
 impl IndexFields {
     /// The keys of a document with values in the objects of an array.
     pub(super) fn element_keys(&self, document: &Object, actor: &Value) -> IndexKeys {
-        let keys = match self.encodings(document, actor) {
+        let keys = match self.encode_all_fields(document, actor) {
             Ok(fields) => combinations(&fields),
             Err(_) => vec![OVERFLOW_KEY.to_vec()],
         };
@@ -33,18 +33,19 @@ impl IndexFields {
         if keys.all_missing {
             keys.keys.clear();
         } else if keys.from_elements {
-            let missing = self.key(&vec![&Value::Null; self.values.len()]);
+            let missing = self.encode_key(&vec![&Value::Null; self.value_fields.len()]);
             keys.keys.retain(|key| !missing.as_ref().is_ok_and(|missing| key == missing));
         }
     }
 
     /// Refuses a document with values in the objects of an array if its keys do not show whether it is unique. That is
     /// the case for the overflow key, and for combinations of values that no single element has.
-    pub fn check_comparable(&self, document: &Object) -> Result<()> {
+    pub fn check_uniqueness_decidable(&self, document: &Object) -> Result<()> {
         // An actor is one short value, so it does not matter here.
-        let fields = self.encodings(document, &Value::Null)?;
-        let mut several = self.values.iter().zip(&fields).filter(|(_, values)| values.len() > 1);
-        match (several.next(), several.next()) {
+        let fields = self.encode_all_fields(document, &Value::Null)?;
+        let mut multi_valued =
+            self.value_fields.iter().zip(&fields).filter(|(_, values)| values.len() > 1);
+        match (multi_valued.next(), multi_valued.next()) {
             (Some((first, _)), Some((second, _))) => Err(Error::invalid(format!(
                 "the fields {} and {} both have several values; a unique index takes several values in only one \
                  field of a document",
@@ -55,17 +56,17 @@ impl IndexFields {
     }
 
     /// The values of each field. Returns `too_large` if a value or the combinations exceed their limit.
-    fn encodings(&self, document: &Object, actor: &Value) -> Result<Vec<Encodings>> {
+    fn encode_all_fields(&self, document: &Object, actor: &Value) -> Result<Vec<Encodings>> {
         let mut fields = Vec::new();
-        let mut keys = 1;
+        let mut key_count = 1;
         let mut bytes = 0;
-        for field in &self.values {
-            let values = encodings_of(field, document, actor)?;
-            bytes = bytes * values.len() + keys * values.iter().map(Vec::len).sum::<usize>();
-            keys *= values.len();
-            if keys > INDEX_ELEMENTS_MAX || bytes > INDEX_KEYS_BYTES_MAX {
+        for field in &self.value_fields {
+            let values = encode_field_values(field, document, actor)?;
+            bytes = bytes * values.len() + key_count * values.iter().map(Vec::len).sum::<usize>();
+            key_count *= values.len();
+            if key_count > INDEX_ELEMENTS_MAX || bytes > INDEX_KEYS_BYTES_MAX {
                 let what = format!("the index keys that the values of {} give", field.target);
-                check_limit(&format!("the number of {what}"), keys, INDEX_ELEMENTS_MAX)?;
+                check_limit(&format!("the number of {what}"), key_count, INDEX_ELEMENTS_MAX)?;
                 check_limit(&format!("the size in bytes of {what}"), bytes, INDEX_KEYS_BYTES_MAX)?;
             }
             fields.push(values);
@@ -76,10 +77,10 @@ impl IndexFields {
 
 /// The values of one field, each also with its elements if it is an array. Stops after one more than an index can
 /// take.
-fn encodings_of(field: &IndexField, document: &Object, actor: &Value) -> Result<Encodings> {
+fn encode_field_values(field: &IndexField, document: &Object, actor: &Value) -> Result<Encodings> {
     let mut encodings = Encodings::new();
-    for whole in field.reached(document, actor).values() {
-        for value in whole.as_array().unwrap_or(&[]).iter().chain([whole.as_ref()]) {
+    for field_value in field.values_in(document, actor).values() {
+        for value in field_value.as_array().unwrap_or(&[]).iter().chain([field_value.as_ref()]) {
             let mut encoded = Vec::new();
             encode_field(field, value, &mut encoded)?;
             encodings.insert(encoded);
@@ -120,13 +121,16 @@ mod tests {
         let fields = IndexFields::parse(&["s.t", "-s.n"]).unwrap();
         let document = doc! { "s": [{ "t": "b", "n": 1 }, { "t": "b" }, { "n": 1.0 }, 5] };
         let mut keys = fields.keys(&document.to_object()).unwrap();
-        let shown = |keys: &IndexKeys| {
+        let decode_keys = |keys: &IndexKeys| {
             let values = keys.keys.iter().map(|key| Value::Array(fields.decode(key).unwrap()));
             doc! { "keys": Value::Array(values.collect()) }
         };
-        assert_eq!(shown(&keys), doc! { "keys": [[null, 1], [null, null], ["b", 1], ["b", null]] });
+        assert_eq!(
+            decode_keys(&keys),
+            doc! { "keys": [[null, 1], [null, null], ["b", 1], ["b", null]] }
+        );
         fields.omit_missing(&mut keys);
-        assert_eq!(shown(&keys), doc! { "keys": [[null, 1], ["b", 1], ["b", null]] });
+        assert_eq!(decode_keys(&keys), doc! { "keys": [[null, 1], ["b", 1], ["b", null]] });
     }
 
     #[test]
@@ -146,7 +150,10 @@ mod tests {
             let fields = IndexFields::parse(fields).unwrap();
             let object = document.to_object();
             assert_eq!(fields.keys(&object).unwrap().keys, [OVERFLOW_KEY]);
-            assert_eq!(fields.check_comparable(&object).unwrap_err().code(), Code::TooLarge);
+            assert_eq!(
+                fields.check_uniqueness_decidable(&object).unwrap_err().code(),
+                Code::TooLarge
+            );
         }
         let fields = IndexFields::parse(&["s.n"]).unwrap();
         let fits = scores(INDEX_ELEMENTS_MAX);
@@ -156,8 +163,8 @@ mod tests {
     #[test]
     fn a_unique_index_takes_several_values_in_one_field() {
         let fields = IndexFields::parse(&["s.n", "s.m"]).unwrap();
-        assert!(fields.check_comparable(&scores(1).to_object()).is_ok());
-        let error = fields.check_comparable(&scores(2).to_object()).unwrap_err();
+        assert!(fields.check_uniqueness_decidable(&scores(1).to_object()).is_ok());
+        let error = fields.check_uniqueness_decidable(&scores(2).to_object()).unwrap_err();
         assert!(error.detail().contains("s.n and s.m"), "{error}");
     }
 }

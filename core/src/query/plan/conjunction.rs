@@ -1,65 +1,69 @@
 //! The conditions that every match must satisfy, and the remaining ones after an access guarantees
 //! some of them.
 
-use super::super::filter::{Node, Test};
+use super::super::filter::{FilterNode, ValueTest};
 use super::super::{Filter, Target};
 use crate::document::Object;
 
 /// Conditions that must all hold, identified by their positions.
-pub(super) struct Conjunction<'a>(Vec<&'a Node>);
+pub(super) struct Conjunction<'a>(Vec<&'a FilterNode>);
 
 impl<'a> Conjunction<'a> {
-    pub(super) fn of(filter: &'a Filter) -> Self {
+    pub(super) fn from_filter(filter: &'a Filter) -> Self {
         Conjunction(filter.0.conjuncts().iter().collect())
     }
 
-    /// The conditions with the disjunction at `choice` replaced by one of its branches.
-    pub(super) fn choosing(&self, choice: usize, branch: &'a Node) -> Self {
-        let others = self.0.iter().enumerate().filter(|(at, _)| *at != choice);
+    /// The conditions with the disjunction at `or_position` replaced by one of its branches.
+    pub(super) fn with_branch(&self, or_position: usize, branch: &'a FilterNode) -> Self {
+        let others = self.0.iter().enumerate().filter(|(at, _)| *at != or_position);
         Conjunction(others.map(|(_, node)| *node).chain(branch.conjuncts()).collect())
     }
 
     /// The disjunctions among the conditions, each with its position and branches.
-    pub(super) fn choices(&self) -> impl Iterator<Item = (usize, &'a [Node])> {
+    pub(super) fn disjunctions(&self) -> impl Iterator<Item = (usize, &'a [FilterNode])> {
         self.0.iter().enumerate().filter_map(|(at, node)| match node {
-            Node::Or(branches) => Some((at, branches.as_slice())),
+            FilterNode::Or(branches) => Some((at, branches.as_slice())),
             _ => None,
         })
     }
 
     /// The tests of one target that limit it to intervals, with their positions.
-    pub(super) fn tests(&self, target: &Target) -> Vec<(usize, &'a Test)> {
+    pub(super) fn interval_tests(&self, target: &Target) -> Vec<(usize, &'a ValueTest)> {
         let tests = self.0.iter().enumerate().filter_map(|(at, node)| match node {
-            Node::Is(of, test) if of == target && test.has_intervals() => Some((at, test)),
+            FilterNode::Condition(test_target, test)
+                if test_target == target && test.has_intervals() =>
+            {
+                Some((at, test))
+            }
             _ => None,
         });
         tests.collect()
     }
 
     /// The approximate work of looking at all tests once.
-    pub(super) fn values(&self) -> usize {
+    pub(super) fn operand_count(&self) -> usize {
         let values = self.0.iter().map(|node| match node {
-            Node::Is(_, Test::In(values)) => values.len(),
+            FilterNode::Condition(_, ValueTest::In(values)) => values.len(),
             _ => 1,
         });
         values.sum()
     }
 
-    /// Whether no condition remains if those at `places` are guaranteed. `places` must have no
+    /// Whether no condition remains if those at `positions` are guaranteed. `positions` must have no
     /// duplicates.
-    pub(super) fn is_all_of(&self, places: &[usize]) -> bool {
-        places.len() == self.0.len()
+    pub(super) fn is_fully_guaranteed(&self, positions: &[usize]) -> bool {
+        positions.len() == self.0.len()
     }
 
-    /// The remaining conditions if those at `places` are guaranteed.
-    pub(super) fn without(&self, places: &[usize]) -> Filter {
-        let left = self.0.iter().enumerate().filter(|(at, _)| !places.contains(at));
-        Filter(Node::and(left.map(|(_, node)| (*node).clone())))
+    /// The remaining conditions if those at `positions` are guaranteed.
+    pub(super) fn residual(&self, positions: &[usize]) -> Filter {
+        let remaining = self.0.iter().enumerate().filter(|(at, _)| !positions.contains(at));
+        Filter(FilterNode::and(remaining.map(|(_, node)| (*node).clone())))
     }
 
-    /// The conditions at `places`, for users.
-    pub(super) fn shown(&self, places: &[usize]) -> Object {
-        let shown = self.0.iter().enumerate().filter(|(at, _)| places.contains(at));
-        Node::and(shown.map(|(_, node)| (*node).clone())).to_object()
+    /// The conditions at `positions`, for users.
+    pub(super) fn explain(&self, positions: &[usize]) -> Object {
+        let selected = self.0.iter().enumerate().filter(|(at, _)| positions.contains(at));
+        FilterNode::and(selected.map(|(_, node)| (*node).clone())).to_object()
     }
 }

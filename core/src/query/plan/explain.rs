@@ -1,9 +1,9 @@
 //! Describes a plan as an object for users: the data it reads, the reason, and the remaining work.
 
-use super::{Access, LedgerRange, Plan, RunBy};
+use super::{LedgerRange, QueryAccessPath, QueryPlan, RunGrouping};
 use crate::document::{Object, Timestamp, Value};
 
-impl Plan {
+impl QueryPlan {
     /// The plan with these fields: `access` (`nothing`, `ledger`, `keys`, `key range` or `index`),
     /// `index`, `ranges` (the conditions that the access guarantees, in the filter's syntax),
     /// `range_count`, `reverse`, `residual`, `sorted`, `covered`, `estimate`, `why`, and others
@@ -15,25 +15,27 @@ impl Plan {
             out.insert("index", name.as_str());
         }
         if !self.conditions.is_empty() {
-            let shown = self.conditions.iter().cloned().map(Value::Object);
-            out.insert("ranges", Value::Array(shown.collect()));
+            let conditions = self.conditions.iter().cloned().map(Value::Object);
+            out.insert("ranges", Value::Array(conditions.collect()));
         }
         match &self.access {
-            Access::Nothing => {}
-            Access::Ledger { range, reverse } => {
+            QueryAccessPath::Nothing => {}
+            QueryAccessPath::Ledger { range, reverse } => {
                 out.insert("reverse", *reverse);
                 explain_ledger(range, &mut out);
             }
-            Access::Keys { points } => drop(out.insert("range_count", count(points.len()))),
-            Access::KeyRange { reverse, .. } => drop(out.insert("reverse", *reverse)),
-            Access::Index { ranges, reverse, distinct, .. } => {
+            QueryAccessPath::Keys { points } => {
+                drop(out.insert("range_count", int_value(points.len())))
+            }
+            QueryAccessPath::KeyRange { reverse, .. } => drop(out.insert("reverse", *reverse)),
+            QueryAccessPath::Index { ranges, reverse, distinct, .. } => {
                 out.insert("reverse", *reverse);
                 out.insert("distinct", *distinct);
-                out.insert("range_count", count(ranges.len()));
+                out.insert("range_count", int_value(ranges.len()));
             }
-            Access::Words { lookup, range, reverse, .. } => {
+            QueryAccessPath::Words { lookup, range, reverse, .. } => {
                 out.insert("reverse", *reverse);
-                out.insert("range_count", count(lookup.range_count()));
+                out.insert("range_count", int_value(lookup.range_count()));
                 explain_ledger(range, &mut out);
             }
         }
@@ -41,32 +43,32 @@ impl Plan {
             out.insert("residual", self.residual.to_object());
         }
         out.insert("sorted", self.sorted);
-        if let Some(runs) = &self.runs {
+        if let Some(runs) = &self.partial_sort {
             out.insert(
                 "runs",
-                match runs.by {
-                    RunBy::Whole => "all",
-                    RunBy::Fields(_) => "equal fields",
-                    RunBy::Time => "equal times",
+                match runs.grouping {
+                    RunGrouping::All => "all",
+                    RunGrouping::Fields(_) => "equal fields",
+                    RunGrouping::Time => "equal times",
                 },
             );
         }
         out.insert("covered", self.covered);
-        out.insert("estimate", count(self.estimate));
-        out.insert("why", self.why.as_str());
+        out.insert("estimate", int_value(self.estimate));
+        out.insert("why", self.reason.as_str());
         out
     }
 }
 
-impl Access {
+impl QueryAccessPath {
     /// The name of the access in `explain`.
     pub fn name(&self) -> &'static str {
         match self {
-            Access::Nothing => "nothing",
-            Access::Ledger { .. } => "ledger",
-            Access::Keys { .. } => "keys",
-            Access::KeyRange { .. } => "key range",
-            Access::Index { .. } | Access::Words { .. } => "index",
+            QueryAccessPath::Nothing => "nothing",
+            QueryAccessPath::Ledger { .. } => "ledger",
+            QueryAccessPath::Keys { .. } => "keys",
+            QueryAccessPath::KeyRange { .. } => "key range",
+            QueryAccessPath::Index { .. } | QueryAccessPath::Words { .. } => "index",
         }
     }
 }
@@ -80,11 +82,11 @@ fn explain_ledger(range: &LedgerRange, out: &mut Object) {
     }
     for (name, seq) in [("after_seq", range.after_seq), ("until_seq", range.until_seq)] {
         if let Some(seq) = seq {
-            out.insert(name, count(seq));
+            out.insert(name, int_value(seq));
         }
     }
 }
 
-fn count(number: impl TryInto<i64>) -> Value {
+fn int_value(number: impl TryInto<i64>) -> Value {
     Value::Int(number.try_into().unwrap_or(i64::MAX))
 }

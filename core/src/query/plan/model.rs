@@ -12,7 +12,7 @@ use proptest::prelude::*;
 
 use self::generators::{Case, case, case_with_words};
 use super::super::index_key::OVERFLOW_KEY;
-use super::super::{Encoded, IndexEntry, IndexFields};
+use super::super::{EncodedRecord, IndexEntry, IndexFields};
 use super::*;
 use crate::doc;
 use crate::document::Document;
@@ -27,9 +27,15 @@ struct Record {
 }
 
 impl Record {
-    fn encoded(&self) -> Encoded<'_> {
+    fn encoded(&self) -> EncodedRecord<'_> {
         let Record { key, seq, time_us, document } = self;
-        Encoded { key, seq: *seq, time_us: *time_us, provenance: Default::default(), document }
+        EncodedRecord {
+            key,
+            seq: *seq,
+            time_us: *time_us,
+            provenance: Default::default(),
+            document,
+        }
     }
 
     fn passes(&self, filter: &Filter) -> bool {
@@ -73,19 +79,20 @@ impl ModelIndex {
     }
 
     /// Whether the entries of the record at `seq` satisfy `lookup`.
-    fn selects(&self, lookup: &Lookup, seq: u64) -> bool {
-        let mut keys = self.entries.iter().filter(|(_, of)| of.0 == seq).map(|(key, _)| key);
+    fn selects(&self, lookup: &WordLookup, seq: u64) -> bool {
+        let mut keys =
+            self.entries.iter().filter(|(_, entry_seq)| entry_seq.0 == seq).map(|(key, _)| key);
         match lookup {
-            Lookup::Key(wanted) => keys.any(|key| key == wanted),
-            Lookup::Prefix(prefix) => keys.any(|key| key.starts_with(prefix)),
-            Lookup::All(parts) => parts.iter().all(|part| self.selects(part, seq)),
-            Lookup::Any(parts) => parts.iter().any(|part| self.selects(part, seq)),
+            WordLookup::Key(lookup_key) => keys.any(|key| key == lookup_key),
+            WordLookup::Prefix(prefix) => keys.any(|key| key.starts_with(prefix)),
+            WordLookup::All(parts) => parts.iter().all(|part| self.selects(part, seq)),
+            WordLookup::Any(parts) => parts.iter().any(|part| self.selects(part, seq)),
         }
     }
 
-    fn stat<'a>(&'a self, name: &'a str, id: usize) -> IndexStat<'a> {
+    fn planner_index<'a>(&'a self, name: &'a str, id: usize) -> PlannerIndex<'a> {
         let ModelIndex { fields, unique, sparse, holds_arrays, entries } = self;
-        IndexStat {
+        PlannerIndex {
             name,
             id,
             fields,
@@ -104,12 +111,12 @@ struct Model {
 }
 
 /// Random estimates, unrelated to the real amounts in the indexes.
-struct Random<'a> {
+struct RandomStatistics<'a> {
     seed: u64,
     indexes: &'a [ModelIndex],
 }
 
-impl Statistics for Random<'_> {
+impl PlannerStatistics for RandomStatistics<'_> {
     fn has_entries(&self, index: usize, from: &[u8], to: &[u8]) -> bool {
         self.indexes[index].entries.iter().any(|(key, _)| (from..to).contains(&key.as_slice()))
     }
@@ -131,7 +138,7 @@ impl Statistics for Random<'_> {
 }
 
 /// A record that was read, with the bytes of its index entry if it came from an index.
-struct Met<'a> {
+struct ScannedRecord<'a> {
     record: &'a Record,
     entry: Option<&'a [u8]>,
 }
@@ -142,39 +149,50 @@ impl Model {
         all.filter(|record| record.passes(filter)).map(|record| record.seq).collect()
     }
 
-    fn read(&self, access: &Access) -> Vec<Met<'_>> {
+    fn read(&self, access: &QueryAccessPath) -> Vec<ScannedRecord<'_>> {
         match access {
-            Access::Nothing => Vec::new(),
-            Access::Ledger { range, reverse } => {
+            QueryAccessPath::Nothing => Vec::new(),
+            QueryAccessPath::Ledger { range, reverse } => {
                 let within = self.records.values().filter(|record| {
                     range.after_seq.is_none_or(|seq| record.seq > seq)
                         && range.until_seq.is_none_or(|seq| record.seq <= seq)
                         && range.after_us.is_none_or(|us| record.time_us > us)
                         && range.until_us.is_none_or(|us| record.time_us <= us)
                 });
-                turned(within.map(|record| Met { record, entry: None }).collect(), *reverse)
+                reverse_if(
+                    within.map(|record| ScannedRecord { record, entry: None }).collect(),
+                    *reverse,
+                )
             }
-            Access::Keys { points } => {
-                let of =
+            QueryAccessPath::Keys { points } => {
+                let find_record =
                     |key: &String| self.records.values().find(move |record| record.key == *key);
-                points.iter().filter_map(of).map(|record| Met { record, entry: None }).collect()
+                points
+                    .iter()
+                    .filter_map(find_record)
+                    .map(|record| ScannedRecord { record, entry: None })
+                    .collect()
             }
-            Access::KeyRange { lower, upper, reverse } => {
+            QueryAccessPath::KeyRange { lower, upper, reverse } => {
                 let by_key: BTreeMap<Vec<u8>, &Record> = self
                     .records
                     .values()
                     .map(|record| (record.key.as_bytes().to_vec(), record))
                     .collect();
                 let within = by_key.range((lower.clone(), upper.clone()));
-                turned(within.map(|(_, record)| Met { record, entry: None }).collect(), *reverse)
+                reverse_if(
+                    within.map(|(_, record)| ScannedRecord { record, entry: None }).collect(),
+                    *reverse,
+                )
             }
-            Access::Index { index, ranges, reverse, distinct } => {
+            QueryAccessPath::Index { index, ranges, reverse, distinct } => {
                 self.read_index(&self.indexes[*index], ranges, *reverse, *distinct)
             }
-            Access::Words { index, lookup, range, reverse, .. } => {
-                let mut met = self.read(&Access::Ledger { range: *range, reverse: *reverse });
-                met.retain(|met| self.indexes[*index].selects(lookup, met.record.seq));
-                met
+            QueryAccessPath::Words { index, lookup, range, reverse, .. } => {
+                let mut scanned =
+                    self.read(&QueryAccessPath::Ledger { range: *range, reverse: *reverse });
+                scanned.retain(|scanned| self.indexes[*index].selects(lookup, scanned.record.seq));
+                scanned
             }
         }
     }
@@ -185,23 +203,23 @@ impl Model {
         ranges: &[ByteRange],
         reverse: bool,
         distinct: bool,
-    ) -> Vec<Met<'a>> {
+    ) -> Vec<ScannedRecord<'a>> {
         assert!(ranges.windows(2).all(|pair| pair[0].to <= pair[1].from), "{ranges:?}");
-        let mut met = Vec::new();
+        let mut scanned = Vec::new();
         for range in ranges {
             let (from, to) =
                 ((range.from.clone(), Reverse(u64::MAX)), (range.to.clone(), Reverse(u64::MAX)));
             if from < to {
-                met.extend(index.entries.range(from..to));
+                scanned.extend(index.entries.range(from..to));
             }
         }
         let mut seen = BTreeSet::new();
         let mut out = Vec::new();
-        for (key, Reverse(seq)) in turned(met, reverse) {
+        for (key, Reverse(seq)) in reverse_if(scanned, reverse) {
             let first = seen.insert(*seq);
             assert!(first || distinct, "the record {seq} is met twice");
             if first {
-                out.push(Met { record: &self.records[seq], entry: Some(key) });
+                out.push(ScannedRecord { record: &self.records[seq], entry: Some(key) });
             }
         }
         out
@@ -209,74 +227,87 @@ impl Model {
 
     /// The records that pass the residual. It is evaluated only with the data that the candidate claims
     /// to need.
-    fn kept<'a>(&'a self, draft: &Draft, met: Vec<Met<'a>>) -> Vec<Met<'a>> {
+    fn apply_residual<'a>(
+        &'a self,
+        candidate: &CandidatePlan,
+        scanned: Vec<ScannedRecord<'a>>,
+    ) -> Vec<ScannedRecord<'a>> {
         let blank = doc! {};
-        let keep = |met: &Met<'_>| {
-            let whole = met.record.passes(&draft.residual);
-            if draft.covered {
-                let decided = match (&draft.access, met.entry) {
-                    (Access::Index { .. }, Some(_)) if draft.residual.is_all() => true,
-                    (Access::Index { index, .. }, Some(key)) => {
+        let keep = |scanned: &ScannedRecord<'_>| {
+            let passes = scanned.record.passes(&candidate.residual);
+            if candidate.covered {
+                let decided = match (&candidate.access, scanned.entry) {
+                    (QueryAccessPath::Index { .. }, Some(_)) if candidate.residual.is_all() => true,
+                    (QueryAccessPath::Index { index, .. }, Some(key)) => {
                         let fields = &self.indexes[*index].fields;
-                        let entry = IndexEntry::decode(fields, key, met.record.seq).unwrap();
-                        draft.residual.check(&entry).unwrap()
+                        let entry = IndexEntry::decode(fields, key, scanned.record.seq).unwrap();
+                        candidate.residual.check(&entry).unwrap()
                     }
                     _ => {
-                        let own = Encoded { document: &blank, ..met.record.encoded() };
-                        draft.residual.check(&own).unwrap()
+                        let without_document =
+                            EncodedRecord { document: &blank, ..scanned.record.encoded() };
+                        candidate.residual.check(&without_document).unwrap()
                     }
                 };
-                assert_eq!(decided, whole, "decided without the document");
+                assert_eq!(decided, passes, "decided without the document");
             }
-            whole
+            passes
         };
-        met.into_iter().filter(keep).collect()
+        scanned.into_iter().filter(keep).collect()
     }
 
     /// Executes a candidate and compares the result with `expected`.
-    fn check(&self, draft: &Draft, sort: &Sort, expected: &BTreeSet<u64>) {
-        let kept = self.kept(draft, self.read(&draft.access));
-        let found: BTreeSet<u64> = kept.iter().map(|met| met.record.seq).collect();
-        assert_eq!(found.len(), kept.len(), "a record is given once");
+    fn check(&self, candidate: &CandidatePlan, sort: &Sort, expected: &BTreeSet<u64>) {
+        let matching = self.apply_residual(candidate, self.read(&candidate.access));
+        let found: BTreeSet<u64> = matching.iter().map(|scanned| scanned.record.seq).collect();
+        assert_eq!(found.len(), matching.len(), "a record is given once");
         assert_eq!(&found, expected, "exactly the records that match");
-        let ordered = match draft.order {
-            Order::Sorted => kept,
-            Order::Runs(runs) => self.order_runs(draft, runs, kept),
-            Order::Unsorted => return,
+        let ordered = match candidate.order {
+            OrderMatch::Sorted => matching,
+            OrderMatch::Runs(runs) => self.order_runs(candidate, runs, matching),
+            OrderMatch::Unsorted => return,
         };
         if !sort.is_empty() {
-            let keys: Vec<Vec<u8>> =
-                ordered.iter().map(|met| sort.key_of(&met.record.encoded()).unwrap()).collect();
+            let keys: Vec<Vec<u8>> = ordered
+                .iter()
+                .map(|scanned| sort.sort_key(&scanned.record.encoded()).unwrap())
+                .collect();
             assert!(keys.is_sorted(), "in the order asked for");
         }
     }
 
-    fn order_runs<'a>(&self, draft: &Draft, runs: Runs, met: Vec<Met<'a>>) -> Vec<Met<'a>> {
-        let run = |met: &Met<'_>| match (runs.by, &draft.access, met.entry) {
-            (RunBy::Whole, ..) => Vec::new(),
-            (RunBy::Time, ..) => met.record.time_us.to_be_bytes().to_vec(),
-            (RunBy::Fields(fields), Access::Index { index, .. }, Some(key)) => {
-                let bytes = self.indexes[*index].fields.prefix_bytes(key, fields).unwrap();
-                key[..bytes].to_vec()
-            }
-            (RunBy::Fields(_), ..) => panic!("only an index has fields"),
-        };
-        let mut out: Vec<Met<'a>> = Vec::new();
+    fn order_runs<'a>(
+        &self,
+        candidate: &CandidatePlan,
+        runs: PartialSort,
+        scanned: Vec<ScannedRecord<'a>>,
+    ) -> Vec<ScannedRecord<'a>> {
+        let run =
+            |scanned: &ScannedRecord<'_>| match (runs.grouping, &candidate.access, scanned.entry) {
+                (RunGrouping::All, ..) => Vec::new(),
+                (RunGrouping::Time, ..) => scanned.record.time_us.to_be_bytes().to_vec(),
+                (RunGrouping::Fields(fields), QueryAccessPath::Index { index, .. }, Some(key)) => {
+                    let bytes = self.indexes[*index].fields.prefix_bytes(key, fields).unwrap();
+                    key[..bytes].to_vec()
+                }
+                (RunGrouping::Fields(_), ..) => panic!("only an index has fields"),
+            };
+        let mut out: Vec<ScannedRecord<'a>> = Vec::new();
         let mut start = 0;
-        for met in met {
-            if out.last().is_some_and(|last| run(last) != run(&met)) {
+        for scanned in scanned {
+            if out.last().is_some_and(|last| run(last) != run(&scanned)) {
                 start = out.len();
             }
-            out.push(met);
-            out[start..].sort_by_key(|met| {
-                if runs.newest_first { !met.record.seq } else { met.record.seq }
+            out.push(scanned);
+            out[start..].sort_by_key(|scanned| {
+                if runs.newest_first { !scanned.record.seq } else { scanned.record.seq }
             });
         }
         out
     }
 }
 
-fn turned<T>(mut items: Vec<T>, reverse: bool) -> Vec<T> {
+fn reverse_if<T>(mut items: Vec<T>, reverse: bool) -> Vec<T> {
     if reverse {
         items.reverse();
     }
@@ -295,25 +326,25 @@ impl Case {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(crate::cases::one_in(25, 5000)))]
+    #![proptest_config(ProptestConfig::with_cases(crate::cases::reduced_cases(25, 5000)))]
 
     #[test]
     fn a_plan_gives_exactly_what_the_filter_accepts_in_the_order_asked_for(case in prop_oneof![3 => case(), 1 => case_with_words()]) {
         let model = case.model();
         let names: Vec<String> = (0..model.indexes.len()).map(|id| format!("i{id}")).collect();
-        let stats: Vec<IndexStat<'_>> =
-            model.indexes.iter().zip(&names).enumerate().map(|(id, (index, name))| index.stat(name, id)).collect();
-        for (filter, sort) in &case.questions {
+        let stats: Vec<PlannerIndex<'_>> =
+            model.indexes.iter().zip(&names).enumerate().map(|(id, (index, name))| index.planner_index(name, id)).collect();
+        for (filter, sort) in &case.queries {
             let (filter, sort) = (Filter::parse(filter).unwrap(), Sort::parse(sort).unwrap());
             let expected = model.expected(&filter);
-            let statistics = Random { seed: case.seed, indexes: &model.indexes };
-            let drafts = drafts(&filter, &sort, &stats, &statistics);
+            let statistics = RandomStatistics { seed: case.seed, indexes: &model.indexes };
+            let drafts = candidate_plans(&filter, &sort, &stats, &statistics);
             prop_assert!(!drafts.is_empty());
             for draft in &drafts {
                 model.check(draft, &sort, &expected);
             }
             let counted = plan_count(&filter, &stats, &statistics);
-            let unsorted = super::drafts(&filter, &Sort::default(), &stats, &statistics);
+            let unsorted = super::candidate_plans(&filter, &Sort::default(), &stats, &statistics);
             prop_assert!(unsorted.iter().any(|draft| draft.access == counted.access));
             let chosen = plan(&filter, &sort, case.limit, &stats, &statistics);
             prop_assert!(drafts.iter().any(|draft| draft.access == chosen.access));
@@ -338,13 +369,17 @@ fn lists_too_long_for_points_are_read_as_one_range() {
         const { assert!(150 * 150 > PLAN_RANGES_MAX) };
         let sort = Sort::default();
         let expected = model.expected(&filter);
-        let drafts = drafts(
+        let drafts = candidate_plans(
             &filter,
             &sort,
-            &[model.indexes[0].stat("i", 0)],
-            &Random { seed: 1, indexes: &model.indexes },
+            &[model.indexes[0].planner_index("i", 0)],
+            &RandomStatistics { seed: 1, indexes: &model.indexes },
         );
-        assert!(drafts.iter().any(|draft| matches!(draft.access, Access::Index { .. })));
-        drafts.iter().for_each(|draft| model.check(draft, &sort, &expected));
+        assert!(
+            drafts
+                .iter()
+                .any(|candidate| matches!(candidate.access, QueryAccessPath::Index { .. }))
+        );
+        drafts.iter().for_each(|candidate| model.check(candidate, &sort, &expected));
     }
 }

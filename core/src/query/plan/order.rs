@@ -5,43 +5,43 @@
 //! index provides the exact order in at most one of its two directions. In the other direction,
 //! records with equal fields have the wrong order; they form runs.
 
-use super::super::{IndexFields, Sort, SortKey, Target};
-use super::{RunBy, Runs};
+use super::super::{IndexFields, Sort, SortField, Target};
+use super::{PartialSort, RunGrouping};
 
 /// The relation between the order of an access and the requested one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum OrderMatch {
     /// The order is provided, or none was requested.
     Sorted,
     /// The order is provided, except inside runs.
-    Runs(Runs),
+    Runs(PartialSort),
     /// The order is not provided.
     Unsorted,
 }
 
 /// An order, and the reading direction that provides it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Directed {
-    pub(super) order: Order,
+pub(super) struct ScanOrder {
+    pub(super) order: OrderMatch,
     pub(super) reverse: bool,
 }
 
-impl Directed {
+impl ScanOrder {
     fn sorted(reverse: bool) -> Self {
-        Directed { order: Order::Sorted, reverse }
+        ScanOrder { order: OrderMatch::Sorted, reverse }
     }
 
-    fn runs(by: RunBy, newest_first: bool, reverse: bool) -> Self {
-        Directed { order: Order::Runs(Runs { by, newest_first }), reverse }
+    fn runs(grouping: RunGrouping, newest_first: bool, reverse: bool) -> Self {
+        ScanOrder { order: OrderMatch::Runs(PartialSort { grouping, newest_first }), reverse }
     }
 
     fn unsorted() -> Self {
-        Directed { order: Order::Unsorted, reverse: false }
+        ScanOrder { order: OrderMatch::Unsorted, reverse: false }
     }
 }
 
 /// The end of a sort, after its document fields.
-enum Tail {
+enum SortSuffix {
     /// By sequence number.
     Seq { newest_first: bool },
     /// By time, and for equal times by sequence number in the other direction.
@@ -52,7 +52,7 @@ enum Tail {
 
 /// Commit times never decrease with sequence numbers. Therefore an order by time and then by
 /// sequence number in the same direction equals an order by sequence number.
-fn tail(keys: &[SortKey]) -> Tail {
+fn sort_suffix(keys: &[SortField]) -> SortSuffix {
     let (time, rest) = match keys {
         [time, rest @ ..] if time.target == Target::Time => (Some(time.descending), rest),
         keys => (None, keys),
@@ -60,112 +60,123 @@ fn tail(keys: &[SortKey]) -> Tail {
     let newest_first = match rest {
         [] => false,
         [seq, ..] if seq.target == Target::Seq => seq.descending,
-        _ => return Tail::Other,
+        _ => return SortSuffix::Other,
     };
     match time {
         Some(descending) if descending != newest_first => {
-            Tail::TimeThenSeq { descending, newest_first }
+            SortSuffix::TimeThenSeq { descending, newest_first }
         }
-        _ => Tail::Seq { newest_first },
+        _ => SortSuffix::Seq { newest_first },
     }
 }
 
 /// The order of a ledger scan.
-pub(super) fn of_ledger(sort: &Sort) -> Directed {
+pub(super) fn for_ledger_scan(sort: &Sort) -> ScanOrder {
     if sort.is_empty() {
-        return Directed::sorted(false);
+        return ScanOrder::sorted(false);
     }
-    match tail(sort.fields()) {
-        Tail::Seq { newest_first } => Directed::sorted(newest_first),
-        Tail::TimeThenSeq { descending, newest_first } => {
-            Directed::runs(RunBy::Time, newest_first, descending)
+    match sort_suffix(sort.fields()) {
+        SortSuffix::Seq { newest_first } => ScanOrder::sorted(newest_first),
+        SortSuffix::TimeThenSeq { descending, newest_first } => {
+            ScanOrder::runs(RunGrouping::Time, newest_first, descending)
         }
-        Tail::Other => Directed::unsorted(),
+        SortSuffix::Other => ScanOrder::unsorted(),
     }
 }
 
 /// The order of a scan by key. Keys are unique, so sort fields after `$key` have no effect.
-pub(super) fn of_keys(sort: &Sort) -> Directed {
+pub(super) fn for_key_scan(sort: &Sort) -> ScanOrder {
     match sort.fields() {
-        [] => Directed::sorted(false),
-        [first, ..] if first.target == Target::Key => Directed::sorted(first.descending),
-        keys => match tail(keys) {
-            Tail::Seq { newest_first } => Directed::runs(RunBy::Whole, newest_first, false),
-            _ => Directed::unsorted(),
+        [] => ScanOrder::sorted(false),
+        [first, ..] if first.target == Target::Key => ScanOrder::sorted(first.descending),
+        keys => match sort_suffix(keys) {
+            SortSuffix::Seq { newest_first } => {
+                ScanOrder::runs(RunGrouping::All, newest_first, false)
+            }
+            _ => ScanOrder::unsorted(),
         },
     }
 }
 
 /// Properties of the entries in an index scan.
-pub(super) struct Entries<'a> {
+pub(super) struct IndexScanInfo<'a> {
     pub(super) fields: &'a IndexFields,
     /// For each field, whether all entries that can match have the same value.
-    pub(super) pinned: &'a [bool],
+    pub(super) is_constant: &'a [bool],
     pub(super) unique: bool,
     /// Whether records may have several entries. Their sort values then differ from those in the
     /// entry.
-    pub(super) arrays: bool,
+    pub(super) has_arrays: bool,
 }
 
 /// The order of an index scan.
-pub(super) fn of_index(entries: &Entries<'_>, sort: &Sort) -> Directed {
-    let all_pinned = entries.pinned.iter().all(|pinned| *pinned);
-    if sort.is_empty() || (entries.unique && all_pinned) {
-        return Directed::sorted(false);
+pub(super) fn for_index_scan(scan: &IndexScanInfo<'_>, sort: &Sort) -> ScanOrder {
+    let all_constant = scan.is_constant.iter().all(|is_constant| *is_constant);
+    if sort.is_empty() || (scan.unique && all_constant) {
+        return ScanOrder::sorted(false);
     }
-    let fields = entries.fields.fields();
-    let mut at = entries.next(0);
+    let fields = scan.fields.fields();
+    let mut at = scan.next_varying_field(0);
     let mut reverse = None;
     let mut keys = sort.fields();
     while let [
-        SortKey { target: target @ (Target::Field(_) | Target::Actor), descending },
+        SortField { target: target @ (Target::Field(_) | Target::Actor), descending },
         rest @ ..,
     ] = keys
     {
-        if entries.arrays {
-            return Directed::unsorted();
+        if scan.has_arrays {
+            return ScanOrder::unsorted();
         }
         keys = rest;
         if fields
             .iter()
-            .zip(entries.pinned)
-            .any(|(field, pinned)| *pinned && field.target == *target)
+            .zip(scan.is_constant)
+            .any(|(field, is_constant)| *is_constant && field.target == *target)
         {
             continue;
         }
         let Some(field) = fields.get(at) else {
             // All fields are used. If they are unique, further sort fields have no effect.
-            return match entries.unique {
-                true => Directed::sorted(reverse.unwrap_or(false)),
-                false => Directed::unsorted(),
+            return match scan.unique {
+                true => ScanOrder::sorted(reverse.unwrap_or(false)),
+                false => ScanOrder::unsorted(),
             };
         };
-        let turned = field.descending != *descending;
-        if field.target != *target || reverse.is_some_and(|reverse| reverse != turned) {
-            return Directed::unsorted();
+        let needs_reverse = field.descending != *descending;
+        if field.target != *target || reverse.is_some_and(|reverse| reverse != needs_reverse) {
+            return ScanOrder::unsorted();
         }
-        reverse = Some(turned);
-        at = entries.next(at + 1);
+        reverse = Some(needs_reverse);
+        at = scan.next_varying_field(at + 1);
     }
-    let used_up = at == fields.len();
-    match (tail(keys), reverse) {
-        (_, Some(reverse)) if used_up && entries.unique => Directed::sorted(reverse),
-        (Tail::Seq { newest_first }, None) if used_up => Directed::sorted(!newest_first),
-        (Tail::Seq { newest_first }, None) => Directed::runs(RunBy::Whole, newest_first, false),
-        (Tail::Seq { newest_first }, Some(reverse)) if used_up && newest_first != reverse => {
-            Directed::sorted(reverse)
+    let all_fields_used = at == fields.len();
+    match (sort_suffix(keys), reverse) {
+        (_, Some(reverse)) if all_fields_used && scan.unique => ScanOrder::sorted(reverse),
+        (SortSuffix::Seq { newest_first }, None) if all_fields_used => {
+            ScanOrder::sorted(!newest_first)
         }
-        (Tail::Seq { newest_first }, Some(reverse)) => {
-            Directed::runs(RunBy::Fields(at), newest_first, reverse)
+        (SortSuffix::Seq { newest_first }, None) => {
+            ScanOrder::runs(RunGrouping::All, newest_first, false)
         }
-        _ => Directed::unsorted(),
+        (SortSuffix::Seq { newest_first }, Some(reverse))
+            if all_fields_used && newest_first != reverse =>
+        {
+            ScanOrder::sorted(reverse)
+        }
+        (SortSuffix::Seq { newest_first }, Some(reverse)) => {
+            ScanOrder::runs(RunGrouping::Fields(at), newest_first, reverse)
+        }
+        _ => ScanOrder::unsorted(),
     }
 }
 
-impl Entries<'_> {
+impl IndexScanInfo<'_> {
     /// The first field from `at` on that is not constant.
-    fn next(&self, at: usize) -> usize {
-        let rest = self.pinned.iter().enumerate().skip(at);
-        rest.filter(|(_, pinned)| !**pinned).map(|(at, _)| at).next().unwrap_or(self.pinned.len())
+    fn next_varying_field(&self, at: usize) -> usize {
+        let rest = self.is_constant.iter().enumerate().skip(at);
+        rest.filter(|(_, is_constant)| !**is_constant)
+            .map(|(at, _)| at)
+            .next()
+            .unwrap_or(self.is_constant.len())
     }
 }

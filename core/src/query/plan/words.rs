@@ -1,15 +1,15 @@
-//! The plan that reads a word index. The conditions with `$words` become one [`Lookup`]. Its records come in the
+//! The plan that reads a word index. The conditions with `$words` become one [`WordLookup`]. Its records come in the
 //! order of the ledger, so the plan has the same orders and the same bounds as a scan.
 
-use super::super::filter::Node;
+use super::super::filter::FilterNode;
 use super::super::index_key::OVERFLOW_KEY;
 use super::super::interval::ByteRange;
-use super::super::words::{Lookup, WordFields};
+use super::super::words::{WordFields, WordLookup};
 use super::super::{Filter, Sort};
 use super::conjunction::Conjunction;
-use super::order::{self, Directed};
-use super::own::LedgerPart;
-use super::{Access, Draft, IndexStat, Statistics};
+use super::order::{self, ScanOrder};
+use super::primary::LedgerBounds;
+use super::{CandidatePlan, PlannerIndex, PlannerStatistics, QueryAccessPath};
 use crate::host::bugs::bug;
 use crate::sorting::ColdSort;
 
@@ -19,8 +19,8 @@ use crate::sorting::ColdSort;
 const PREFIX_RATIO_MAX: u64 = 20;
 
 /// A lookup whose records include all matches of a condition, with its estimated size.
-struct Candidates {
-    lookup: Lookup,
+struct LookupEstimate {
+    lookup: WordLookup,
     /// Whether all of them match.
     is_exact: bool,
     /// Their approximate number.
@@ -30,33 +30,34 @@ struct Candidates {
 }
 
 /// Returns `None` if no condition limits the index.
-pub(super) fn draft(
+pub(super) fn candidate_plan(
     filter: &Filter,
     sort: &Sort,
-    index: &IndexStat<'_>,
+    index: &PlannerIndex<'_>,
     fields: &WordFields,
-    statistics: &dyn Statistics,
-) -> Option<Draft> {
-    let planner = Planner { index: index.id, fields, statistics };
+    statistics: &dyn PlannerStatistics,
+) -> Option<CandidatePlan> {
+    let planner = WordPlanner { index: index.id, fields, statistics };
     let nodes = filter.0.conjuncts().iter().enumerate();
-    let found = nodes.filter_map(|(place, node)| Some((place, planner.candidates(node)?)));
-    let (used, parts): (Vec<usize>, Vec<Candidates>) = worth_reading(found.collect()).unzip();
+    let planned = nodes.filter_map(|(position, node)| Some((position, planner.plan_node(node)?)));
+    let (used, parts): (Vec<usize>, Vec<LookupEstimate>) =
+        drop_costly_parts(planned.collect()).unzip();
     let exact = used.iter().zip(&parts).filter(|(_, part)| part.is_exact && !index.has_overflow);
-    let exact: Vec<usize> = exact.map(|(place, _)| *place).collect();
-    let mut candidates = Candidates::all(parts)?;
+    let exact: Vec<usize> = exact.map(|(position, _)| *position).collect();
+    let mut estimate = LookupEstimate::intersection(parts)?;
     if index.has_overflow && !bug!("long_text_not_searched") {
-        let overflow = planner.estimated(Lookup::Key(OVERFLOW_KEY.to_vec()));
-        candidates = Candidates::any(vec![candidates, overflow]);
+        let overflow = planner.estimate(WordLookup::Key(OVERFLOW_KEY.to_vec()));
+        estimate = LookupEstimate::union(vec![estimate, overflow]);
     }
 
-    let conditions = Conjunction::of(filter);
-    let part = LedgerPart::of(&conditions)?;
-    let residual = conditions.without(&[exact, part.exact].concat());
-    let Directed { order, reverse } = order::of_ledger(sort);
-    let Candidates { lookup, records, prefix_entries, .. } = candidates;
-    Some(Draft {
+    let conditions = Conjunction::from_filter(filter);
+    let part = LedgerBounds::from_conditions(&conditions)?;
+    let residual = conditions.residual(&[exact, part.guaranteed].concat());
+    let ScanOrder { order, reverse } = order::for_ledger_scan(sort);
+    let LookupEstimate { lookup, records, prefix_entries, .. } = estimate;
+    Some(CandidatePlan {
         entries: records.min(statistics.ledger_records(&part.range)),
-        access: Access::Words {
+        access: QueryAccessPath::Words {
             index: index.id,
             lookup,
             prefix_entries,
@@ -67,95 +68,110 @@ pub(super) fn draft(
         residual,
         order,
         index_name: Some(index.name.to_owned()),
-        conditions: vec![conditions.shown(&[used, part.places].concat())],
-        how: format!("index {}: it lists the records with these words", index.name),
+        conditions: vec![conditions.explain(&[used, part.used].concat())],
+        reason: format!("index {}: it lists the records with these words", index.name),
     })
 }
 
 /// Leaves out the parts of a conjunction whose prefixes cost more than they save. The smallest part always remains.
-fn worth_reading<T>(parts: Vec<(T, Candidates)>) -> impl Iterator<Item = (T, Candidates)> {
-    let fewest = parts.iter().map(|(_, part)| part.records).min().unwrap_or(0);
-    let entries_max = fewest.saturating_mul(PREFIX_RATIO_MAX);
-    let is_cheap =
-        move |part: &Candidates| part.records == fewest || part.prefix_entries <= entries_max;
+fn drop_costly_parts<T>(
+    parts: Vec<(T, LookupEstimate)>,
+) -> impl Iterator<Item = (T, LookupEstimate)> {
+    let records_min = parts.iter().map(|(_, part)| part.records).min().unwrap_or(0);
+    let entries_max = records_min.saturating_mul(PREFIX_RATIO_MAX);
+    let is_cheap = move |part: &LookupEstimate| {
+        part.records == records_min || part.prefix_entries <= entries_max
+    };
     parts.into_iter().filter(move |(_, part)| is_cheap(part))
 }
 
-struct Planner<'a> {
+struct WordPlanner<'a> {
     index: usize,
     fields: &'a WordFields,
-    statistics: &'a dyn Statistics,
+    statistics: &'a dyn PlannerStatistics,
 }
 
-impl Planner<'_> {
+impl WordPlanner<'_> {
     /// Returns `None` if a match of `node` need not have any particular key.
-    fn candidates(&self, node: &Node) -> Option<Candidates> {
+    fn plan_node(&self, node: &FilterNode) -> Option<LookupEstimate> {
         match node {
-            Node::Words(path, phrase) if self.fields.includes(path.as_ref()) => {
+            FilterNode::Words(path, phrase) if self.fields.includes(path.as_ref()) => {
                 let (lookup, is_exact) = phrase.lookup()?;
-                let mut candidates = self.estimated(lookup);
-                let is_only_field = self.fields.equals(path.as_ref()) || bug!("words_of_any_field");
-                candidates.is_exact &= (is_exact || bug!("phrase_not_checked")) && is_only_field;
-                Some(candidates)
+                let mut estimate = self.estimate(lookup);
+                let is_only_field =
+                    self.fields.covers_exactly(path.as_ref()) || bug!("words_of_any_field");
+                estimate.is_exact &= (is_exact || bug!("phrase_not_checked")) && is_only_field;
+                Some(estimate)
             }
-            Node::And(nodes) => {
-                let parts = nodes.iter().filter_map(|node| self.candidates(node));
-                Candidates::cheap_part(parts, nodes.len())
+            FilterNode::And(nodes) => {
+                let parts = nodes.iter().filter_map(|node| self.plan_node(node));
+                LookupEstimate::intersect_cheap_parts(parts, nodes.len())
             }
-            Node::Or(nodes) => {
-                let parts: Option<Vec<_>> = nodes.iter().map(|it| self.candidates(it)).collect();
-                parts.map(Candidates::any)
+            FilterNode::Or(nodes) => {
+                let parts: Option<Vec<_>> = nodes.iter().map(|it| self.plan_node(it)).collect();
+                parts.map(LookupEstimate::union)
             }
             _ => None,
         }
     }
 
-    fn estimated(&self, lookup: Lookup) -> Candidates {
+    fn estimate(&self, lookup: WordLookup) -> LookupEstimate {
         let entries = |from: &[u8], to: &[u8]| self.statistics.range_entries(self.index, from, to);
         let (records, prefix_entries) = match lookup {
-            Lookup::Key(ref key) => (entries(key, &[key, &[0][..]].concat()), 0),
-            Lookup::Prefix(ref prefix) => {
-                let range = ByteRange::of_prefix(prefix);
+            WordLookup::Key(ref key) => (entries(key, &[key, &[0][..]].concat()), 0),
+            WordLookup::Prefix(ref prefix) => {
+                let range = ByteRange::from_prefix(prefix);
                 let entries = entries(&range.from, &range.to);
                 (entries, entries)
             }
-            Lookup::All(parts) => {
+            WordLookup::All(parts) => {
                 let count = parts.len();
-                let parts = parts.into_iter().map(|part| self.estimated(part));
-                return Candidates::cheap_part(parts, count).expect("a conjunction has a part");
+                let parts = parts.into_iter().map(|part| self.estimate(part));
+                return LookupEstimate::intersect_cheap_parts(parts, count)
+                    .expect("a conjunction has a part");
             }
-            Lookup::Any(parts) => {
-                return Candidates::any(parts.into_iter().map(|it| self.estimated(it)).collect());
+            WordLookup::Any(parts) => {
+                return LookupEstimate::union(
+                    parts.into_iter().map(|it| self.estimate(it)).collect(),
+                );
             }
         };
-        Candidates { lookup, is_exact: true, records, prefix_entries }
+        LookupEstimate { lookup, is_exact: true, records, prefix_entries }
     }
 }
 
-impl Candidates {
+impl LookupEstimate {
     /// The lookup for a conjunction of `count` conditions, from those `parts` that are worth reading.
-    fn cheap_part(parts: impl Iterator<Item = Candidates>, count: usize) -> Option<Self> {
-        let kept = worth_reading(parts.map(|part| ((), part)).collect());
-        let kept: Vec<Candidates> = kept.map(|((), part)| part).collect();
-        let has_all = kept.len() == count;
-        Candidates::all(kept).map(|all| Candidates { is_exact: all.is_exact && has_all, ..all })
+    fn intersect_cheap_parts(
+        parts: impl Iterator<Item = LookupEstimate>,
+        count: usize,
+    ) -> Option<Self> {
+        let cheap_parts = drop_costly_parts(parts.map(|part| ((), part)).collect());
+        let cheap_parts: Vec<LookupEstimate> = cheap_parts.map(|((), part)| part).collect();
+        let has_all = cheap_parts.len() == count;
+        LookupEstimate::intersection(cheap_parts)
+            .map(|all| LookupEstimate { is_exact: all.is_exact && has_all, ..all })
     }
 
     /// The intersection, with the smallest part first. `None` without parts.
-    fn all(mut parts: Vec<Candidates>) -> Option<Self> {
+    fn intersection(mut parts: Vec<LookupEstimate>) -> Option<Self> {
         parts.cold_sort_by_key(|part| part.records);
         let records = parts.first()?.records;
-        Some(Candidates::joined(parts, records, Lookup::all))
+        Some(LookupEstimate::combine(parts, records, WordLookup::all))
     }
 
     /// The union.
-    fn any(parts: Vec<Candidates>) -> Self {
+    fn union(parts: Vec<LookupEstimate>) -> Self {
         let records = parts.iter().map(|part| part.records).fold(0, u64::saturating_add);
-        Candidates::joined(parts, records, Lookup::any)
+        LookupEstimate::combine(parts, records, WordLookup::any)
     }
 
-    fn joined(parts: Vec<Candidates>, records: u64, join: fn(Vec<Lookup>) -> Lookup) -> Self {
-        Candidates {
+    fn combine(
+        parts: Vec<LookupEstimate>,
+        records: u64,
+        join: fn(Vec<WordLookup>) -> WordLookup,
+    ) -> Self {
+        LookupEstimate {
             is_exact: parts.iter().all(|part| part.is_exact),
             records,
             prefix_entries: parts.iter().map(|it| it.prefix_entries).fold(0, u64::saturating_add),

@@ -3,11 +3,11 @@
 //! `C:\new` has no line break, and `100%ad` has no escape. So a search reads a text both as it is and decoded.
 
 /// The beginning of a control sequence of terminals (ECMA-48), also as programs and syslog print it.
-const SEQUENCE_STARTS: [&str; 7] =
+const CONTROL_SEQUENCE_STARTS: [&str; 7] =
     ["\x1b[", r"\u001b[", r"\u001B[", r"\x1b[", r"\033[", r"\e[", "#033["];
 
 /// The text without colour codes, and with `%2F`, `\n` and `\u00e9` decoded. `None` if it has no such parts.
-pub(super) fn decoded(text: &str) -> Option<String> {
+pub(super) fn decode_escapes(text: &str) -> Option<String> {
     let mut bytes = Vec::new();
     let mut copied = 0;
     for (at, byte) in text.bytes().enumerate() {
@@ -15,8 +15,8 @@ pub(super) fn decoded(text: &str) -> Option<String> {
             continue;
         }
         let rest = &text[at..];
-        let sequence = sequence_bytes(rest);
-        let percent = hex(rest, "%", 2);
+        let sequence = control_sequence_len(rest);
+        let percent = parse_hex(rest, "%", 2);
         let escape = backslash_escape(rest);
         let Some(length) = sequence.or(percent.map(|_| 3)).or(escape.map(|it| it.1)) else {
             continue;
@@ -38,8 +38,8 @@ pub(super) fn decoded(text: &str) -> Option<String> {
 }
 
 /// The length of the control sequence at the start of `text`.
-fn sequence_bytes(text: &str) -> Option<usize> {
-    let parameters = SEQUENCE_STARTS.iter().find_map(|start| text.strip_prefix(start))?;
+fn control_sequence_len(text: &str) -> Option<usize> {
+    let parameters = CONTROL_SEQUENCE_STARTS.iter().find_map(|start| text.strip_prefix(start))?;
     let last = parameters.trim_start_matches(|it| matches!(it, '0'..='?'));
     last.starts_with(|it: char| it.is_ascii_alphabetic()).then(|| text.len() - last.len() + 1)
 }
@@ -48,12 +48,12 @@ fn sequence_bytes(text: &str) -> Option<usize> {
 fn backslash_escape(text: &str) -> Option<(char, usize)> {
     match text.strip_prefix('\\')?.chars().next()? {
         'n' | 'r' | 't' => Some((' ', 2)),
-        same @ ('\\' | '/' | '"') => Some((same, 2)),
-        _ => Some((char::from_u32(hex(text, r"\u", 4)?)?, 6)),
+        literal @ ('\\' | '/' | '"') => Some((literal, 2)),
+        _ => Some((char::from_u32(parse_hex(text, r"\u", 4)?)?, 6)),
     }
 }
 
-fn hex(text: &str, prefix: &str, digits: usize) -> Option<u32> {
+fn parse_hex(text: &str, prefix: &str, digits: usize) -> Option<u32> {
     let digits = text.strip_prefix(prefix)?.get(..digits)?;
     digits.chars().try_fold(0, |number, digit| Some(number * 16 + digit.to_digit(16)?))
 }

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::escapes::decoded;
+use super::escapes::decode_escapes;
 use super::fold::fold;
-use super::lookup::keys_of;
-use super::{WORDS, any_text};
+use super::lookup::word_keys;
+use super::{WORDS_OPERATOR, any_text};
 use crate::document::{Object, Value};
 use crate::error::{Error, Result};
 use crate::limits::WORD_KEYS_MAX;
 use crate::query::index_key::OVERFLOW_KEY;
 use crate::query::path::argument;
-use crate::query::{FieldPath, Reached};
+use crate::query::{FieldPath, PathValues};
 
 /// The texts that a word index covers. Its keys do not show in which of them a word is.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -25,26 +25,26 @@ pub enum WordFields {
 impl WordFields {
     /// Whether this field of an index asks for words. A field of a document cannot be named like this, because its `$`
     /// would need a backslash.
-    pub fn is_meant_by(field: &str) -> bool {
+    pub fn is_word_field(field: &str) -> bool {
         let field = field.strip_prefix('-').unwrap_or(field);
-        field == WORDS || argument(WORDS, field).is_some()
+        field == WORDS_OPERATOR || argument(WORDS_OPERATOR, field).is_some()
     }
 
     /// Parses the fields of an index, of which at least one asks for words.
     pub(in crate::query) fn parse(fields: &[&str]) -> Result<Self> {
-        if fields == [WORDS] {
+        if fields == [WORDS_OPERATOR] {
             return Ok(WordFields::All);
         }
         let mut paths = Vec::with_capacity(fields.len());
         // Other fields are checked first, so that the error names a field that is not for words.
         let (for_words, others): (Vec<&str>, _) =
-            fields.iter().partition(|it| Self::is_meant_by(it));
+            fields.iter().partition(|it| Self::is_word_field(it));
         for field in others.into_iter().chain(for_words) {
-            let path = argument(WORDS, field).map(FieldPath::parse).transpose()?;
+            let path = argument(WORDS_OPERATOR, field).map(FieldPath::parse).transpose()?;
             let Some(path) = path.filter(|path| path.reading().is_none()) else {
                 return Err(Error::invalid(format!(
-                    "a word index cannot have the field {field}; give only {WORDS} for all texts, or \
-                     {WORDS}(FIELD) for each field"
+                    "a word index cannot have the field {field}; give only {WORDS_OPERATOR} for all texts, or \
+                     {WORDS_OPERATOR}(FIELD) for each field"
                 )));
             };
             if paths.contains(&path) {
@@ -58,8 +58,10 @@ impl WordFields {
     /// The fields as users write them.
     pub(in crate::query) fn to_strings(&self) -> Vec<String> {
         match self {
-            WordFields::All => vec![WORDS.to_owned()],
-            WordFields::Named(paths) => paths.iter().map(|it| format!("{WORDS}({it})")).collect(),
+            WordFields::All => vec![WORDS_OPERATOR.to_owned()],
+            WordFields::Named(paths) => {
+                paths.iter().map(|it| format!("{WORDS_OPERATOR}({it})")).collect()
+            }
         }
     }
 
@@ -72,7 +74,7 @@ impl WordFields {
     }
 
     /// Whether the index has the words at `path` and no others.
-    pub(in crate::query) fn equals(&self, path: Option<&FieldPath>) -> bool {
+    pub(in crate::query) fn covers_exactly(&self, path: Option<&FieldPath>) -> bool {
         match self {
             WordFields::All => path.is_none(),
             WordFields::Named(paths) => paths.len() == 1 && paths.first() == path,
@@ -80,7 +82,7 @@ impl WordFields {
     }
 
     /// Whether the keys of a document can depend on its top-level field `name`.
-    pub(in crate::query) fn reads(&self, name: &[u8]) -> bool {
+    pub(in crate::query) fn depends_on(&self, name: &[u8]) -> bool {
         match self {
             WordFields::All => true,
             WordFields::Named(paths) => paths.iter().any(|path| path.can_begin_with(name)),
@@ -89,27 +91,30 @@ impl WordFields {
 
     /// The keys of a document, sorted and unique. A document with too many has only [`OVERFLOW_KEY`].
     pub(in crate::query) fn keys(&self, document: &Object) -> Vec<Vec<u8>> {
-        self.keys_with(document, true)
+        self.collect_keys(document, true)
     }
 
     /// The keys that earlier versions gave a document. They read neither numbers nor escapes.
-    pub(in crate::query) fn earlier_keys(&self, document: &Object) -> Vec<Vec<u8>> {
-        self.keys_with(document, false)
+    pub(in crate::query) fn legacy_keys(&self, document: &Object) -> Vec<Vec<u8>> {
+        self.collect_keys(document, false)
     }
 
-    fn keys_with(&self, document: &Object, reads_all: bool) -> Vec<Vec<u8>> {
+    fn collect_keys(&self, document: &Object, with_numbers_and_escapes: bool) -> Vec<Vec<u8>> {
         let mut keys = BTreeSet::new();
         let mut add_until_full = |text: &str| {
-            keys_of(&fold(text)).any(|key| keys.insert(key.bytes) && keys.len() > WORD_KEYS_MAX)
+            word_keys(&fold(text)).any(|key| keys.insert(key.bytes) && keys.len() > WORD_KEYS_MAX)
         };
         let mut add_both_forms = |text: &str| {
-            add_until_full(text) || reads_all && decoded(text).is_some_and(|it| add_until_full(&it))
+            add_until_full(text)
+                || with_numbers_and_escapes
+                    && decode_escapes(text).is_some_and(|it| add_until_full(&it))
         };
-        let mut overflows = |value: &Value| any_text(value, reads_all, &mut add_both_forms);
+        let mut overflows =
+            |value: &Value| any_text(value, with_numbers_and_escapes, &mut add_both_forms);
         let is_full = match self {
             WordFields::All => document.iter().any(|(_, value)| overflows(value)),
             WordFields::Named(paths) => paths.iter().any(|path| {
-                Reached::in_object(document, path).values().iter().any(|value| overflows(value))
+                PathValues::in_object(document, path).values().iter().any(|value| overflows(value))
             }),
         };
         if is_full { vec![OVERFLOW_KEY.to_vec()] } else { keys.into_iter().collect() }

@@ -25,7 +25,7 @@ pub(super) fn fold(text: &str) -> String {
         for character in normalized(text) {
             match character {
                 ' ' => end_word(&mut folded),
-                _ if is_unspaced(character) => {
+                _ if is_unspaced_script(character) => {
                     end_word(&mut folded);
                     folded.extend([character, ' ']);
                 }
@@ -38,12 +38,12 @@ pub(super) fn fold(text: &str) -> String {
 }
 
 /// Whether a character is a space, punctuation or another symbol.
-pub(super) fn separates(character: char) -> bool {
+pub(super) fn is_separator(character: char) -> bool {
     letter_or_space(character) == Some(' ')
 }
 
 /// The characters between two words, with one form for the apostrophes, the dashes and the full-width symbols.
-pub(super) fn plain_symbols(gap: &str) -> String {
+pub(super) fn normalize_punctuation(gap: &str) -> String {
     let plain = |character: char| match character {
         '‘' | '’' | '\u{2bc}' => '\'',
         '\u{2010}'..='\u{2015}' | '\u{2212}' => '-',
@@ -62,9 +62,9 @@ fn end_word(folded: &mut String) {
 /// The letters of `text` in their plain form, and a space for each character that separates words.
 fn normalized(text: &str) -> impl Iterator<Item = char> {
     // Symbols are removed first, because `™` would become letters. A decomposition can add accents and separators.
-    let known = text.chars().filter_map(letter_or_space);
-    let decomposed = DecomposingNormalizerBorrowed::new_nfkd().normalize_iter(known);
-    let plain = decomposed.filter_map(letter_or_space).flat_map(without_case);
+    let letters_and_spaces = text.chars().filter_map(letter_or_space);
+    let decomposed = DecomposingNormalizerBorrowed::new_nfkd().normalize_iter(letters_and_spaces);
+    let plain = decomposed.filter_map(letter_or_space).flat_map(fold_case);
     // Composing keeps syllables of Korean whole, and keeps `か` from matching `が`.
     ComposingNormalizerBorrowed::new_nfc().normalize_iter(plain.flat_map(without_stroke))
 }
@@ -81,12 +81,12 @@ fn letter_or_space(character: char) -> Option<char> {
 }
 
 /// The lower case of the upper case, which makes `ẞ`, `ß` and `ss` equal, and also `ς` and `σ`.
-fn without_case(character: char) -> impl Iterator<Item = char> {
+fn fold_case(character: char) -> impl Iterator<Item = char> {
     let lower = character.to_lowercase();
     let cased = lower.flat_map(char::to_uppercase).flat_map(char::to_lowercase);
     // A later version of Unicode may give an old letter a new partner.
-    let known = move |new: char| new == character || letters::contains(new);
-    cased.map(move |new| if known(new) { new } else { character })
+    let is_stable = move |mapped: char| mapped == character || letters::contains(mapped);
+    cased.map(move |mapped| if is_stable(mapped) { mapped } else { character })
 }
 
 /// Replaces the Latin letters that have no decomposition, but that users of other keyboards type as plain letters.
@@ -120,7 +120,7 @@ fn is_ignored(character: char) -> bool {
 
 /// Whether a letter belongs to a script that does not put spaces around words. Korean has spaces, but joins
 /// particles to the word.
-pub(super) fn is_unspaced(letter: char) -> bool {
+pub(super) fn is_unspaced_script(letter: char) -> bool {
     matches!(
         u32::from(letter),
         // Thai, Lao, Tibetan and Myanmar; Khmer; Tai scripts; Balinese; Javanese and further Myanmar and Tai

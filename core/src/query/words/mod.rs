@@ -26,24 +26,30 @@ mod punctuation;
 mod tests;
 
 pub use self::fields::WordFields;
-pub use self::lookup::Lookup;
+pub use self::lookup::WordLookup;
 pub use self::phrase::Phrase;
 use crate::document::Value;
 
 /// The name of the operator. It also marks the fields of a word index.
-pub const WORDS: &str = "$words";
+pub const WORDS_OPERATOR: &str = "$words";
 /// The characters that begin and end a phrase. Keyboards of phones replace the first one by the others.
 pub const QUOTES: [char; 4] = ['"', '“', '”', '„'];
 
-/// Passes the texts in a value, and optionally the digits of its numbers, to `is_found` until it returns true. The
+/// Passes the texts in a value, and optionally the digits of its numbers, to `predicate` until it returns true. The
 /// names of fields are not texts.
-fn any_text(value: &Value, numbers: bool, is_found: &mut impl FnMut(&str) -> bool) -> bool {
+fn any_text(
+    value: &Value,
+    includes_numbers: bool,
+    predicate: &mut impl FnMut(&str) -> bool,
+) -> bool {
     match value {
-        Value::String(text) => is_found(text),
-        Value::Int(number) if numbers => is_found(&number.to_string()),
-        Value::Float(number) if numbers => is_found(&number.to_string()),
-        Value::Array(items) => items.iter().any(|item| any_text(item, numbers, is_found)),
-        Value::Object(object) => object.iter().any(|(_, it)| any_text(it, numbers, is_found)),
+        Value::String(text) => predicate(text),
+        Value::Int(number) if includes_numbers => predicate(&number.to_string()),
+        Value::Float(number) if includes_numbers => predicate(&number.to_string()),
+        Value::Array(items) => items.iter().any(|item| any_text(item, includes_numbers, predicate)),
+        Value::Object(object) => {
+            object.iter().any(|(_, it)| any_text(it, includes_numbers, predicate))
+        }
         _ => false,
     }
 }

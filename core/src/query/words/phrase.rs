@@ -5,33 +5,33 @@ use std::fmt;
 
 use memchr::memmem;
 
-use super::escapes::decoded;
-use super::fold::{fold, separates};
-use super::punctuation::{Punctuation, gaps};
-use super::{Lookup, QUOTES, any_text};
+use super::escapes::decode_escapes;
+use super::fold::{fold, is_separator};
+use super::punctuation::{Punctuation, word_gaps};
+use super::{QUOTES, WordLookup, any_text};
 use crate::document::Value;
-use crate::query::Reached;
-use crate::query::network::Network;
+use crate::query::PathValues;
+use crate::query::cidr::IpNetwork;
 
 /// One or more words that must follow each other in one text. The first and the last one can be parts of words.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Phrase {
     /// The phrase as it was typed.
-    typed: String,
+    original: String,
     /// The folded words. The space at an end is missing if the word can go on there.
     folded: String,
     /// Whether a star is at the start, and at the end.
-    is_open: [bool; 2],
+    has_wildcard: [bool; 2],
     punctuation: Option<Punctuation>,
     /// If the phrase is a network, its addresses are searched instead of its words.
-    network: Option<Network>,
-    /// False only for [`Phrase::as_in_earlier_versions`].
-    reads_all: bool,
+    network: Option<IpNetwork>,
+    /// False only for [`Phrase::to_legacy`].
+    with_numbers_and_escapes: bool,
 }
 
 impl Phrase {
     /// Cuts a search at its spaces, except between quotes. Parts without words are left out.
-    pub fn all_in(search: &str) -> Vec<Phrase> {
+    pub fn parse_all(search: &str) -> Vec<Phrase> {
         let mut parts: Vec<&str> = Vec::new();
         let mut start = 0;
         let mut is_quoted = false;
@@ -43,35 +43,49 @@ impl Phrase {
             }
         }
         parts.push(&search[start..]);
-        parts.into_iter().filter_map(|part| Phrase::of(part.trim())).collect()
+        parts.into_iter().filter_map(|part| Phrase::parse(part.trim())).collect()
     }
 
-    fn of(typed: &str) -> Option<Phrase> {
-        let mut folded = Some(fold(typed)).filter(|folded| folded != " ")?;
-        let unquoted = typed.trim_matches(is_blank);
-        let is_open = [unquoted.starts_with('*'), unquoted.ends_with('*')];
+    fn parse(original: &str) -> Option<Phrase> {
+        let mut folded = Some(fold(original)).filter(|folded| folded != " ")?;
+        let unquoted = original.trim_matches(is_space_or_quote);
+        let has_wildcard = [unquoted.starts_with('*'), unquoted.ends_with('*')];
         let inner = unquoted.trim_matches('*').trim_matches(QUOTES);
         // In `10.1.*`, the star is not a part of the word `1`.
-        if is_open[1] && !inner.ends_with(separates) {
+        if has_wildcard[1] && !inner.ends_with(is_separator) {
             folded.pop();
         }
-        if is_open[0] && !inner.starts_with(separates) {
+        if has_wildcard[0] && !inner.starts_with(is_separator) {
             folded.remove(0);
         }
         // People search for `0.0.0.0/0` to find open firewall rules, and not every address.
-        let network = Network::parse(typed).filter(|it| typed.contains('/') && !it.is_everything());
-        let typed = typed.to_owned();
-        let punctuation = Punctuation::of(inner);
-        Some(Phrase { typed, folded, is_open, punctuation, network, reads_all: true })
+        let network =
+            IpNetwork::parse(original).filter(|it| original.contains('/') && !it.is_everything());
+        let original = original.to_owned();
+        let punctuation = Punctuation::parse(inner);
+        Some(Phrase {
+            original,
+            folded,
+            has_wildcard,
+            punctuation,
+            network,
+            with_numbers_and_escapes: true,
+        })
     }
 
     /// The phrase as earlier versions matched it. They ignored punctuation, a star at the start, numbers and escapes.
-    pub(in crate::query) fn as_in_earlier_versions(&self) -> Phrase {
-        let mut folded = fold(&self.typed);
-        if self.is_open[1] {
+    pub(in crate::query) fn to_legacy(&self) -> Phrase {
+        let mut folded = fold(&self.original);
+        if self.has_wildcard[1] {
             folded.pop();
         }
-        Phrase { folded, punctuation: None, network: None, reads_all: false, ..self.clone() }
+        Phrase {
+            folded,
+            punctuation: None,
+            network: None,
+            with_numbers_and_escapes: false,
+            ..self.clone()
+        }
     }
 
     /// The number of words.
@@ -81,25 +95,29 @@ impl Phrase {
 
     /// Whether the digits of a number can have the phrase.
     pub(in crate::query) fn can_be_number(&self) -> bool {
-        self.reads_all && self.folded.bytes().all(|byte| byte == b' ' || byte.is_ascii_digit())
+        self.with_numbers_and_escapes
+            && self.folded.bytes().all(|byte| byte == b' ' || byte.is_ascii_digit())
     }
 
     /// Whether `text` has the phrase.
     pub fn is_in_text(&self, text: &str) -> bool {
-        let has = |text: &str| match self.punctuation {
-            None => self.may_fit(text) && self.find_words(&fold(text)).is_some(),
+        let has_phrase = |text: &str| match self.punctuation {
+            None => self.is_long_enough(text) && self.find_words(&fold(text)).is_some(),
             Some(_) => self.position_in(text).is_some(),
         };
-        has(text) || self.reads_all && decoded(text).is_some_and(|text| has(&text))
+        has_phrase(text)
+            || self.with_numbers_and_escapes
+                && decode_escapes(text).is_some_and(|text| has_phrase(&text))
     }
 
     /// The text that has the phrase, which is `text` or its decoded form, and the byte at which the first word begins.
     pub fn locate<'t>(&self, text: &'t str) -> Option<(Cow<'t, str>, usize)> {
-        let mut forms = decoded(text).map(Cow::Owned).into_iter().chain([Cow::Borrowed(text)]);
+        let mut forms =
+            decode_escapes(text).map(Cow::Owned).into_iter().chain([Cow::Borrowed(text)]);
         forms.find_map(|text| self.position_in(&text).map(|at| (text, at)))
     }
 
-    fn may_fit(&self, text: &str) -> bool {
+    fn is_long_enough(&self, text: &str) -> bool {
         // Folding does not make ASCII longer, except for the spaces at its ends.
         text.len() + 2 >= self.folded.len() || !text.is_ascii()
     }
@@ -112,17 +130,17 @@ impl Phrase {
         if let Some(network) = self.network {
             return network.position_in(text);
         }
-        let folded = self.may_fit(text).then(|| fold(text))?;
+        let folded = self.is_long_enough(text).then(|| fold(text))?;
         let mut at = self.find_words(&folded)?;
-        let gaps = gaps(text);
-        let mut counted = 0;
+        let gaps = word_gaps(text);
+        let mut counted_until = 0;
         let mut spaces = 0;
         loop {
             // The gap before the first word is the last space up to here.
             let end = at + folded[at..].chars().next()?.len_utf8();
-            spaces += folded[counted..end].matches(' ').count();
-            counted = end;
-            let fits = |it: &Punctuation| it.fits(text, &gaps, spaces - 1, self.is_open);
+            spaces += folded[counted_until..end].matches(' ').count();
+            counted_until = end;
+            let fits = |it: &Punctuation| it.matches_at(text, &gaps, spaces - 1, self.has_wildcard);
             if self.punctuation.as_ref().is_none_or(fits) {
                 return gaps.get(spaces - 1).map(|gap| gap.end);
             }
@@ -136,31 +154,32 @@ impl Phrase {
     }
 
     /// Whether one of the values at a path has the phrase.
-    pub fn is_in_any(&self, reached: &Reached<'_>) -> bool {
-        reached.values().iter().any(|value| self.is_in(value))
+    pub fn is_in_any(&self, path_values: &PathValues<'_>) -> bool {
+        path_values.values().iter().any(|value| self.is_in(value))
     }
 
     /// The keys that every text with the phrase has, if there are any. Also returns whether every text with these keys
     /// has the phrase.
-    pub(in crate::query) fn lookup(&self) -> Option<(Lookup, bool)> {
+    pub(in crate::query) fn lookup(&self) -> Option<(WordLookup, bool)> {
         // The beginning of the first word can be unknown.
-        let known = &self.folded[self.folded.find(' ')?..];
-        if known == " " || self.network.is_some() {
+        let indexable = &self.folded[self.folded.find(' ')?..];
+        if indexable == " " || self.network.is_some() {
             return None;
         }
-        let (lookup, is_exact) = Lookup::of_words(known, !known.ends_with(' '));
-        let is_plain = known == self.folded && self.punctuation.is_none() && self.reads_all;
+        let (lookup, is_exact) = WordLookup::for_words(indexable, !indexable.ends_with(' '));
+        let is_plain =
+            indexable == self.folded && self.punctuation.is_none() && self.with_numbers_and_escapes;
         Some((lookup, is_exact && is_plain))
     }
 }
 
-fn is_blank(character: char) -> bool {
+fn is_space_or_quote(character: char) -> bool {
     character.is_whitespace() || QUOTES.contains(&character)
 }
 
 /// As an operand of `$words`. Different phrases give different texts.
 impl fmt::Display for Phrase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.typed)
+        f.write_str(&self.original)
     }
 }

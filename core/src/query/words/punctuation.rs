@@ -5,15 +5,15 @@ use std::net::Ipv6Addr;
 use std::ops::Range;
 
 use super::QUOTES;
-use super::fold::{fold, plain_symbols, separates};
+use super::fold::{fold, is_separator, normalize_punctuation};
 
 /// The bytes of `text` before, between and after its words: one range for each space of `fold(text)`.
-pub(super) fn gaps(text: &str) -> Vec<Range<usize>> {
+pub(super) fn word_gaps(text: &str) -> Vec<Range<usize>> {
     let mut gaps = Vec::new();
     let mut gap_start = 0;
     let mut at = 0;
-    for piece in text.split_inclusive(separates) {
-        let letters = piece.trim_end_matches(separates);
+    for piece in text.split_inclusive(is_separator) {
+        let letters = piece.trim_end_matches(is_separator);
         let words = match letters.is_ascii() {
             true => usize::from(!letters.is_empty()),
             false => fold(letters).split_ascii_whitespace().count(),
@@ -36,8 +36,8 @@ pub(super) fn gaps(text: &str) -> Vec<Range<usize>> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Punctuation {
     /// The expected text before, between and after the words.
-    typed: Vec<Gap>,
-    address: Option<Address>,
+    expected_gaps: Vec<Gap>,
+    address: Option<AddressKind>,
 }
 
 /// The characters before, between or after the words of a phrase.
@@ -50,7 +50,7 @@ struct Gap {
 
 /// The kinds of phrases that must not be a part of a longer one of their kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Address {
+enum AddressKind {
     Mail,
     /// Numbers with dots, such as an IPv4 address or a version.
     Dotted,
@@ -59,66 +59,79 @@ enum Address {
 
 impl Punctuation {
     /// The punctuation of a phrase without its stars. `None` if it has only words and spaces.
-    pub fn of(phrase: &str) -> Option<Punctuation> {
+    pub fn parse(phrase: &str) -> Option<Punctuation> {
         let gap = |range: Range<usize>| {
-            let all = plain_symbols(&phrase[range]);
+            let all = normalize_punctuation(&phrase[range]);
             let symbols = without_spaces(&all);
             let is_spaced = symbols.len() < all.len();
             Gap { symbols, is_spaced }
         };
-        let typed: Vec<Gap> = gaps(phrase).into_iter().map(gap).collect();
+        let expected_gaps: Vec<Gap> = word_gaps(phrase).into_iter().map(gap).collect();
         let address = match phrase {
             _ if phrase.contains(char::is_whitespace) => None,
-            _ if phrase.parse::<Ipv6Addr>().is_ok() => Some(Address::Ipv6),
-            _ if phrase.contains('@') => Some(Address::Mail),
-            _ if phrase.chars().all(|it| it == '.' || it.is_ascii_digit()) => Some(Address::Dotted),
+            _ if phrase.parse::<Ipv6Addr>().is_ok() => Some(AddressKind::Ipv6),
+            _ if phrase.contains('@') => Some(AddressKind::Mail),
+            _ if phrase.chars().all(|it| it == '.' || it.is_ascii_digit()) => {
+                Some(AddressKind::Dotted)
+            }
             _ => None,
         };
-        let has_symbols = typed.iter().any(|gap| !gap.symbols.is_empty());
-        has_symbols.then_some(Punctuation { typed, address })
+        let has_symbols = expected_gaps.iter().any(|gap| !gap.symbols.is_empty());
+        has_symbols.then_some(Punctuation { expected_gaps, address })
     }
 
-    /// Whether the words of `text` from its gap `first` on have this punctuation. `is_open` is true for each end of
+    /// Whether the words of `text` from its gap `first` on have this punctuation. `has_wildcard` is true for each end of
     /// the phrase that has a star.
-    pub fn fits(
+    pub fn matches_at(
         &self,
         text: &str,
         gaps: &[Range<usize>],
         first: usize,
-        is_open: [bool; 2],
+        has_wildcard: [bool; 2],
     ) -> bool {
-        let last = self.typed.len() - 1;
+        let last = self.expected_gaps.len() - 1;
         let Some(gaps) = gaps.get(first..=first + last) else { return false };
         let has_symbols = |(at, Gap { symbols, is_spaced }): (usize, &Gap)| {
-            let found = plain_symbols(&text[gaps[at].clone()]);
+            let actual = normalize_punctuation(&text[gaps[at].clone()]);
             match at {
                 _ if symbols.is_empty() => true,
-                _ if *is_spaced => without_spaces(&found).contains(symbols.as_str()),
-                0 => found.ends_with(symbols.as_str()),
-                _ if at == last => found.starts_with(symbols.as_str()),
-                _ => found == *symbols,
+                _ if *is_spaced => without_spaces(&actual).contains(symbols.as_str()),
+                0 => actual.ends_with(symbols.as_str()),
+                _ if at == last => actual.starts_with(symbols.as_str()),
+                _ => actual == *symbols,
             }
         };
         let (before, after) = (&text[..gaps[0].end], &text[gaps[last].start..]);
-        self.typed.iter().enumerate().all(has_symbols)
-            && (is_open[0] || !self.continues(before.chars().rev(), &self.typed[0].symbols, "._+-"))
-            && (is_open[1] || !self.continues(after.chars(), &self.typed[last].symbols, ".-"))
+        self.expected_gaps.iter().enumerate().all(has_symbols)
+            && (has_wildcard[0]
+                || !self.address_continues(
+                    before.chars().rev(),
+                    &self.expected_gaps[0].symbols,
+                    "._+-",
+                ))
+            && (has_wildcard[1]
+                || !self.address_continues(after.chars(), &self.expected_gaps[last].symbols, ".-"))
     }
 
     /// Whether the address continues in the characters next to its outermost word. `end_symbols` are the symbols of
     /// the phrase at this end, and `mail_joiners` those that can join words of a mail address there.
-    fn continues(&self, next: impl Iterator<Item = char>, typed: &str, mail_joiners: &str) -> bool {
-        let mut next = next.skip(typed.chars().count());
+    fn address_continues(
+        &self,
+        next: impl Iterator<Item = char>,
+        end_symbols: &str,
+        mail_joiners: &str,
+    ) -> bool {
+        let mut next = next.skip(end_symbols.chars().count());
         let first = next.next().unwrap_or(' ');
         let second = next.next().unwrap_or(' ');
         match self.address {
-            Some(Address::Ipv6) => {
+            Some(AddressKind::Ipv6) => {
                 first.is_ascii_hexdigit()
                     || first == ':' && (second == ':' || second.is_ascii_hexdigit())
             }
-            _ if !typed.is_empty() => false,
-            Some(Address::Mail) => mail_joiners.contains(first) && second.is_alphanumeric(),
-            Some(Address::Dotted) => first == '.' && second.is_ascii_digit(),
+            _ if !end_symbols.is_empty() => false,
+            Some(AddressKind::Mail) => mail_joiners.contains(first) && second.is_alphanumeric(),
+            Some(AddressKind::Dotted) => first == '.' && second.is_ascii_digit(),
             None => false,
         }
     }

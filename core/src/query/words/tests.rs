@@ -6,7 +6,7 @@ use crate::document::Document;
 use crate::error::{Code, Result};
 use crate::limits::{FILTER_WORDS_MAX, SEARCH_BYTES_MAX, WORD_KEYS_MAX};
 use crate::query::index_key::OVERFLOW_KEY;
-use crate::query::{Encoded, Filter, IndexFields};
+use crate::query::{EncodedRecord, Filter, IndexFields};
 
 fn parse(filter: &Document) -> Result<Filter> {
     Filter::parse(&filter.to_object())
@@ -14,7 +14,7 @@ fn parse(filter: &Document) -> Result<Filter> {
 
 fn accepts(filter: &Document, document: &Document) -> bool {
     let record =
-        Encoded { key: "key", seq: 1, time_us: 0, provenance: Default::default(), document };
+        EncodedRecord { key: "key", seq: 1, time_us: 0, provenance: Default::default(), document };
     parse(filter).unwrap().check(&record).unwrap()
 }
 
@@ -110,7 +110,7 @@ fn a_hold_covers_what_the_earlier_or_the_present_matching_finds() {
         (doc! { "$words": "*xample" }, false),
     ] {
         let provenance = Default::default();
-        let record = Encoded { key: "key", seq: 1, time_us: 0, provenance, document: &mail };
+        let record = EncodedRecord { key: "key", seq: 1, time_us: 0, provenance, document: &mail };
         let filter = parse(&filter).unwrap();
         assert_eq!(filter.check(&record).unwrap(), !is_earlier_match, "{filter:?}");
         assert_eq!(filter.with_earlier_words().check(&record).unwrap(), is_earlier_match);
@@ -123,7 +123,7 @@ fn each_space_of_a_folded_text_has_a_gap() {
     for character in ('\0'..'\u{3400}').chain('\u{f900}'..'\u{10000}') {
         let text = format!("{character}a{character}{character} {character}");
         let spaces = fold(&text).matches(' ').count();
-        assert_eq!(super::punctuation::gaps(&text).len(), spaces, "{text:?}");
+        assert_eq!(super::punctuation::word_gaps(&text).len(), spaces, "{text:?}");
     }
 }
 

@@ -18,18 +18,20 @@ use openraft::entry::RaftEntry;
 use crate::disk::fields::Field;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::{RAFT_CONFIGS_MAX, RAFT_MEMBERS_MAX};
-use crate::raft::types::{Command, Entry, LogId, Member, Membership, Payload, Vote};
-use crate::shard::replica::agreed::ENTRY_HEAD;
-use crate::wal::Frame;
+use crate::raft::types::{
+    LogId, MemberAddresses, Membership, RaftCommand, RaftLogEntry, RaftPayload, Vote,
+};
+use crate::shard::replica::raft_entry::ENTRY_HEADER;
+use crate::wal::WalFrame;
 
 /// Version of the format, with the high bit set. The entries of a shard never begin with such a byte, so the two kinds
 /// of log cannot be confused.
-const VERSION: u8 = ENTRY_HEAD[0];
+const VERSION: u8 = ENTRY_HEADER[0];
 /// Size of an encoded state, in bytes.
 pub(in crate::raft) const STATE_BYTES: usize = 58;
 
 const KIND_BLANK: u8 = 0;
-const KIND_NORMAL: u8 = ENTRY_HEAD[1];
+const KIND_NORMAL: u8 = ENTRY_HEADER[1];
 const KIND_MEMBERSHIP: u8 = 2;
 
 const FLAG_VOTE: u8 = 1;
@@ -38,18 +40,18 @@ const FLAG_COMMITTED: u8 = 4;
 const FLAG_PURGED: u8 = 8;
 
 /// Reason why decoding failed: `corrupt`, or `unsupported` for a newer version.
-pub(in crate::raft) type Malformed = (Code, String);
+pub(in crate::raft) type RaftDecodeError = (Code, String);
 
-fn corrupt(what: &str) -> Malformed {
-    (Code::Corrupt, what.to_owned())
+fn corrupt(detail: &str) -> RaftDecodeError {
+    (Code::Corrupt, detail.to_owned())
 }
 
 /// Encodes the payload of an entry. A command is not copied.
-pub(in crate::raft) fn encode_payload(payload: &Payload) -> Result<Bytes> {
+pub(in crate::raft) fn encode_payload(payload: &RaftPayload) -> Result<Bytes> {
     Ok(match payload {
-        Payload::Blank => Bytes::from_static(&[VERSION, KIND_BLANK]),
-        Payload::Normal(command) => command.entry().clone(),
-        Payload::Membership(membership) => {
+        RaftPayload::Blank => Bytes::from_static(&[VERSION, KIND_BLANK]),
+        RaftPayload::Normal(command) => command.entry().clone(),
+        RaftPayload::Membership(membership) => {
             let content = encode_membership(membership)?;
             [&[VERSION, KIND_MEMBERSHIP], &content[..]].concat().into()
         }
@@ -57,33 +59,33 @@ pub(in crate::raft) fn encode_payload(payload: &Payload) -> Result<Bytes> {
 }
 
 /// Decodes a frame of kind Entry.
-pub(in crate::raft) fn decode_entry(frame: &Frame) -> Result<Entry, Malformed> {
+pub(in crate::raft) fn decode_entry(frame: &WalFrame) -> Result<RaftLogEntry, RaftDecodeError> {
     if !frame.request_id.is_empty() || frame.txn != [0; 16] {
         return Err(corrupt("the frame of a Raft entry has a request id or a transaction id"));
     }
     let payload = decode_payload(&frame.payload)?;
-    Ok(Entry::new(LogId::new_term_index(frame.term, frame.index), payload))
+    Ok(RaftLogEntry::new(LogId::new_term_index(frame.term, frame.index), payload))
 }
 
 /// Decodes the payload of an entry. The result shares the memory of `bytes`.
-pub(in crate::raft) fn decode_payload(bytes: &Bytes) -> Result<Payload, Malformed> {
+pub(in crate::raft) fn decode_payload(bytes: &Bytes) -> Result<RaftPayload, RaftDecodeError> {
     let mut reader = Reader(bytes);
-    check_version(reader.get()?)?;
-    let payload = match reader.get()? {
-        KIND_BLANK => Payload::Blank,
+    check_version(reader.read()?)?;
+    let payload = match reader.read()? {
+        KIND_BLANK => RaftPayload::Blank,
         KIND_NORMAL => {
             reader.0 = &[];
-            let command = Command::new(bytes.clone());
-            Payload::Normal(command.map_err(|error| corrupt(error.detail()))?)
+            let command = RaftCommand::new(bytes.clone());
+            RaftPayload::Normal(command.map_err(|error| corrupt(error.detail()))?)
         }
-        KIND_MEMBERSHIP => Payload::Membership(decode_membership(&mut reader)?),
+        KIND_MEMBERSHIP => RaftPayload::Membership(decode_membership(&mut reader)?),
         kind => return Err(corrupt(&format!("unknown Raft entry kind {kind}"))),
     };
-    reader.end()?;
+    reader.expect_end()?;
     Ok(payload)
 }
 
-fn check_version(version: u8) -> Result<(), Malformed> {
+fn check_version(version: u8) -> Result<(), RaftDecodeError> {
     match version {
         VERSION => Ok(()),
         newer if newer > VERSION => Err((
@@ -91,8 +93,8 @@ fn check_version(version: u8) -> Result<(), Malformed> {
             format!("Raft entry format {newer:#x} needs a newer BlockDB version"),
         )),
         _ => {
-            let what = "the log belongs to a database without a cluster, not to a Raft group";
-            Err((Code::Unsupported, what.to_owned()))
+            let detail = "the log belongs to a database without a cluster, not to a Raft group";
+            Err((Code::Unsupported, detail.to_owned()))
         }
     }
 }
@@ -109,11 +111,13 @@ pub(in crate::raft) fn membership_bytes(membership: &Membership) -> Result<Vec<u
 }
 
 /// Decodes a membership from a restart point.
-pub(in crate::raft) fn membership_of(bytes: &[u8]) -> Result<Membership> {
+pub(in crate::raft) fn membership_from_bytes(bytes: &[u8]) -> Result<Membership> {
     let mut reader = Reader(bytes);
-    let read = decode_membership(&mut reader);
-    let read = read.and_then(|membership| reader.end().map(|()| membership));
-    read.map_err(|(code, what)| Error::new(code, format!("invalid members of the group: {what}")))
+    let decoded = decode_membership(&mut reader);
+    let decoded = decoded.and_then(|membership| reader.expect_end().map(|()| membership));
+    decoded.map_err(|(code, detail)| {
+        Error::new(code, format!("invalid members of the group: {detail}"))
+    })
 }
 
 fn encode_membership(membership: &Membership) -> Result<Vec<u8>> {
@@ -141,7 +145,7 @@ fn encode_membership(membership: &Membership) -> Result<Vec<u8>> {
     Ok(out)
 }
 
-fn nodes_of(membership: &Membership) -> BTreeMap<u64, Member> {
+fn nodes_of(membership: &Membership) -> BTreeMap<u64, MemberAddresses> {
     membership.nodes().map(|(id, member)| (*id, member.clone())).collect()
 }
 
@@ -150,29 +154,29 @@ fn put_len(out: &mut Vec<u8>, len: usize) {
     out.extend_from_slice(&(len as u16).to_le_bytes());
 }
 
-fn decode_membership(reader: &mut Reader<'_>) -> Result<Membership, Malformed> {
+fn decode_membership(reader: &mut Reader<'_>) -> Result<Membership, RaftDecodeError> {
     let mut configs = Vec::new();
-    for _ in 0..reader.len(RAFT_CONFIGS_MAX)? {
-        let count = reader.len(RAFT_MEMBERS_MAX)?;
-        let ids = (0..count).map(|_| reader.get()).collect::<Result<Vec<u64>, _>>()?;
-        configs.push(ascending(&ids)?);
+    for _ in 0..reader.read_len(RAFT_CONFIGS_MAX)? {
+        let count = reader.read_len(RAFT_MEMBERS_MAX)?;
+        let ids = (0..count).map(|_| reader.read()).collect::<Result<Vec<u64>, _>>()?;
+        configs.push(check_ascending(&ids)?);
     }
     let mut ids = Vec::new();
     let mut nodes = BTreeMap::new();
-    for _ in 0..reader.len(RAFT_MEMBERS_MAX)? {
-        let id = reader.get()?;
-        let peer = reader.text()?;
-        let client = reader.text()?;
-        let member = Member::new(peer, client).map_err(|error| corrupt(error.detail()))?;
+    for _ in 0..reader.read_len(RAFT_MEMBERS_MAX)? {
+        let id = reader.read()?;
+        let peer = reader.read_text()?;
+        let client = reader.read_text()?;
+        let member = MemberAddresses::new(peer, client).map_err(|error| corrupt(error.detail()))?;
         ids.push(id);
         nodes.insert(id, member);
     }
-    ascending(&ids)?;
+    check_ascending(&ids)?;
     Membership::new(configs, nodes)
         .map_err(|error| corrupt(&format!("invalid membership: {error}")))
 }
 
-fn ascending(ids: &[u64]) -> Result<BTreeSet<u64>, Malformed> {
+fn check_ascending(ids: &[u64]) -> Result<BTreeSet<u64>, RaftDecodeError> {
     match ids.is_sorted_by(|a, b| a < b) {
         true => Ok(ids.iter().copied().collect()),
         false => Err(corrupt("the node ids of a membership are not in ascending order")),
@@ -194,7 +198,7 @@ pub(in crate::raft) struct HardState {
 impl HardState {
     /// Encodes the state. `oldest_generation` is the first log segment that is still needed.
     pub fn encode(&self, oldest_generation: u64) -> [u8; STATE_BYTES] {
-        let flag = |is: bool, flag: u8| if is { flag } else { 0 };
+        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         let vote = self.vote.unwrap_or_else(|| Vote::new(0, 0));
         let flags = flag(self.vote.is_some(), FLAG_VOTE)
             | flag(vote.committed, FLAG_VOTE_COMMITTED)
@@ -221,25 +225,25 @@ impl HardState {
     }
 
     /// Decodes a state. Also returns the first log segment that was needed when the state was written.
-    pub fn decode(bytes: &[u8]) -> Result<(HardState, u64), Malformed> {
+    pub fn decode(bytes: &[u8]) -> Result<(HardState, u64), RaftDecodeError> {
         let mut reader = Reader(bytes);
-        check_version(reader.get()?)?;
-        let flags: u8 = reader.get()?;
-        let oldest_generation = reader.get()?;
-        let is = |flag: u8| flags & flag != 0;
-        let leader: (u64, u64) = reader.get()?;
-        let committed = is(FLAG_VOTE_COMMITTED);
-        let vote = is(FLAG_VOTE).then(|| match committed {
+        check_version(reader.read()?)?;
+        let flags: u8 = reader.read()?;
+        let oldest_generation = reader.read()?;
+        let is_set = |flag: u8| flags & flag != 0;
+        let leader: (u64, u64) = reader.read()?;
+        let committed = is_set(FLAG_VOTE_COMMITTED);
+        let vote = is_set(FLAG_VOTE).then(|| match committed {
             true => Vote::new_committed(leader.0, leader.1),
             false => Vote::new(leader.0, leader.1),
         });
         let mut log_id = |flag| {
-            let (term, index) = reader.get()?;
-            Ok::<_, Malformed>(is(flag).then(|| LogId::new_term_index(term, index)))
+            let (term, index) = reader.read()?;
+            Ok::<_, RaftDecodeError>(is_set(flag).then(|| LogId::new_term_index(term, index)))
         };
         let state =
             HardState { vote, committed: log_id(FLAG_COMMITTED)?, purged: log_id(FLAG_PURGED)? };
-        reader.end()?;
+        reader.expect_end()?;
         match state.encode(oldest_generation) == bytes {
             true => Ok((state, oldest_generation)),
             false => Err(corrupt("invalid Raft state")),
@@ -251,24 +255,25 @@ impl HardState {
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    fn get<T: Field>(&mut self) -> Result<T, Malformed> {
+    fn read<T: Field>(&mut self) -> Result<T, RaftDecodeError> {
         T::take(&mut self.0).ok_or_else(|| corrupt("unexpected end of a Raft entry"))
     }
 
-    fn len(&mut self, max: usize) -> Result<usize, Malformed> {
-        let len = usize::from(self.get::<u16>()?);
+    fn read_len(&mut self, max: usize) -> Result<usize, RaftDecodeError> {
+        let len = usize::from(self.read::<u16>()?);
         if len <= max { Ok(len) } else { Err(corrupt("a list in a Raft entry is too long")) }
     }
 
-    fn text(&mut self) -> Result<&'a str, Malformed> {
-        let len = self.len(usize::from(u16::MAX))?;
-        let taken = self.0.split_at_checked(len);
-        let (taken, rest) = taken.ok_or_else(|| corrupt("unexpected end of a Raft entry"))?;
+    fn read_text(&mut self) -> Result<&'a str, RaftDecodeError> {
+        let len = self.read_len(usize::from(u16::MAX))?;
+        let text_bytes = self.0.split_at_checked(len);
+        let (text_bytes, rest) =
+            text_bytes.ok_or_else(|| corrupt("unexpected end of a Raft entry"))?;
         self.0 = rest;
-        std::str::from_utf8(taken).map_err(|_| corrupt("a member address is not UTF-8"))
+        std::str::from_utf8(text_bytes).map_err(|_| corrupt("a member address is not UTF-8"))
     }
 
-    fn end(&self) -> Result<(), Malformed> {
+    fn expect_end(&self) -> Result<(), RaftDecodeError> {
         match self.0.is_empty() {
             true => Ok(()),
             false => Err(corrupt("unexpected bytes after the end of a Raft entry")),

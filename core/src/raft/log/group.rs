@@ -3,38 +3,38 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use super::state::GroupState;
+use super::state::RaftLogState;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 
 /// The Raft group whose entries the log contains.
 #[derive(Debug)]
-pub(in crate::raft) struct Group {
+pub(in crate::raft) struct RaftLogGroup {
     /// The field `shard` of each frame.
     pub number: u32,
     /// Changed only by the thread that holds the writer, except for its field `unneeded`.
-    pub state: Mutex<GroupState>,
+    pub state: Mutex<RaftLogState>,
     /// Code and text of the first failure.
     failure: Mutex<Option<(Code, String)>>,
     /// Whether a [`LogStore`](crate::raft::LogStore) exists.
-    pub taken: AtomicBool,
+    pub has_store: AtomicBool,
 }
 
-impl Group {
-    pub fn new(number: u32, state: GroupState) -> Arc<Self> {
+impl RaftLogGroup {
+    pub fn new(number: u32, state: RaftLogState) -> Arc<Self> {
         let state = Mutex::new(state);
         let failure = Mutex::new(None);
-        let taken = AtomicBool::new(false);
-        Arc::new(Group { number, state, failure, taken })
+        let has_store = AtomicBool::new(false);
+        Arc::new(RaftLogGroup { number, state, failure, has_store })
     }
 
     /// Makes all later calls fail. Keeps the first cause.
-    pub fn fail(&self, cause: &Error) {
+    pub fn poison(&self, cause: &Error) {
         self.failure.lock().get_or_insert_with(|| (cause.code(), cause.to_string()));
     }
 
     /// Fails if the group has failed before.
-    pub fn check(&self) -> Result<()> {
+    pub fn check_not_poisoned(&self) -> Result<()> {
         match &*self.failure.lock() {
             None => Ok(()),
             Some((code, cause)) => {
@@ -46,8 +46,8 @@ impl Group {
     }
 
     /// Runs `work`. If it fails, the state on disk is unknown, so all later calls fail too.
-    pub fn guard<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        self.check()?;
-        work().inspect_err(|cause| self.fail(cause))
+    pub fn poison_on_error<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.check_not_poisoned()?;
+        work().inspect_err(|cause| self.poison(cause))
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use crate::raft::types::LogId;
-use crate::wal::{FramePlace, Position};
+use crate::wal::{FrameHandle, WalPosition};
 
 /// Frames start at multiples of this.
 const ALIGN_BYTES: u64 = 8;
@@ -18,25 +18,25 @@ struct FrameSlot {
 
 /// A value that applies to all entries from `first_index` to the next run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Run {
+struct ValueRun {
     first_index: u64,
     value: u64,
 }
 
 /// Runs in ascending order of their first index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Runs(VecDeque<Run>);
+struct RunList(VecDeque<ValueRun>);
 
-impl Runs {
+impl RunList {
     fn push(&mut self, first_index: u64, value: u64) {
         if self.0.back().is_none_or(|run| run.value != value) {
-            self.0.push_back(Run { first_index, value });
+            self.0.push_back(ValueRun { first_index, value });
         }
     }
 
-    fn at(&self, index: u64) -> u64 {
-        let behind = self.0.partition_point(|run| run.first_index <= index);
-        self.0[behind - 1].value
+    fn value_at(&self, index: u64) -> u64 {
+        let next_run = self.0.partition_point(|run| run.first_index <= index);
+        self.0[next_run - 1].value
     }
 
     fn keep_before(&mut self, index: u64) {
@@ -57,14 +57,14 @@ impl Runs {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::raft) struct EntryIndex {
     first_index: u64,
-    places: VecDeque<FrameSlot>,
-    generations: Runs,
-    terms: Runs,
+    slots: VecDeque<FrameSlot>,
+    generations: RunList,
+    terms: RunList,
 }
 
 impl EntryIndex {
     pub fn is_empty(&self) -> bool {
-        self.places.is_empty()
+        self.slots.is_empty()
     }
 
     /// Returns the index of the first entry. Meaningless if there are no entries.
@@ -74,12 +74,12 @@ impl EntryIndex {
 
     /// Returns the index after the last entry.
     pub fn end_index(&self) -> u64 {
-        self.first_index + self.places.len() as u64
+        self.first_index + self.slots.len() as u64
     }
 
     pub fn last(&self) -> Option<LogId> {
         let last = self.end_index().checked_sub(1).filter(|_| !self.is_empty())?;
-        Some(LogId::new_term_index(self.terms.at(last), last))
+        Some(LogId::new_term_index(self.terms.value_at(last), last))
     }
 
     /// Whether the entry `id` exists.
@@ -89,44 +89,44 @@ impl EntryIndex {
 
     /// Returns the id of the entry at `index`, which must exist.
     pub fn id(&self, index: u64) -> LogId {
-        LogId::new_term_index(self.terms.at(index), index)
+        LogId::new_term_index(self.terms.value_at(index), index)
     }
 
     /// Returns the position of the entry at `index`, which must exist.
-    pub fn place(&self, index: u64) -> FramePlace {
-        let place = self.places[(index - self.first_index) as usize];
-        let generation = self.generations.at(index);
-        let offset = u64::from(place.offset_units) * ALIGN_BYTES;
-        FramePlace { start: Position { generation, offset }, bytes: place.frame_bytes }
+    pub fn position(&self, index: u64) -> FrameHandle {
+        let position = self.slots[(index - self.first_index) as usize];
+        let generation = self.generations.value_at(index);
+        let offset = u64::from(position.offset_units) * ALIGN_BYTES;
+        FrameHandle { start: WalPosition { generation, offset }, bytes: position.frame_bytes }
     }
 
     /// Returns the first segment that contains an entry.
     pub fn oldest_generation(&self) -> Option<u64> {
-        (!self.is_empty()).then(|| self.generations.at(self.first_index))
+        (!self.is_empty()).then(|| self.generations.value_at(self.first_index))
     }
 
     /// Returns the first entry in a segment after `generation`.
-    pub fn first_behind(&self, generation: u64) -> u64 {
-        let behind = self.generations.0.iter().find(|run| run.value > generation);
-        behind.map_or(self.end_index(), |run| run.first_index)
+    pub fn first_after_segment(&self, generation: u64) -> u64 {
+        let next_run = self.generations.0.iter().find(|run| run.value > generation);
+        next_run.map_or(self.end_index(), |run| run.first_index)
     }
 
     /// Adds the next entry. The first one may have any index.
-    pub fn push(&mut self, id: LogId, place: FramePlace) {
+    pub fn push(&mut self, id: LogId, position: FrameHandle) {
         if self.is_empty() {
             *self = EntryIndex { first_index: id.index, ..EntryIndex::default() };
         }
         debug_assert_eq!(id.index, self.end_index(), "the entries of a Raft log have no gaps");
-        let offset_units = (place.start.offset / ALIGN_BYTES) as u32;
-        self.places.push_back(FrameSlot { offset_units, frame_bytes: place.bytes });
-        self.generations.push(id.index, place.start.generation);
+        let offset_units = (position.start.offset / ALIGN_BYTES) as u32;
+        self.slots.push_back(FrameSlot { offset_units, frame_bytes: position.bytes });
+        self.generations.push(id.index, position.start.generation);
         self.terms.push(id.index, id.leader_id.term);
     }
 
     /// Removes the entries from `index` on.
     pub fn truncate(&mut self, index: u64) {
-        let kept = index.saturating_sub(self.first_index).min(self.places.len() as u64);
-        self.places.truncate(kept as usize);
+        let kept_count = index.saturating_sub(self.first_index).min(self.slots.len() as u64);
+        self.slots.truncate(kept_count as usize);
         let end = self.end_index();
         self.generations.keep_before(end);
         self.terms.keep_before(end);
@@ -141,13 +141,13 @@ impl EntryIndex {
             *self = EntryIndex::default();
             return;
         }
-        self.places.drain(..(index + 1 - self.first_index) as usize);
+        self.slots.drain(..(index + 1 - self.first_index) as usize);
         self.first_index = index + 1;
         self.generations.keep_from(self.first_index);
         self.terms.keep_from(self.first_index);
         // Free the memory of a log that was much longer before.
-        if self.places.capacity() > 4096 && self.places.len() < self.places.capacity() / 4 {
-            self.places.shrink_to(self.places.len() * 2);
+        if self.slots.capacity() > 4096 && self.slots.len() < self.slots.capacity() / 4 {
+            self.slots.shrink_to(self.slots.len() * 2);
         }
     }
 }
@@ -157,9 +157,9 @@ mod tests {
     use super::*;
 
     /// Entry `index` of a log with seven entries per segment and five per term.
-    fn entry(index: u64) -> (LogId, FramePlace) {
-        let start = Position { generation: 1 + index / 7, offset: 64 + index % 7 * 80 };
-        (LogId::new_term_index(index / 5, index), FramePlace { start, bytes: 80 + index as u32 })
+    fn entry(index: u64) -> (LogId, FrameHandle) {
+        let start = WalPosition { generation: 1 + index / 7, offset: 64 + index % 7 * 80 };
+        (LogId::new_term_index(index / 5, index), FrameHandle { start, bytes: 80 + index as u32 })
     }
 
     fn check(index: &EntryIndex, range: std::ops::Range<u64>) {
@@ -175,7 +175,7 @@ mod tests {
         assert!(!index.contains(entry(range.end).0));
         assert!(!index.contains(LogId::new_term_index(1000, range.start)));
         for number in range {
-            assert_eq!((index.id(number), index.place(number)), entry(number));
+            assert_eq!((index.id(number), index.position(number)), entry(number));
             assert!(index.contains(entry(number).0));
         }
     }
@@ -183,23 +183,23 @@ mod tests {
     #[test]
     fn truncating_either_end_leaves_the_other_entries_unchanged() {
         for first in [0, 1, 13] {
-            let mut whole = EntryIndex::default();
+            let mut full_index = EntryIndex::default();
             for number in first..60 {
-                let (id, place) = entry(number);
-                whole.push(id, place);
+                let (id, position) = entry(number);
+                full_index.push(id, position);
             }
-            check(&whole, first..60);
+            check(&full_index, first..60);
             for low in first..60 {
                 for high in low..62 {
-                    let mut cut = whole.clone();
-                    cut.truncate(high);
-                    check(&cut, first..high.min(60));
-                    cut.purge(low);
-                    check(&cut, low + 1..high.min(60).max(low + 1));
-                    if !cut.is_empty() {
-                        let (id, place) = entry(cut.end_index());
-                        cut.push(id, place);
-                        check(&cut, low + 1..high.min(60) + 1);
+                    let mut truncated = full_index.clone();
+                    truncated.truncate(high);
+                    check(&truncated, first..high.min(60));
+                    truncated.purge(low);
+                    check(&truncated, low + 1..high.min(60).max(low + 1));
+                    if !truncated.is_empty() {
+                        let (id, position) = entry(truncated.end_index());
+                        truncated.push(id, position);
+                        check(&truncated, low + 1..high.min(60) + 1);
                     }
                 }
             }
@@ -212,13 +212,13 @@ mod tests {
         index.truncate(5);
         index.purge(5);
         check(&index, 0..0);
-        let (id, place) = entry(40);
-        index.push(id, place);
+        let (id, position) = entry(40);
+        index.push(id, position);
         check(&index, 40..41);
         index.truncate(0);
         check(&index, 0..0);
-        let (id, place) = entry(3);
-        index.push(id, place);
+        let (id, position) = entry(3);
+        index.push(id, position);
         check(&index, 3..4);
     }
 }

@@ -35,15 +35,15 @@
 //! The log does its I/O on the caller's thread and has no threads of its own, so that simulations control all threads
 //! and the time.
 
+pub(super) mod committer_role;
 pub(super) mod encoding;
-pub(super) mod flushes;
+pub(super) mod entry_cache;
 pub(super) mod group;
 pub(super) mod index;
+pub(super) mod inner;
 pub(super) mod raft_log;
 pub(super) mod reader;
-pub(super) mod shared;
 pub(super) mod state;
 pub(super) mod store;
-pub(super) mod tail;
-pub(super) mod turn;
+pub(super) mod sync_queue;
 pub(super) mod writer;

@@ -5,21 +5,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::encoding::decode_entry;
-use super::group::Group;
-use super::shared::Shared;
-use super::state::GroupState;
+use super::group::RaftLogGroup;
+use super::inner::RaftLogInner;
+use super::state::RaftLogState;
 use super::store::LogStore;
 use crate::collection::CollectionId;
 use crate::disk::Vfs;
 use crate::disk::pool::FilePool;
 use crate::error::{Code, Error, Result};
-use crate::raft::data::missing::MissingEntries;
-use crate::raft::types::{LogId, Payload, Vote};
-use crate::shard::environment::Environment;
-use crate::shard::replica::agreed::agrees_to_erase;
+use crate::raft::state_transfer::missing_entries::MissingEntries;
+use crate::raft::types::{LogId, RaftPayload, Vote};
+use crate::shard::environment::ShardEnv;
+use crate::shard::replica::raft_entry::contains_erasure;
 use crate::wal::{
-    self, Frame, FrameKind, FrameReader, LogOptions, LogWriter, Position, Recovered,
-    SEGMENT_BYTES_DEFAULT,
+    self, FrameReader, ReplayOutcome, SEGMENT_BYTES_DEFAULT, WalFrame, WalFrameKind, WalOptions,
+    WalPosition, WalWriter,
 };
 
 /// Maximum number of segments kept open for reading. Lagging followers read in a few places only.
@@ -44,9 +44,9 @@ pub struct RaftLogOptions {
     pub cache_bytes: usize,
     /// Position up to which the log is known to be synced, if this is known. Invalid data before it is corruption and
     /// not an interrupted write.
-    pub known_end: Option<Position>,
+    pub known_end: Option<WalPosition>,
     /// The environment of the node, whose metrics count the syncs. `None` if nothing is counted.
-    pub env: Option<Arc<Environment>>,
+    pub env: Option<Arc<ShardEnv>>,
 }
 
 impl RaftLogOptions {
@@ -79,9 +79,9 @@ pub(crate) struct RaftLogSummary {
 /// What [`replay`] has found in the files of a log.
 struct ReplayedLog {
     /// The vote, the commit position and the index of the entries.
-    state: GroupState,
+    state: RaftLogState,
     /// The segments, and the position at which writing continues.
-    recovered: Recovered,
+    recovered: ReplayOutcome,
     /// Whether an entry erases documents.
     has_erasure: bool,
 }
@@ -89,78 +89,78 @@ struct ReplayedLog {
 /// The log of one Raft group on this node. Clones refer to the same log.
 #[derive(Clone, Debug)]
 pub struct RaftLog {
-    shared: Arc<Shared>,
+    inner: Arc<RaftLogInner>,
     /// Whether the log contained an erasure entry when it was opened.
-    orders_erasure: bool,
+    has_erasure_entry: bool,
 }
 
 impl RaftLog {
     /// Opens the log, or creates it if it does not exist. Also returns what recovery found. The caller must hold the
     /// lock of the database. Fails with `corrupt` if the log has a frame of another group.
-    pub fn open(options: &RaftLogOptions) -> Result<(RaftLog, Recovered)> {
+    pub fn open(options: &RaftLogOptions) -> Result<(RaftLog, ReplayOutcome)> {
         let pool = Arc::new(FilePool::new(options.vfs.clone(), SEGMENTS_OPEN_MAX));
         let frames = FrameReader::new(pool, &options.dir, options.database_id);
         let ReplayedLog { state, recovered, has_erasure } = replay(options, &frames)?;
-        let log_options = LogOptions {
+        let log_options = WalOptions {
             segment_bytes: options.segment_bytes,
-            ..LogOptions::new(options.database_id)
+            ..WalOptions::new(options.database_id)
         };
-        let found = (recovered.end.generation > 0).then_some(&recovered);
-        let writer = LogWriter::open(options.vfs.clone(), &options.dir, log_options, found)?;
-        let group = Group::new(options.group, state);
-        let shared = Shared::new(writer, frames, group, options.env.clone());
-        Ok((RaftLog { shared: Arc::new(shared), orders_erasure: has_erasure }, recovered))
+        let existing_log = (recovered.end.generation > 0).then_some(&recovered);
+        let writer = WalWriter::open(options.vfs.clone(), &options.dir, log_options, existing_log)?;
+        let group = RaftLogGroup::new(options.group, state);
+        let inner = RaftLogInner::new(writer, frames, group, options.env.clone());
+        Ok((RaftLog { inner: Arc::new(inner), has_erasure_entry: has_erasure }, recovered))
     }
 
     /// Returns the number of the group.
     pub fn group(&self) -> u32 {
-        self.shared.group.number
+        self.inner.group.number
     }
 
     /// Returns the store. Fails with `locked` while another store exists, because a log has only one writer.
     pub fn store(&self) -> Result<LogStore> {
-        let group = &self.shared.group;
-        group.check()?;
-        if group.taken.swap(true, Ordering::AcqRel) {
+        let group = &self.inner.group;
+        group.check_not_poisoned()?;
+        if group.has_store.swap(true, Ordering::AcqRel) {
             let detail = format!("the log of group {} is in use", group.number);
             return Err(Error::new(Code::Locked, detail));
         }
-        Ok(LogStore::new(self.shared.clone()))
+        Ok(LogStore::new(self.inner.clone()))
     }
 
     /// Returns the reason why this node does not lack `missing`. Returns `None` if it lacks these entries, so that the
     /// node has to copy all data.
-    pub fn refusal(&self, missing: &MissingEntries) -> Option<String> {
-        missing.refusal(&self.shared.group.state.lock())
+    pub fn reason_to_keep_data(&self, missing: &MissingEntries) -> Option<String> {
+        missing.reason_to_keep_data(&self.inner.group.state.lock())
     }
 
     /// Returns the newest vote, the last entry, and the newest entry known to be committed.
-    pub(crate) fn newest(&self) -> RaftLogSummary {
-        let state = self.shared.group.state.lock();
+    pub(crate) fn summary(&self) -> RaftLogSummary {
+        let state = self.inner.group.state.lock();
         RaftLogSummary {
-            vote: state.hard.vote,
+            vote: state.hard_state.vote,
             last: state.last(),
-            committed: state.hard.committed,
+            committed: state.hard_state.committed,
         }
     }
 
     /// Returns the last entry, and the index of the last one that has changed the members since the log was opened, or
     /// 0.
-    pub(in crate::raft) fn ends(&self) -> (Option<LogId>, u64) {
-        let state = self.shared.group.state.lock();
-        (state.last(), state.last_members)
+    pub(in crate::raft) fn last_entry_and_membership(&self) -> (Option<LogId>, u64) {
+        let state = self.inner.group.state.lock();
+        (state.last(), state.last_membership_index)
     }
 
     /// Records that the entries up to `index` are to be deleted.
-    pub(in crate::raft) fn note_unneeded(&self, index: u64) {
-        let mut state = self.shared.group.state.lock();
-        state.unneeded = state.unneeded.max(index);
+    pub(in crate::raft) fn schedule_purge(&self, index: u64) {
+        let mut state = self.inner.group.state.lock();
+        state.purge_index = state.purge_index.max(index);
     }
 
     /// Returns generation and size in bytes of every segment, oldest first.
     pub fn segments(&self) -> Vec<(u64, u64)> {
-        let writer = self.shared.writer.lock();
-        writer.open_log().map(LogWriter::segments).unwrap_or_default()
+        let writer = self.inner.writer.lock();
+        writer.log_if_open().map(WalWriter::segments).unwrap_or_default()
     }
 
     /// Returns the first entry to keep, if the log may have at most `bytes_max` bytes in addition to the
@@ -173,53 +173,53 @@ impl RaftLog {
             kept_bytes += bytes;
             kept_bytes <= bytes_max
         });
-        let Some(dropped) = segments.len().checked_sub(newer.count() + 1) else { return 0 };
-        self.shared.group.state.lock().index.first_behind(segments[dropped].0)
+        let Some(last_dropped) = segments.len().checked_sub(newer.count() + 1) else { return 0 };
+        self.inner.group.state.lock().index.first_after_segment(segments[last_dropped].0)
     }
 
     /// Whether the log contained an erasure entry when it was opened. Then it may also contain the erased documents.
-    pub fn orders_erasure(&self) -> bool {
-        self.orders_erasure
+    pub fn has_erasure_entry(&self) -> bool {
+        self.has_erasure_entry
     }
 
     /// Begins a new segment in a new file, so that earlier segments are deleted instead of reused when they are not
     /// needed any more. Returns its generation, and the last entry in earlier segments.
     pub fn begin_new_file(&self) -> Result<(u64, u64)> {
-        let generation = self.shared.begin_new_file()?;
-        let last = self.shared.group.state.lock().last();
+        let generation = self.inner.begin_new_file()?;
+        let last = self.inner.group.state.lock().last();
         Ok((generation, last.map_or(0, |last| last.index)))
     }
 
     /// Whether no file contains entries of segments before `generation`. Deletes segments that are not needed.
-    pub fn is_gone_before(&self, generation: u64) -> Result<bool> {
+    pub fn try_delete_before(&self, generation: u64) -> Result<bool> {
         let is_gone = || self.segments().first().is_none_or(|(oldest, _)| *oldest >= generation);
         if !is_gone() {
-            self.shared.recycle()?;
+            self.inner.recycle()?;
         }
         Ok(is_gone())
     }
 
     /// Syncs the log, which reports data that the disk has lost since the last sync.
     pub fn sync(&self) -> Result<()> {
-        let handle = self.shared.writer.lock().log()?.sync_handle();
+        let handle = self.inner.writer.lock().log()?.sync_handle();
         handle.sync().map(drop)
     }
 
     /// Returns the position up to which the log is durable. It can be used as `known_end` later.
-    pub fn synced_end(&self) -> Option<Position> {
-        self.shared.writer.lock().open_log().map(LogWriter::synced_end)
+    pub fn synced_end(&self) -> Option<WalPosition> {
+        self.inner.writer.lock().log_if_open().map(WalWriter::synced_end)
     }
 
     /// Closes the log and returns its end. Fails while a store exists.
-    pub fn close(self) -> Result<Position> {
-        let group = &self.shared.group;
-        if group.taken.load(Ordering::Acquire) {
+    pub fn close(self) -> Result<WalPosition> {
+        let group = &self.inner.group;
+        if group.has_store.load(Ordering::Acquire) {
             let detail = format!("the log of group {} is still in use", group.number);
             return Err(Error::new(Code::Locked, detail));
         }
         // Readers may still exist. Make them fail, so that they never read files of a log opened later.
-        group.fail(&Error::new(Code::Closed, "the Raft log was closed"));
-        let mut writer = self.shared.writer.lock();
+        group.poison(&Error::new(Code::Closed, "the Raft log was closed"));
+        let mut writer = self.inner.writer.lock();
         writer.write()?;
         writer.take_log()?.close()
     }
@@ -227,48 +227,49 @@ impl RaftLog {
 
 /// Rebuilds the state of the group from the frames in the log.
 fn replay(options: &RaftLogOptions, frames: &FrameReader) -> Result<ReplayedLog> {
-    let mut orders_erasure = false;
-    let mut state = GroupState::new(options.cache_bytes);
+    let mut has_erasure_entry = false;
+    let mut state = RaftLogState::new(options.cache_bytes);
     let mut oldest_needed = 1;
-    let mut take = |frame: Frame| {
+    let mut replay_frame = |frame: WalFrame| {
         let replayed = match (frame.shard, options.group) {
-            (found, own) if found == own => state.replay(&frame),
-            (found, own) => Err((
+            (frame_group, expected_group) if frame_group == expected_group => state.replay(&frame),
+            (frame_group, expected_group) => Err((
                 Code::Corrupt,
-                format!("a frame of group {found} is in the log of group {own}"),
+                format!("a frame of group {frame_group} is in the log of group {expected_group}"),
             )),
         };
-        let oldest = replayed.map_err(|(code, what)| {
+        let oldest = replayed.map_err(|(code, detail)| {
             let start = frame.start();
             let path = frames.segment_path(frame.start().generation);
             match code {
-                Code::Corrupt => Error::corrupt(&path, start.offset, what),
+                Code::Corrupt => Error::corrupt(&path, start.offset, detail),
                 _ => Error::new(
                     code,
-                    format!("{what} ({} at byte {})", path.display(), start.offset),
+                    format!("{detail} ({} at byte {})", path.display(), start.offset),
                 ),
             }
         })?;
         oldest_needed = oldest_needed.max(oldest.unwrap_or(0));
-        if frame.kind == FrameKind::Entry
+        if frame.kind == WalFrameKind::Entry
             && let Ok(entry) = decode_entry(&frame)
-            && let Payload::Normal(command) = &entry.payload
+            && let RaftPayload::Normal(command) = &entry.payload
         {
             // The replica reports an invalid entry when it applies it.
             let system = CollectionId(options.database_id);
-            orders_erasure |= agrees_to_erase(command.entry(), system).unwrap_or(false);
+            has_erasure_entry |= contains_erasure(command.entry(), system).unwrap_or(false);
         }
         Ok(())
     };
     let vfs = &options.vfs;
     let dir = &options.dir;
-    let recovered = wal::replay(vfs, dir, options.database_id, options.known_end, 0, &mut take)?;
-    let lost = |what: String| Error::corrupt(&options.dir, 0, what);
+    let recovered =
+        wal::replay(vfs, dir, options.database_id, options.known_end, 0, &mut replay_frame)?;
+    let corrupt_error = |detail: String| Error::corrupt(&options.dir, 0, detail);
     if recovered.oldest_generation > oldest_needed {
-        return Err(lost(format!("segment {oldest_needed} of the log is missing")));
+        return Err(corrupt_error(format!("segment {oldest_needed} of the log is missing")));
     }
-    if let Some(what) = state.missing() {
-        return Err(lost(format!("group {}: {what}", options.group)));
+    if let Some(detail) = state.describe_gap() {
+        return Err(corrupt_error(format!("group {}: {detail}", options.group)));
     }
-    Ok(ReplayedLog { state, recovered, has_erasure: orders_erasure })
+    Ok(ReplayedLog { state, recovered, has_erasure: has_erasure_entry })
 }

@@ -14,55 +14,55 @@ use openraft::errors::LeaderChanged;
 use openraft::storage::{LeaderBoundedStreamError, LeaderBoundedStreamResult, RaftLogReader};
 use openraft::{OptionalSend, RaftTypeConfig};
 
-use super::shared::Shared;
+use super::inner::RaftLogInner;
 use super::store::io_error;
 use crate::error::{Code, Error, Result};
 use crate::limits::RAFT_READ_BYTES_MAX;
-use crate::raft::types::{Entry, GroupTypes, LeaderId, LogId, Vote};
+use crate::raft::types::{GroupTypes, LeaderId, LogId, RaftLogEntry, Vote};
 
 /// Reads the log of one group. Several readers may read while the log is written.
 #[derive(Clone, Debug)]
-pub struct LogReader {
-    shared: Arc<Shared>,
+pub struct RaftLogReadHandle {
+    inner: Arc<RaftLogInner>,
 }
 
-impl LogReader {
-    pub(in crate::raft) fn new(shared: Arc<Shared>) -> Self {
-        LogReader { shared }
+impl RaftLogReadHandle {
+    pub(in crate::raft) fn new(inner: Arc<RaftLogInner>) -> Self {
+        RaftLogReadHandle { inner }
     }
 
     /// Returns the newest vote.
     fn vote(&self) -> Option<Vote> {
-        self.shared.group.state.lock().hard.vote
+        self.inner.group.state.lock().hard_state.vote
     }
 
     /// Returns the last entry that was deleted from the beginning of the log, or is to be deleted.
-    pub(in crate::raft) fn last_unneeded(&self) -> Option<LogId> {
-        self.shared.group.state.lock().last_unneeded()
+    pub(in crate::raft) fn purge_point(&self) -> Option<LogId> {
+        self.inner.group.state.lock().purge_point()
     }
 
     /// Calls `visit` for all existing entries from `first` on.
-    pub(in crate::raft) fn each_from(
+    pub(in crate::raft) fn for_each_from(
         &self,
         first: u64,
-        mut each: impl FnMut(Entry) -> Result<()>,
+        mut visit: impl FnMut(RaftLogEntry) -> Result<()>,
     ) -> Result<()> {
-        let mut walk = Walk::new(self, first..);
-        while let Some(entry) = walk.next()? {
-            each(entry)?;
+        let mut cursor = EntryCursor::new(self, first..);
+        while let Some(entry) = cursor.next()? {
+            visit(entry)?;
         }
         Ok(())
     }
 
     /// Returns all existing entries in a range.
-    fn all(&self, range: impl RangeBounds<u64>) -> Result<Vec<Entry>> {
-        self.shared.read(bounds(range), usize::MAX, |_| Ok(()))
+    fn read_all(&self, range: impl RangeBounds<u64>) -> Result<Vec<RaftLogEntry>> {
+        self.inner.read(bounds(range), usize::MAX, |_| Ok(()))
     }
 
     /// Returns the first part of the entries from `start` on. Fails if `start` was purged, because the caller assumes
     /// that the first returned entry is the requested one.
-    fn part(&self, start: u64, end: u64) -> Result<Vec<Entry>> {
-        self.shared.read((start, end), RAFT_READ_BYTES_MAX, |state| match state.hard.purged {
+    fn read_limited(&self, start: u64, end: u64) -> Result<Vec<RaftLogEntry>> {
+        self.inner.read((start, end), RAFT_READ_BYTES_MAX, |state| match state.hard_state.purged {
             Some(purged) if start < end && start <= purged.index => {
                 let detail = format!("entry {start} was purged (last purged: {purged})");
                 Err(Error::new(Code::NotFound, detail))
@@ -74,7 +74,7 @@ impl LogReader {
     /// Limits a range to the existing entries.
     fn clamp(&self, range: impl RangeBounds<u64>) -> (u64, u64) {
         let (start, end) = bounds(range);
-        let state = self.shared.group.state.lock();
+        let state = self.inner.group.state.lock();
         match state.index.is_empty() {
             true => (0, 0),
             false => (start.max(state.index.first_index()), end.min(state.index.end_index())),
@@ -98,25 +98,25 @@ fn bounds(range: impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 /// Iterates over entries. Reads the next part when the previous one is used up.
-struct Walk {
-    reader: LogReader,
-    part: VecDeque<Entry>,
+struct EntryCursor {
+    reader: RaftLogReadHandle,
+    buffer: VecDeque<RaftLogEntry>,
     next: u64,
     end: u64,
 }
 
-impl Walk {
-    fn new(reader: &LogReader, range: impl RangeBounds<u64>) -> Self {
+impl EntryCursor {
+    fn new(reader: &RaftLogReadHandle, range: impl RangeBounds<u64>) -> Self {
         let (next, end) = reader.clamp(range);
-        Walk { reader: reader.clone(), part: VecDeque::new(), next, end }
+        EntryCursor { reader: reader.clone(), buffer: VecDeque::new(), next, end }
     }
 
     /// Returns the next entry, or `None` at the end. Fails if the entry was removed meanwhile, and never skips one.
-    fn next(&mut self) -> Result<Option<Entry>> {
-        if self.part.is_empty() && self.next < self.end {
-            self.part = self.reader.part(self.next, self.end)?.into();
+    fn next(&mut self) -> Result<Option<RaftLogEntry>> {
+        if self.buffer.is_empty() && self.next < self.end {
+            self.buffer = self.reader.read_limited(self.next, self.end)?.into();
         }
-        match self.part.pop_front() {
+        match self.buffer.pop_front() {
             Some(entry) if entry.log_id.index == self.next => {
                 self.next += 1;
                 Ok(Some(entry))
@@ -131,20 +131,20 @@ impl Walk {
 
     /// Ends the iteration.
     fn stop(&mut self) {
-        self.part.clear();
+        self.buffer.clear();
         self.next = self.end;
     }
 }
 
 /// Creates the error of a stream whose leader has changed.
-fn changed<C>(leader: LeaderId, vote: Option<Vote>) -> LeaderBoundedStreamError<C>
+fn leader_changed_error<C>(leader: LeaderId, vote: Option<Vote>) -> LeaderBoundedStreamError<C>
 where
     C: RaftTypeConfig<LeaderId = LeaderId, Vote = Vote>,
 {
     LeaderBoundedStreamError::LeaderChanged(LeaderChanged::new(leader, vote))
 }
 
-impl<C: GroupTypes> RaftLogReader<C> for LogReader {
+impl<C: GroupTypes> RaftLogReader<C> for RaftLogReadHandle {
     async fn leader_bounded_stream<RB>(
         &mut self,
         leader: LeaderId,
@@ -153,26 +153,26 @@ impl<C: GroupTypes> RaftLogReader<C> for LogReader {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let walk = Walk::new(self, range);
-        stream::unfold((walk, false), move |(mut walk, ended)| async move {
-            if ended {
+        let cursor = EntryCursor::new(self, range);
+        stream::unfold((cursor, false), move |(mut cursor, is_done)| async move {
+            if is_done {
                 return None;
             }
             // Check the vote before and after reading. If it has not changed, the entries belong to this leader.
-            let before = walk.reader.vote();
-            let item = walk.next();
-            let vote = walk.reader.vote();
-            let leads = |vote: Option<Vote>| {
+            let vote_before = cursor.reader.vote();
+            let item = cursor.next();
+            let vote = cursor.reader.vote();
+            let is_same_leader = |vote: Option<Vote>| {
                 vote.is_some_and(|vote| vote.committed && vote.leader_id == leader)
             };
-            if !leads(before) || !leads(vote) {
-                return Some((Err(changed(leader, vote)), (walk, true)));
+            if !is_same_leader(vote_before) || !is_same_leader(vote) {
+                return Some((Err(leader_changed_error(leader, vote)), (cursor, true)));
             }
             match item {
-                Ok(entry) => entry.map(|entry| (Ok(entry), (walk, false))),
+                Ok(entry) => entry.map(|entry| (Ok(entry), (cursor, false))),
                 Err(error) => {
-                    walk.stop();
-                    Some((Err(LeaderBoundedStreamError::IoError(io_error(error))), (walk, true)))
+                    cursor.stop();
+                    Some((Err(LeaderBoundedStreamError::IoError(io_error(error))), (cursor, true)))
                 }
             }
         })
@@ -181,34 +181,38 @@ impl<C: GroupTypes> RaftLogReader<C> for LogReader {
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
-    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
+    ) -> impl Stream<Item = io::Result<RaftLogEntry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        stream::unfold(Walk::new(self, range), |mut walk| async move {
-            match walk.next() {
-                Ok(entry) => entry.map(|entry| (Ok(entry), walk)),
+        stream::unfold(EntryCursor::new(self, range), |mut cursor| async move {
+            match cursor.next() {
+                Ok(entry) => entry.map(|entry| (Ok(entry), cursor)),
                 Err(error) => {
-                    walk.stop();
-                    Some((Err(io_error(error)), walk))
+                    cursor.stop();
+                    Some((Err(io_error(error)), cursor))
                 }
             }
         })
     }
 
-    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>
+    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<RaftLogEntry>>
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.all(range).map_err(io_error)
+        self.read_all(range).map_err(io_error)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        self.shared.group.check().map_err(io_error)?;
+        self.inner.group.check_not_poisoned().map_err(io_error)?;
         Ok(self.vote())
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.part(start, end).map_err(io_error)
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> io::Result<Vec<RaftLogEntry>> {
+        self.read_limited(start, end).map_err(io_error)
     }
 }

@@ -13,65 +13,65 @@ use std::sync::atomic::Ordering;
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 
-use super::flushes::{Flushes, Syncing};
-use super::reader::LogReader;
-use super::shared::Shared;
-use super::tail::bytes_of;
+use super::entry_cache::entry_memory_bytes;
+use super::inner::RaftLogInner;
+use super::reader::RaftLogReadHandle;
+use super::sync_queue::{RaftSyncQueue, SyncScheduler};
 use crate::error::{Code, Error, Result};
-use crate::raft::types::{Entry, GroupTypes, LogId, Vote};
+use crate::raft::types::{GroupTypes, LogId, RaftLogEntry, Vote};
 
 /// Writes the log of one group. There is only one writer at a time.
 #[derive(Debug)]
 pub struct LogStore {
-    shared: Arc<Shared>,
+    inner: Arc<RaftLogInner>,
     /// Entries that are synced in the background. `None` if every append waits for its sync.
-    flushes: Option<Arc<Flushes>>,
+    sync_queue: Option<Arc<RaftSyncQueue>>,
 }
 
 impl LogStore {
-    pub(in crate::raft) fn new(shared: Arc<Shared>) -> Self {
-        LogStore { shared, flushes: None }
+    pub(in crate::raft) fn new(inner: Arc<RaftLogInner>) -> Self {
+        LogStore { inner, sync_queue: None }
     }
 
     /// Lets `scheduler` sync all entries that are appended from now on. They can be read before they are durable.
-    pub fn sync_on(mut self, syncing: Syncing) -> Self {
-        self.flushes = Some(Flushes::new(syncing));
+    pub fn with_sync_scheduler(mut self, scheduler: SyncScheduler) -> Self {
+        self.sync_queue = Some(RaftSyncQueue::new(scheduler));
         self
     }
 
     /// Waits until all appended entries are durable and reported, so that later calls cannot overtake them.
-    fn catch_up(&self) {
-        if let Some(flushes) = &self.flushes {
-            flushes.run(&self.shared);
+    fn wait_for_syncs(&self) {
+        if let Some(sync_queue) = &self.sync_queue {
+            sync_queue.sync_pending(&self.inner);
         }
     }
 
     /// Removes all entries, and makes the log start after `last`. The ledgers of the node must contain the effects of
     /// all entries up to `last`.
-    pub fn begin_behind(&self, last: LogId) -> Result<()> {
-        self.shared.truncate(Some(last))?;
-        self.shared.purge(last)
+    pub fn reset_after(&self, last: LogId) -> Result<()> {
+        self.inner.truncate(Some(last))?;
+        self.inner.purge(last)
     }
 
     /// Returns term and index of the last entry.
     pub fn last(&self) -> Option<LogId> {
-        self.shared.group.state.lock().last()
+        self.inner.group.state.lock().last()
     }
 
     /// Appends entries to the log of a stopped node. Returns when they are durable.
-    pub(in crate::raft) fn add(&self, entries: Vec<Entry>) -> Result<()> {
-        self.shared.append(entries)
+    pub(in crate::raft) fn append_offline(&self, entries: Vec<RaftLogEntry>) -> Result<()> {
+        self.inner.append(entries)
     }
 
     /// Creates a reader of the group's log.
-    pub fn reader(&self) -> LogReader {
-        LogReader::new(self.shared.clone())
+    pub fn reader(&self) -> RaftLogReadHandle {
+        RaftLogReadHandle::new(self.inner.clone())
     }
 }
 
 impl Drop for LogStore {
     fn drop(&mut self) {
-        self.shared.group.taken.store(false, Ordering::Release);
+        self.inner.group.has_store.store(false, Ordering::Release);
     }
 }
 
@@ -87,45 +87,45 @@ pub(in crate::raft) fn io_error(error: Error) -> io::Error {
 }
 
 impl<C: GroupTypes> RaftLogStorage<C> for LogStore {
-    type LogReader = LogReader;
+    type LogReader = RaftLogReadHandle;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
-        self.shared.group.check().map_err(io_error)?;
-        let state = self.shared.group.state.lock();
-        Ok(LogState { last_purged_log_id: state.hard.purged, last_log_id: state.last() })
+        self.inner.group.check_not_poisoned().map_err(io_error)?;
+        let state = self.inner.group.state.lock();
+        Ok(LogState { last_purged_log_id: state.hard_state.purged, last_log_id: state.last() })
     }
 
-    async fn get_log_reader(&mut self) -> LogReader {
+    async fn get_log_reader(&mut self) -> RaftLogReadHandle {
         self.reader()
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.catch_up();
-        self.shared.save_vote(*vote).map_err(io_error)
+        self.wait_for_syncs();
+        self.inner.save_vote(*vote).map_err(io_error)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.shared.save_committed(committed).map_err(io_error)
+        self.inner.save_committed(committed).map_err(io_error)
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        self.shared.group.check().map_err(io_error)?;
-        Ok(self.shared.group.state.lock().hard.committed)
+        self.inner.group.check_not_poisoned().map_err(io_error)?;
+        Ok(self.inner.group.state.lock().hard_state.committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<C>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
+        I: IntoIterator<Item = RaftLogEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<Entry> = entries.into_iter().collect();
-        let bytes: usize = entries.iter().map(bytes_of).sum();
-        let outcome = match &self.flushes {
-            None => self.shared.append(entries),
-            Some(flushes) => match self.shared.append_unsynced(entries) {
+        let entries: Vec<RaftLogEntry> = entries.into_iter().collect();
+        let bytes: usize = entries.iter().map(entry_memory_bytes).sum();
+        let outcome = match &self.sync_queue {
+            None => self.inner.append(entries),
+            Some(sync_queue) => match self.inner.append_unsynced(entries) {
                 Ok(batch) => {
-                    let report = Box::new(move |synced| callback.io_completed(synced));
-                    flushes.add(&self.shared, (batch, bytes), report);
+                    let on_synced = Box::new(move |synced| callback.io_completed(synced));
+                    sync_queue.add(&self.inner, (batch, bytes), on_synced);
                     return Ok(());
                 }
                 Err(error) => Err(error),
@@ -139,11 +139,11 @@ impl<C: GroupTypes> RaftLogStorage<C> for LogStore {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
-        self.catch_up();
-        self.shared.truncate(last_log_id).map_err(io_error)
+        self.wait_for_syncs();
+        self.inner.truncate(last_log_id).map_err(io_error)
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        self.shared.purge(log_id).map_err(io_error)
+        self.inner.purge(log_id).map_err(io_error)
     }
 }

@@ -4,18 +4,18 @@
 use std::sync::Arc;
 
 use super::encoding::{HardState, encode_payload};
-use super::group::Group;
+use super::group::RaftLogGroup;
 use crate::error::{Code, Error, Result};
 use crate::limits::RAFT_WRITE_BYTES_MAX;
-use crate::raft::types::{Entry, LogId};
-use crate::wal::{FrameKind, FrameMeta, FramePlace, LogWriter, Position};
+use crate::raft::types::{LogId, RaftLogEntry};
+use crate::wal::{FrameHandle, FrameMeta, WalFrameKind, WalPosition, WalWriter};
 
 /// The writer, and the frames that are not written yet.
 /// The mutex `RaftLogInner::writer` guards it.
 #[derive(Debug)]
 pub(in crate::raft) struct RaftLogWriter {
     /// `None` if the log is closed.
-    log: Option<LogWriter>,
+    log: Option<WalWriter>,
     /// The frames in the buffer of `log`, in their order.
     pending: Vec<PendingFrame>,
     /// The total size of the frames in `pending`.
@@ -25,30 +25,30 @@ pub(in crate::raft) struct RaftLogWriter {
     /// Number of the batch that is being collected.
     batch: u64,
     /// The group whose state is updated after each write.
-    group: Arc<Group>,
+    group: Arc<RaftLogGroup>,
 }
 
 /// A frame in the buffer.
 #[derive(Debug)]
 struct PendingFrame {
     frame_bytes: u32,
-    what: FrameContent,
+    content: FrameContent,
 }
 
 #[derive(Debug)]
 enum FrameContent {
-    Entry(Entry),
+    Entry(RaftLogEntry),
     /// The first removed index.
     Truncation(u64),
     State,
 }
 
-fn closed() -> Error {
+fn closed_error() -> Error {
     Error::new(Code::Closed, "the Raft log was closed")
 }
 
 impl RaftLogWriter {
-    pub fn new(log: LogWriter, group: Arc<Group>) -> Self {
+    pub fn new(log: WalWriter, group: Arc<RaftLogGroup>) -> Self {
         let pending = Vec::new();
         let pending_bytes = 0;
         let written_bytes = 0;
@@ -56,18 +56,18 @@ impl RaftLogWriter {
     }
 
     /// Returns the log. Fails if it is closed.
-    pub fn log(&mut self) -> Result<&mut LogWriter> {
-        self.log.as_mut().ok_or_else(closed)
+    pub fn log(&mut self) -> Result<&mut WalWriter> {
+        self.log.as_mut().ok_or_else(closed_error)
     }
 
     /// Returns the log, or `None` if it is closed.
-    pub fn open_log(&self) -> Option<&LogWriter> {
+    pub fn log_if_open(&self) -> Option<&WalWriter> {
         self.log.as_ref()
     }
 
     /// Takes the log, which closes it.
-    pub fn take_log(&mut self) -> Result<LogWriter> {
-        self.log.take().ok_or_else(closed)
+    pub fn take_log(&mut self) -> Result<WalWriter> {
+        self.log.take().ok_or_else(closed_error)
     }
 
     /// Returns the number of the batch to which frames are added now.
@@ -76,57 +76,66 @@ impl RaftLogWriter {
     }
 
     /// Adds an entry.
-    pub fn push_entry(&mut self, entry: Entry) -> Result<()> {
+    pub fn push_entry(&mut self, entry: RaftLogEntry) -> Result<()> {
         let payload = encode_payload(&entry.payload)?;
-        self.push(FrameKind::Entry, entry.log_id, &payload, FrameContent::Entry(entry))
+        self.push(WalFrameKind::Entry, entry.log_id, &payload, FrameContent::Entry(entry))
     }
 
     /// Adds a truncation that removes the entries from `truncate_from` on.
-    pub fn push_truncation(&mut self, first_void: u64) -> Result<()> {
-        let payload = first_void.to_le_bytes();
-        let id = LogId::new_term_index(0, first_void);
-        self.push(FrameKind::Truncate, id, &payload, FrameContent::Truncation(first_void))
+    pub fn push_truncation(&mut self, truncate_from: u64) -> Result<()> {
+        let payload = truncate_from.to_le_bytes();
+        let id = LogId::new_term_index(0, truncate_from);
+        self.push(WalFrameKind::Truncate, id, &payload, FrameContent::Truncation(truncate_from))
     }
 
     /// Adds a state, which becomes the group's state. `oldest_segment` is the first segment that is still needed. If
     /// it is `None`, the oldest existing segment is used.
-    pub fn push_state(&mut self, hard: HardState, oldest: Option<u64>) -> Result<()> {
-        let oldest = if let Some(oldest) = oldest { oldest } else { self.log()?.segments()[0].0 };
+    pub fn push_state(&mut self, hard_state: HardState, oldest_segment: Option<u64>) -> Result<()> {
+        let oldest_segment = if let Some(oldest_segment) = oldest_segment {
+            oldest_segment
+        } else {
+            self.log()?.segments()[0].0
+        };
         let id = LogId::new_term_index(0, 0);
-        self.push(FrameKind::State, id, &hard.encode(oldest), FrameContent::State)?;
-        self.group.state.lock().hard = hard;
+        self.push(
+            WalFrameKind::State,
+            id,
+            &hard_state.encode(oldest_segment),
+            FrameContent::State,
+        )?;
+        self.group.state.lock().hard_state = hard_state;
         Ok(())
     }
 
     fn push(
         &mut self,
-        kind: FrameKind,
+        kind: WalFrameKind,
         id: LogId,
         payload: &[u8],
-        what: FrameContent,
+        content: FrameContent,
     ) -> Result<()> {
         let frame_bytes = self.log()?.frame_bytes(0, payload.len());
-        self.make_room(frame_bytes)?;
+        self.write_if_full(frame_bytes)?;
         let shard = self.group.number;
         let term = id.leader_id.term;
         let index = id.index;
         let meta =
             FrameMeta { shard, kind, term, index, request_id: &[], txn: [0; 16], apply_version: 1 };
         self.log()?.append(&meta, payload)?;
-        self.note(frame_bytes, what);
+        self.track_pending(frame_bytes, content);
         Ok(())
     }
 
-    fn note(&mut self, frame_bytes: usize, what: FrameContent) {
+    fn track_pending(&mut self, frame_bytes: usize, content: FrameContent) {
         self.pending_bytes += frame_bytes;
         let frame_bytes = frame_bytes as u32;
-        self.pending.push(PendingFrame { frame_bytes, what });
+        self.pending.push(PendingFrame { frame_bytes, content });
     }
 
     /// Writes the buffer if the next frame would make it larger than `RAFT_WRITE_BYTES_MAX`.
-    fn make_room(&mut self, frame_bytes: usize) -> Result<()> {
-        let full = self.pending_bytes + frame_bytes > RAFT_WRITE_BYTES_MAX;
-        if full && self.pending_bytes > 0 { self.write() } else { Ok(()) }
+    fn write_if_full(&mut self, frame_bytes: usize) -> Result<()> {
+        let is_full = self.pending_bytes + frame_bytes > RAFT_WRITE_BYTES_MAX;
+        if is_full && self.pending_bytes > 0 { self.write() } else { Ok(()) }
     }
 
     /// Writes all frames at once and updates the state of the group. If the write fails, the group has failed.
@@ -135,7 +144,7 @@ impl RaftLogWriter {
         let pending_bytes = std::mem::take(&mut self.pending_bytes) as u64;
         let writer = self.log()?;
         if let Err(cause) = writer.write() {
-            self.group.fail(&cause);
+            self.group.poison(&cause);
             return Err(cause);
         }
         // All frames of a write are adjacent in one segment, so the end of the write gives all positions.
@@ -143,12 +152,12 @@ impl RaftLogWriter {
         self.written_bytes += pending_bytes;
         let mut offset = end.offset - pending_bytes;
         let mut state = self.group.state.lock();
-        for PendingFrame { frame_bytes, what } in pending {
-            let place = FramePlace { start: Position { offset, ..end }, bytes: frame_bytes };
+        for PendingFrame { frame_bytes, content } in pending {
+            let position = FrameHandle { start: WalPosition { offset, ..end }, bytes: frame_bytes };
             offset += u64::from(frame_bytes);
-            match what {
-                FrameContent::Entry(entry) => state.push(entry, place),
-                FrameContent::Truncation(first_void) => state.truncate(first_void),
+            match content {
+                FrameContent::Entry(entry) => state.push(entry, position),
+                FrameContent::Truncation(truncate_from) => state.truncate(truncate_from),
                 FrameContent::State => {}
             }
         }

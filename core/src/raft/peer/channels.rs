@@ -13,13 +13,13 @@ use crate::error::{Error, Result};
 use crate::limits::MESSAGE_BYTES_MAX;
 
 /// Time limit for establishing a connection.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection that does not answer a ping within this time is closed.
-const ALIVE: Duration = Duration::from_secs(2);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The DNS name in the certificates of all nodes. It proves that a node belongs to the cluster, regardless of its
 /// address. Certificates of clients do not contain it.
-pub const NODE_NAME: &str = "node.blockdb";
+pub const NODE_DNS_NAME: &str = "node.blockdb";
 
 /// The certificate with which a node identifies itself to other nodes. All parts are in PEM format.
 #[derive(Clone)]
@@ -56,26 +56,26 @@ pub fn channel(address: &str, certificate: Option<&NodeCertificate>) -> Result<C
     let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}")).map_err(invalid)?;
     if let Some(NodeCertificate { authority, certificate, key }) = certificate {
         let tls = ClientTlsConfig::new()
-            .domain_name(NODE_NAME)
+            .domain_name(NODE_DNS_NAME)
             .ca_certificate(Certificate::from_pem(authority))
             .identity(TlsIdentity::from_pem(certificate, key));
         endpoint = endpoint.tls_config(tls).map_err(invalid)?;
     }
     let endpoint = endpoint
-        .connect_timeout(CONNECT)
-        .http2_keep_alive_interval(ALIVE / 2)
-        .keep_alive_timeout(ALIVE)
+        .connect_timeout(CONNECT_TIMEOUT)
+        .http2_keep_alive_interval(KEEP_ALIVE_TIMEOUT / 2)
+        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .tcp_nodelay(true);
     Ok(endpoint.connect_lazy())
 }
 
 /// A certificate in use.
-pub(super) type Certificates = Option<Arc<NodeCertificate>>;
+pub(super) type SharedCertificate = Option<Arc<NodeCertificate>>;
 /// A client or a call, and the certificate that it uses.
-pub(super) type Used<T> = (Certificates, T);
-type Cached = Used<PeerClient<Channel>>;
+pub(super) type WithCertificate<T> = (SharedCertificate, T);
+type CachedClient = WithCertificate<PeerClient<Channel>>;
 
-pub(super) fn is_same(used: &Certificates, newest: &Certificates) -> bool {
+pub(super) fn is_same_certificate(used: &SharedCertificate, newest: &SharedCertificate) -> bool {
     match (used, newest) {
         (Some(used), Some(newest)) => Arc::ptr_eq(used, newest),
         (used, newest) => used.is_none() && newest.is_none(),
@@ -84,13 +84,18 @@ pub(super) fn is_same(used: &Certificates, newest: &Certificates) -> bool {
 
 /// One connection to each address. Clones share them. A connection runs on the runtime that has used it first.
 #[derive(Clone, Default)]
-pub struct Channels(Arc<Mutex<BTreeMap<String, Cached>>>);
+pub struct PeerChannelCache(Arc<Mutex<BTreeMap<String, CachedClient>>>);
 
-impl Channels {
+impl PeerChannelCache {
     /// Returns the connection to `address`. Replaces it if it uses another certificate than `newest`.
-    pub(super) fn to(&self, address: &str, newest: Certificates) -> Result<PeerClient<Channel>> {
+    pub(super) fn client_for(
+        &self,
+        address: &str,
+        newest: SharedCertificate,
+    ) -> Result<PeerClient<Channel>> {
         let mut channels = self.0.lock();
-        if let Some((_, client)) = channels.get(address).filter(|(used, _)| is_same(used, &newest))
+        if let Some((_, client)) =
+            channels.get(address).filter(|(used, _)| is_same_certificate(used, &newest))
         {
             return Ok(client.clone());
         }

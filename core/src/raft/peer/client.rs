@@ -16,82 +16,98 @@ use openraft::{AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use super::channels::{Channels, NodeCertificate};
+use super::append_client::AppendCalls;
+use super::channels::{NodeCertificate, PeerChannelCache};
 use super::convert::{self, Recipient};
-use super::questions::ReadIndexCalls;
-use super::sending::AppendCalls;
+use super::requests::ReadIndexCalls;
 use crate::collection::CollectionId;
 use crate::error::{Error, Result};
-use crate::raft::types::{Member, NodeId, TypeConfig, Vote};
-use crate::shard::member::Identity;
+use crate::raft::types::{MemberAddresses, NodeId, TypeConfig, Vote};
+use crate::shard::member::ReplicaIdentity;
 
 /// Time for sending and storing each MiB of entries, in addition to the time for a response. An entry that does not
 /// arrive in time would be sent again and again, and the group could not commit anything after it.
-const EACH_MIB: Duration = Duration::from_secs(1);
+const TIMEOUT_PER_MIB: Duration = Duration::from_secs(1);
 
 /// Creates the connections to other nodes.
 #[derive(Clone)]
-pub struct Peers {
+pub struct PeerNetwork {
     /// The cluster, the number and the group of this node.
-    own: Recipient,
+    local: Recipient,
     /// The current TLS certificate of this node. The server replaces it, and connections only read
     /// it.
     certificate: Arc<ArcSwapOption<NodeCertificate>>,
     /// The connections for votes. They stay open between elections. A new connection needs several round trips, and in
     /// a slow network, a response over it would come too late.
-    votes: Channels,
+    vote_channels: PeerChannelCache,
     /// Whether all other short messages use these connections too.
-    is_sharing: bool,
+    shares_channels: bool,
 }
 
-impl Peers {
+impl PeerNetwork {
     /// Creates the network for the node `local_identity`. New connections use the newest `certificate`.
-    pub fn new(own: Identity, certificate: Arc<ArcSwapOption<NodeCertificate>>) -> Self {
-        Peers { own: own.into(), certificate, votes: Channels::default(), is_sharing: false }
+    pub fn new(
+        local_identity: ReplicaIdentity,
+        certificate: Arc<ArcSwapOption<NodeCertificate>>,
+    ) -> Self {
+        PeerNetwork {
+            local: local_identity.into(),
+            certificate,
+            vote_channels: PeerChannelCache::default(),
+            shares_channels: false,
+        }
     }
 
     /// Sends all messages to the group with this number.
-    pub fn of_group(mut self, group: u32) -> Self {
-        self.own.group = group;
+    pub fn for_group(mut self, group: u32) -> Self {
+        self.local.group = group;
         self
     }
 
     /// Sends everything except log entries over `channels`. If the groups of a node share them, their heartbeats share
     /// system calls. Entries keep a connection of their own, because large ones would delay the heartbeats.
-    pub fn sharing(self, channels: Channels) -> Self {
-        Peers { votes: channels, is_sharing: true, ..self }
+    pub fn with_shared_channels(self, channels: PeerChannelCache) -> Self {
+        PeerNetwork { vote_channels: channels, shares_channels: true, ..self }
     }
 
     /// Creates a connection to the node `target` for short messages.
-    pub fn peer(&self, target: NodeId, member: &Member) -> Peer {
-        let node = Identity { node: target, ..self.own.node };
-        Peer {
-            to: Recipient { node, ..self.own },
+    pub fn peer(&self, target: NodeId, member: &MemberAddresses) -> PeerConnection {
+        let node = ReplicaIdentity { node: target, ..self.local.node };
+        PeerConnection {
+            to: Recipient { node, ..self.local },
             address: member.peer_address().to_owned(),
             certificate: self.certificate.clone(),
-            client: if self.is_sharing { self.votes.clone() } else { Channels::default() },
-            votes: self.votes.clone(),
-            sending: AppendCalls::default(),
-            asking: ReadIndexCalls::default(),
-            only: None,
+            client: if self.shares_channels {
+                self.vote_channels.clone()
+            } else {
+                PeerChannelCache::default()
+            },
+            vote_channels: self.vote_channels.clone(),
+            append_calls: AppendCalls::default(),
+            read_index_calls: ReadIndexCalls::default(),
+            light_collection: None,
         }
     }
 }
 
-impl RaftNetworkFactory<TypeConfig> for Peers {
-    type Network = Peer;
+impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
+    type Network = PeerConnection;
 
-    async fn new_client(&mut self, target: NodeId, member: &Member) -> Peer {
-        Peer { client: Channels::default(), ..self.peer(target, member) }
+    async fn new_client(&mut self, target: NodeId, member: &MemberAddresses) -> PeerConnection {
+        PeerConnection { client: PeerChannelCache::default(), ..self.peer(target, member) }
     }
 
-    async fn new_heartbeat_client(&mut self, target: NodeId, member: &Member) -> Peer {
+    async fn new_heartbeat_client(
+        &mut self,
+        target: NodeId,
+        member: &MemberAddresses,
+    ) -> PeerConnection {
         self.peer(target, member)
     }
 }
 
 /// The connection to another node.
-pub struct Peer {
+pub struct PeerConnection {
     /// The cluster, node and group that each request names. The receiver refuses a request for
     /// another one.
     to: Recipient,
@@ -100,57 +116,64 @@ pub struct Peer {
     /// The current TLS certificate of this node, shared with `PeerNetwork`.
     pub(super) certificate: Arc<ArcSwapOption<NodeCertificate>>,
     /// The connection for all requests that do not use `vote_channels`.
-    client: Channels,
+    client: PeerChannelCache,
     /// The connection for votes and leadership transfers. It stays open between elections.
-    votes: Channels,
+    vote_channels: PeerChannelCache,
     /// Keeps a call open for the AppendEntries requests.
-    sending: AppendCalls,
+    append_calls: AppendCalls,
     /// Keeps a call open for the ReadIndex requests.
-    pub(super) asking: ReadIndexCalls,
+    pub(super) read_index_calls: ReadIndexCalls,
     /// The only collection that the node stores, if its last response has named one.
-    only: Option<CollectionId>,
+    light_collection: Option<CollectionId>,
 }
 
-fn unreachable(what: impl ToString) -> Unreachable<TypeConfig> {
-    Unreachable::new(&AnyError::error(what))
+fn unreachable(detail: impl ToString) -> Unreachable<TypeConfig> {
+    Unreachable::new(&AnyError::error(detail))
 }
 
-fn failed(error: &Error) -> RPCError<TypeConfig> {
+fn rpc_error(error: &Error) -> RPCError<TypeConfig> {
     RPCError::Unreachable(unreachable(error))
 }
 
-fn refused(status: &Status) -> RPCError<TypeConfig> {
+fn rpc_error_from_status(status: &Status) -> RPCError<TypeConfig> {
     RPCError::Unreachable(unreachable(status.message()))
 }
 
-impl Peer {
+impl PeerConnection {
     /// Returns the other node, and the group to which this connection sends messages.
     pub(super) fn recipient(&self) -> Recipient {
         self.to
     }
 
     pub(super) fn client(&self) -> Result<PeerClient<Channel>, Unreachable<TypeConfig>> {
-        self.client.to(&self.address, self.certificate.load_full()).map_err(unreachable)
+        self.client.client_for(&self.address, self.certificate.load_full()).map_err(unreachable)
     }
 
-    fn vote_line(&self) -> Result<PeerClient<Channel>, Unreachable<TypeConfig>> {
-        self.votes.to(&self.address, self.certificate.load_full()).map_err(unreachable)
+    fn vote_client(&self) -> Result<PeerClient<Channel>, Unreachable<TypeConfig>> {
+        self.vote_channels
+            .client_for(&self.address, self.certificate.load_full())
+            .map_err(unreachable)
     }
 
-    async fn ask_vote(
+    async fn request_vote(
         &self,
         request: &VoteRequest<TypeConfig>,
-        is_trial: bool,
+        is_pre_vote: bool,
         option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let mut asked = Request::new(convert::ask_vote(self.to, request, is_trial));
-        asked.set_timeout(option.hard_ttl());
-        let answer = self.vote_line()?.vote(asked).await.map_err(|status| refused(&status))?;
-        convert::read_voted(&answer.into_inner()).map_err(|error| failed(&error))
+        let mut wire_request =
+            Request::new(convert::encode_vote_request(self.to, request, is_pre_vote));
+        wire_request.set_timeout(option.hard_ttl());
+        let response = self
+            .vote_client()?
+            .vote(wire_request)
+            .await
+            .map_err(|status| rpc_error_from_status(&status))?;
+        convert::decode_vote_response(&response.into_inner()).map_err(|error| rpc_error(&error))
     }
 }
 
-impl RaftNetworkV2<TypeConfig> for Peer {
+impl RaftNetworkV2<TypeConfig> for PeerConnection {
     type SnapshotData = ();
 
     async fn append_entries(
@@ -158,18 +181,21 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let mut asked = convert::append(self.to, &request).map_err(|error| failed(&error))?;
-        if let Some(only) = self.only.take() {
-            asked = convert::reduced(asked, only).map_err(|error| failed(&error))?;
+        let mut wire_request =
+            convert::encode_append_request(self.to, &request).map_err(|error| rpc_error(&error))?;
+        if let Some(light_collection) = self.light_collection.take() {
+            wire_request = convert::reduce_for_light_node(wire_request, light_collection)
+                .map_err(|error| rpc_error(&error))?;
         }
-        let bytes: usize = asked.entries.iter().map(|entry| entry.payload.len()).sum();
-        let within = option.hard_ttl() + EACH_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
+        let bytes: usize = wire_request.entries.iter().map(|entry| entry.payload.len()).sum();
+        let timeout =
+            option.hard_ttl() + TIMEOUT_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
         let client = self.client()?;
         let certificate = self.certificate.load_full();
-        let answer = self.sending.send(client, certificate, asked, within).await;
-        let answer = answer.map_err(|status| refused(&status))?;
-        self.only = <[u8; 16]>::try_from(&answer.only[..]).ok().map(CollectionId);
-        convert::read_appended(&answer, &request).map_err(|error| failed(&error))
+        let response = self.append_calls.send(client, certificate, wire_request, timeout).await;
+        let response = response.map_err(|status| rpc_error_from_status(&status))?;
+        self.light_collection = <[u8; 16]>::try_from(&response.only[..]).ok().map(CollectionId);
+        convert::decode_append_response(&response, &request).map_err(|error| rpc_error(&error))
     }
 
     async fn vote(
@@ -177,7 +203,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote(&request, false, &option).await
+        self.request_vote(&request, false, &option).await
     }
 
     async fn pre_vote(
@@ -185,7 +211,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_vote(&request, true, &option).await
+        self.request_vote(&request, true, &option).await
     }
 
     async fn full_snapshot(
@@ -195,16 +221,17 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let deleted = snapshot.meta.last_log_id.as_ref();
-        let mut asked = Request::new(convert::copy_needed(self.to, &leader, deleted));
-        asked.set_timeout(option.hard_ttl());
+        let last_purged = snapshot.meta.last_log_id.as_ref();
+        let mut wire_request =
+            Request::new(convert::encode_copy_needed(self.to, &leader, last_purged));
+        wire_request.set_timeout(option.hard_ttl());
         let client = self.client().map_err(StreamingError::Unreachable);
-        let told = client?.copy_needed(asked).await;
-        let what = match told {
+        let result = client?.copy_needed(wire_request).await;
+        let detail = match result {
             Ok(_) => "it copies the ledgers and starts again".to_owned(),
             Err(status) => status.message().to_owned(),
         };
-        Err(StreamingError::Unreachable(unreachable(what)))
+        Err(StreamingError::Unreachable(unreachable(detail)))
     }
 
     async fn transfer_leader(
@@ -212,9 +239,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let mut asked = Request::new(convert::take_lead(self.to, &request));
-        asked.set_timeout(option.hard_ttl());
-        self.vote_line()?.take_lead(asked).await.map_err(|status| refused(&status))?;
+        let mut wire_request = Request::new(convert::encode_transfer_request(self.to, &request));
+        wire_request.set_timeout(option.hard_ttl());
+        self.vote_client()?
+            .take_lead(wire_request)
+            .await
+            .map_err(|status| rpc_error_from_status(&status))?;
         Ok(Ok(()))
     }
 }

@@ -6,160 +6,170 @@ use openraft::raft::{
     VoteResponse,
 };
 
-use super::super::consensus::GROUP;
-use super::super::types::{Entry, LogId, TypeConfig, Vote};
+use super::super::consensus::PRIMARY_GROUP;
+use super::super::types::{LogId, RaftLogEntry, TypeConfig, Vote};
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
-use crate::raft::data::missing::MissingEntries;
 use crate::raft::log::encoding::{decode_payload, encode_payload};
-use crate::shard::member::Identity;
-use crate::shard::replica::agreed::ENTRY_HEAD;
+use crate::raft::state_transfer::missing_entries::MissingEntries;
+use crate::shard::member::ReplicaIdentity;
 use crate::shard::replica::light;
+use crate::shard::replica::raft_entry::ENTRY_HEADER;
 
 /// The recipient of a message: a node, and the number of one of its groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recipient {
     /// The node and its cluster.
-    pub node: Identity,
+    pub node: ReplicaIdentity,
     /// The number of the group.
     pub group: u32,
 }
 
 /// The group of a cluster that has only one.
-impl From<Identity> for Recipient {
-    fn from(node: Identity) -> Self {
-        Recipient { node, group: GROUP }
+impl From<ReplicaIdentity> for Recipient {
+    fn from(node: ReplicaIdentity) -> Self {
+        Recipient { node, group: PRIMARY_GROUP }
     }
 }
 
 /// The address of a message: cluster, node and group.
 pub fn target(to: impl Into<Recipient>) -> wire::Target {
-    let Recipient { node: Identity { group: cluster, node }, group } = to.into();
+    let Recipient { node: ReplicaIdentity { group: cluster, node }, group } = to.into();
     wire::Target { cluster: cluster.to_vec().into(), node, group }
 }
 
-pub fn read_target(target: &wire::Target) -> Result<Identity> {
+pub fn decode_target(target: &wire::Target) -> Result<ReplicaIdentity> {
     let group = <[u8; 16]>::try_from(&target.cluster[..]);
     let group = group.map_err(|_| Error::invalid("the id of a cluster must have 16 bytes"))?;
-    Ok(Identity { group, node: target.node })
+    Ok(ReplicaIdentity { group, node: target.node })
 }
 
-pub fn log_id(id: &LogId) -> wire::LogId {
+pub fn encode_log_id(id: &LogId) -> wire::LogId {
     wire::LogId { term: id.leader_id.term, index: id.index }
 }
 
-pub fn read_log_id(id: &wire::LogId) -> LogId {
+pub fn decode_log_id(id: &wire::LogId) -> LogId {
     LogId::new_term_index(id.term, id.index)
 }
 
-pub fn vote(vote: &Vote) -> wire::Vote {
+pub fn encode_vote(vote: &Vote) -> wire::Vote {
     let leader = vote.leader_id;
     wire::Vote { term: leader.term, node: leader.voted_for, committed: vote.committed }
 }
 
-pub fn read_vote(vote: Option<&wire::Vote>) -> Result<Vote> {
-    let vote = vote.ok_or_else(|| missing("vote"))?;
+pub fn decode_vote(vote: Option<&wire::Vote>) -> Result<Vote> {
+    let vote = vote.ok_or_else(|| missing_field_error("vote"))?;
     Ok(match vote.committed {
         true => Vote::new_committed(vote.term, vote.node),
         false => Vote::new(vote.term, vote.node),
     })
 }
 
-fn missing(what: &str) -> Error {
-    Error::invalid(format!("a message from another node has no {what}"))
+fn missing_field_error(field: &str) -> Error {
+    Error::invalid(format!("a message from another node has no {field}"))
 }
 
-pub fn append(
+pub fn encode_append_request(
     to: impl Into<Recipient>,
     request: &AppendEntriesRequest<TypeConfig>,
 ) -> Result<wire::AppendRequest> {
-    let entries = request.entries.iter().map(entry).collect::<Result<_>>()?;
+    let entries = request.entries.iter().map(encode_entry).collect::<Result<_>>()?;
     Ok(wire::AppendRequest {
         target: Some(target(to)),
-        vote: Some(vote(&request.vote)),
-        previous: request.prev_log_id.as_ref().map(log_id),
+        vote: Some(encode_vote(&request.vote)),
+        previous: request.prev_log_id.as_ref().map(encode_log_id),
         entries,
-        committed: request.leader_commit.as_ref().map(log_id),
+        committed: request.leader_commit.as_ref().map(encode_log_id),
         is_reduced: false,
     })
 }
 
 /// Returns the request for a light node, which stores only the collection `light_collection`.
-pub fn reduced(
+pub fn reduce_for_light_node(
     mut request: wire::AppendRequest,
-    only: CollectionId,
+    light_collection: CollectionId,
 ) -> Result<wire::AppendRequest> {
-    for entry in request.entries.iter_mut().filter(|entry| entry.payload.starts_with(&ENTRY_HEAD)) {
-        entry.payload = light::reduce(&entry.payload, only)?;
+    for entry in request.entries.iter_mut().filter(|entry| entry.payload.starts_with(&ENTRY_HEADER))
+    {
+        entry.payload = light::strip_entry(&entry.payload, light_collection)?;
     }
     Ok(wire::AppendRequest { is_reduced: true, ..request })
 }
 
-fn entry(entry: &Entry) -> Result<wire::Entry> {
+fn encode_entry(entry: &RaftLogEntry) -> Result<wire::Entry> {
     let payload = encode_payload(&entry.payload)?;
-    Ok(wire::Entry { id: Some(log_id(&entry.log_id)), payload })
+    Ok(wire::Entry { id: Some(encode_log_id(&entry.log_id)), payload })
 }
 
-pub fn read_append(request: &wire::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>> {
+pub fn decode_append_request(
+    request: &wire::AppendRequest,
+) -> Result<AppendEntriesRequest<TypeConfig>> {
     Ok(AppendEntriesRequest {
-        vote: read_vote(request.vote.as_ref())?,
-        prev_log_id: request.previous.as_ref().map(read_log_id),
-        entries: request.entries.iter().map(read_entry).collect::<Result<_>>()?,
-        leader_commit: request.committed.as_ref().map(read_log_id),
+        vote: decode_vote(request.vote.as_ref())?,
+        prev_log_id: request.previous.as_ref().map(decode_log_id),
+        entries: request.entries.iter().map(decode_entry).collect::<Result<_>>()?,
+        leader_commit: request.committed.as_ref().map(decode_log_id),
     })
 }
 
-fn read_entry(entry: &wire::Entry) -> Result<Entry> {
-    let id = entry.id.as_ref().ok_or_else(|| missing("entry id"))?;
+fn decode_entry(entry: &wire::Entry) -> Result<RaftLogEntry> {
+    let id = entry.id.as_ref().ok_or_else(|| missing_field_error("entry id"))?;
     let payload = decode_payload(&entry.payload);
     let payload = payload.map_err(|(code, what)| Error::new(code, what))?;
-    Ok(Entry { log_id: read_log_id(id), payload })
+    Ok(RaftLogEntry { log_id: decode_log_id(id), payload })
 }
 
 /// Converts the response to a request that ends with the entry `last_sent`. The protocol has no field for the hint of
 /// a conflict, so the leader finds the last common entry by binary search.
-pub fn appended(answer: &AppendResult<TypeConfig>, sent: Option<LogId>) -> wire::AppendResponse {
+pub fn encode_append_response(
+    response: &AppendResult<TypeConfig>,
+    last_sent: Option<LogId>,
+) -> wire::AppendResponse {
     use wire::append_response::Outcome;
-    let (outcome, last, higher) = match answer {
-        Ok(last) if *last == sent => (Outcome::Success, None, None),
-        Ok(last) => (Outcome::PartialSuccess, last.as_ref().map(log_id), None),
+    let (outcome, last, higher) = match response {
+        Ok(last) if *last == last_sent => (Outcome::Success, None, None),
+        Ok(last) => (Outcome::PartialSuccess, last.as_ref().map(encode_log_id), None),
         Err(AppendError::Conflict { .. }) => (Outcome::Conflict, None, None),
-        Err(AppendError::HigherVote(higher)) => (Outcome::HigherVote, None, Some(vote(higher))),
+        Err(AppendError::HigherVote(higher)) => {
+            (Outcome::HigherVote, None, Some(encode_vote(higher)))
+        }
     };
     wire::AppendResponse { outcome: outcome.into(), last, vote: higher, only: Default::default() }
 }
 
-pub fn read_appended(
-    answer: &wire::AppendResponse,
+pub fn decode_append_response(
+    response: &wire::AppendResponse,
     request: &AppendEntriesRequest<TypeConfig>,
 ) -> Result<AppendResult<TypeConfig>> {
     use wire::append_response::Outcome;
-    Ok(match Outcome::try_from(answer.outcome) {
+    Ok(match Outcome::try_from(response.outcome) {
         Ok(Outcome::Success) => Ok(request.last_log_id()),
-        Ok(Outcome::PartialSuccess) => Ok(answer.last.as_ref().map(read_log_id)),
+        Ok(Outcome::PartialSuccess) => Ok(response.last.as_ref().map(decode_log_id)),
         Ok(Outcome::Conflict) => {
             let detail = "another node reports a conflict for a request without a previous entry";
             let log_id = request.prev_log_id.ok_or_else(|| Error::invalid(detail))?;
             Err(AppendError::Conflict { log_id, hint: None })
         }
-        Ok(Outcome::HigherVote) => Err(AppendError::HigherVote(read_vote(answer.vote.as_ref())?)),
+        Ok(Outcome::HigherVote) => {
+            Err(AppendError::HigherVote(decode_vote(response.vote.as_ref())?))
+        }
         Err(_) => {
             return Err(Error::new(Code::Unsupported, "unknown response from a newer node"));
         }
     })
 }
 
-pub fn ask_vote(
+pub fn encode_vote_request(
     to: impl Into<Recipient>,
     request: &VoteRequest<TypeConfig>,
-    is_trial: bool,
+    is_pre_vote: bool,
 ) -> wire::VoteRequest {
     wire::VoteRequest {
         target: Some(target(to)),
-        vote: Some(vote(&request.vote)),
-        last: request.last_log_id.as_ref().map(log_id),
+        vote: Some(encode_vote(&request.vote)),
+        last: request.last_log_id.as_ref().map(encode_log_id),
         transfers_lead: request.leadership_transfer_from.is_some(),
-        is_trial,
+        is_trial: is_pre_vote,
     }
 }
 
@@ -167,69 +177,70 @@ pub fn ask_vote(
 ///
 /// Raft honours a transfer of the leadership only if it comes from the leader that the node follows. The protocol does
 /// not name this leader. But a term has only one, and its successor is a candidate in the next term.
-pub fn read_ask_vote(
+pub fn decode_vote_request(
     request: &wire::VoteRequest,
-    own: Option<Vote>,
+    local_vote: Option<Vote>,
 ) -> Result<VoteRequest<TypeConfig>> {
-    let vote = read_vote(request.vote.as_ref())?;
-    let mut read = VoteRequest::new(vote, request.last.as_ref().map(read_log_id));
+    let vote = decode_vote(request.vote.as_ref())?;
+    let mut decoded = VoteRequest::new(vote, request.last.as_ref().map(decode_log_id));
     let previous_term = vote.leader_id.term.checked_sub(1);
-    let predecessor = own.filter(|own| Some(own.leader_id.term) == previous_term);
-    read.leadership_transfer_from = predecessor.filter(|_| request.transfers_lead);
-    Ok(read)
+    let predecessor =
+        local_vote.filter(|local_vote| Some(local_vote.leader_id.term) == previous_term);
+    decoded.leadership_transfer_from = predecessor.filter(|_| request.transfers_lead);
+    Ok(decoded)
 }
 
-pub fn voted(answer: &VoteResponse<TypeConfig>) -> wire::VoteResponse {
+pub fn encode_vote_response(response: &VoteResponse<TypeConfig>) -> wire::VoteResponse {
     wire::VoteResponse {
-        vote: Some(vote(&answer.vote)),
-        granted: answer.vote_granted,
-        last: answer.last_log_id.as_ref().map(log_id),
+        vote: Some(encode_vote(&response.vote)),
+        granted: response.vote_granted,
+        last: response.last_log_id.as_ref().map(encode_log_id),
     }
 }
 
-pub fn read_voted(answer: &wire::VoteResponse) -> Result<VoteResponse<TypeConfig>> {
-    let vote = read_vote(answer.vote.as_ref())?;
-    Ok(VoteResponse::new(vote, answer.last.as_ref().map(read_log_id), answer.granted))
+pub fn decode_vote_response(response: &wire::VoteResponse) -> Result<VoteResponse<TypeConfig>> {
+    let vote = decode_vote(response.vote.as_ref())?;
+    Ok(VoteResponse::new(vote, response.last.as_ref().map(decode_log_id), response.granted))
 }
 
-pub fn take_lead(
+pub fn encode_transfer_request(
     to: impl Into<Recipient>,
     request: &TransferLeaderRequest<TypeConfig>,
 ) -> wire::TakeLeadRequest {
     wire::TakeLeadRequest {
         target: Some(target(to)),
-        from: Some(vote(request.from_leader())),
-        last: request.last_log_id().map(log_id),
+        from: Some(encode_vote(request.from_leader())),
+        last: request.last_log_id().map(encode_log_id),
         to: *request.to_node_id(),
     }
 }
 
-pub fn read_take_lead(
+pub fn decode_transfer_request(
     request: &wire::TakeLeadRequest,
 ) -> Result<TransferLeaderRequest<TypeConfig>> {
-    let from = read_vote(request.from.as_ref())?;
-    Ok(TransferLeaderRequest::new(from, request.to, request.last.as_ref().map(read_log_id)))
+    let from = decode_vote(request.from.as_ref())?;
+    Ok(TransferLeaderRequest::new(from, request.to, request.last.as_ref().map(decode_log_id)))
 }
 
-pub fn copy_needed(
+pub fn encode_copy_needed(
     to: impl Into<Recipient>,
     leader: &Vote,
-    deleted: Option<&LogId>,
+    last_purged: Option<&LogId>,
 ) -> wire::CopyNeededRequest {
     wire::CopyNeededRequest {
         target: Some(target(to)),
-        vote: Some(vote(leader)),
-        deleted: deleted.map(log_id),
+        vote: Some(encode_vote(leader)),
+        deleted: last_purged.map(encode_log_id),
     }
 }
 
-pub fn read_copy_needed(request: &wire::CopyNeededRequest) -> Result<MissingEntries> {
-    let leader = read_vote(request.vote.as_ref())?;
-    if !leader.committed {
+pub fn decode_copy_needed(request: &wire::CopyNeededRequest) -> Result<MissingEntries> {
+    let leader_vote = decode_vote(request.vote.as_ref())?;
+    if !leader_vote.committed {
         return Err(Error::invalid("only a leader can request that a node copies all data"));
     }
-    let last = request.deleted.as_ref().ok_or_else(|| missing("deleted entry"))?;
-    Ok(MissingEntries { leader, last: read_log_id(last) })
+    let last = request.deleted.as_ref().ok_or_else(|| missing_field_error("deleted entry"))?;
+    Ok(MissingEntries { leader_vote, last_purged: decode_log_id(last) })
 }
 
 #[cfg(test)]
@@ -238,50 +249,60 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::raft::{Command, Payload};
+    use crate::raft::{RaftCommand, RaftPayload};
 
     #[test]
     fn messages_are_read_as_they_were_written() {
-        let to = Recipient { node: Identity { group: [3; 16], node: 2 }, group: 5 };
-        assert_eq!((target(to).group, read_target(&target(to)).unwrap()), (5, to.node));
-        let command = Command::new(Bytes::from_static(b"\x81\x01batch")).unwrap();
-        let entries = [Payload::Normal(command), Payload::Blank];
-        let entries = entries
-            .into_iter()
-            .zip(7..)
-            .map(|(payload, index)| Entry { log_id: LogId::new_term_index(2, index), payload });
+        let to = Recipient { node: ReplicaIdentity { group: [3; 16], node: 2 }, group: 5 };
+        assert_eq!((target(to).group, decode_target(&target(to)).unwrap()), (5, to.node));
+        let command = RaftCommand::new(Bytes::from_static(b"\x81\x01batch")).unwrap();
+        let entries = [RaftPayload::Normal(command), RaftPayload::Blank];
+        let entries = entries.into_iter().zip(7..).map(|(payload, index)| RaftLogEntry {
+            log_id: LogId::new_term_index(2, index),
+            payload,
+        });
         let request = AppendEntriesRequest::<TypeConfig> {
             vote: Vote::new_committed(2, 1),
             prev_log_id: Some(LogId::new_term_index(1, 6)),
             entries: entries.collect(),
             leader_commit: None,
         };
-        let read = read_append(&append(to, &request).unwrap()).unwrap();
-        assert_eq!(format!("{read:?}"), format!("{request:?}"));
+        let decoded = decode_append_request(&encode_append_request(to, &request).unwrap()).unwrap();
+        assert_eq!(format!("{decoded:?}"), format!("{request:?}"));
         let conflict = AppendError::Conflict { log_id: LogId::new_term_index(1, 6), hint: None };
-        for (answer, outcome) in [
+        for (response, outcome) in [
             (Ok(Some(LogId::new_term_index(2, 8))), Outcome::Success),
             (Ok(Some(LogId::new_term_index(2, 7))), Outcome::PartialSuccess),
             (Err(conflict), Outcome::Conflict),
             (Err(AppendError::HigherVote(Vote::new(5, 3))), Outcome::HigherVote),
         ] {
-            let written = appended(&answer, request.last_log_id());
+            let written = encode_append_response(&response, request.last_log_id());
             assert_eq!(written.outcome, i32::from(outcome));
-            assert_eq!(read_appended(&written, &request).unwrap(), answer);
+            assert_eq!(decode_append_response(&written, &request).unwrap(), response);
         }
         let mut request = VoteRequest::<TypeConfig>::new(Vote::new(4, 2), None);
-        let own = Some(Vote::new_committed(3, 1));
-        assert_eq!(read_ask_vote(&ask_vote(to, &request, true), own).unwrap(), request);
-        request.leadership_transfer_from = own;
-        assert_eq!(read_ask_vote(&ask_vote(to, &request, true), own).unwrap(), request);
-        let answer = VoteResponse::new(Vote::new(4, 2), Some(LogId::new_term_index(3, 9)), true);
-        assert_eq!(read_voted(&voted(&answer)).unwrap(), answer);
+        let local_vote = Some(Vote::new_committed(3, 1));
+        assert_eq!(
+            decode_vote_request(&encode_vote_request(to, &request, true), local_vote).unwrap(),
+            request
+        );
+        request.leadership_transfer_from = local_vote;
+        assert_eq!(
+            decode_vote_request(&encode_vote_request(to, &request, true), local_vote).unwrap(),
+            request
+        );
+        let response = VoteResponse::new(Vote::new(4, 2), Some(LogId::new_term_index(3, 9)), true);
+        assert_eq!(decode_vote_response(&encode_vote_response(&response)).unwrap(), response);
         let request = TransferLeaderRequest::<TypeConfig>::new(Vote::new_committed(4, 2), 3, None);
-        assert_eq!(read_take_lead(&take_lead(to, &request)).unwrap(), request);
-        let leader = Vote::new_committed(4, 2);
-        let last = LogId::new_term_index(3, 9);
-        let read = read_copy_needed(&copy_needed(to, &leader, Some(&last))).unwrap();
-        assert_eq!(read, MissingEntries { leader, last });
+        assert_eq!(
+            decode_transfer_request(&encode_transfer_request(to, &request)).unwrap(),
+            request
+        );
+        let leader_vote = Vote::new_committed(4, 2);
+        let last_purged = LogId::new_term_index(3, 9);
+        let decoded =
+            decode_copy_needed(&encode_copy_needed(to, &leader_vote, Some(&last_purged))).unwrap();
+        assert_eq!(decoded, MissingEntries { leader_vote, last_purged });
     }
 
     #[test]
@@ -289,24 +310,29 @@ mod tests {
         let vote = Some(wire::Vote { term: 4, node: 2, committed: false });
         let request = wire::VoteRequest { vote, transfers_lead: true, ..Default::default() };
         let counts = |term| {
-            let read = read_ask_vote(&request, Some(Vote::new_committed(term, 1))).unwrap();
-            read.leadership_transfer_from.is_some()
+            let decoded =
+                decode_vote_request(&request, Some(Vote::new_committed(term, 1))).unwrap();
+            decoded.leadership_transfer_from.is_some()
         };
         assert_eq!([2, 3, 4].map(counts), [false, true, false]);
     }
 
     #[test]
     fn messages_that_lack_something_are_refused() {
-        assert!(read_append(&wire::AppendRequest::default()).is_err());
-        assert!(read_ask_vote(&wire::VoteRequest::default(), None).is_err());
+        assert!(decode_append_request(&wire::AppendRequest::default()).is_err());
+        assert!(decode_vote_request(&wire::VoteRequest::default(), None).is_err());
         let vote = Some(wire::Vote { term: 1, node: 1, committed: true });
         let entries = vec![wire::Entry { id: None, payload: Bytes::from_static(b"\x81\x00") }];
         let request = wire::AppendRequest { vote, entries, ..Default::default() };
-        assert!(read_append(&request).is_err());
-        let to = Identity { group: [3; 16], node: 2 };
+        assert!(decode_append_request(&request).is_err());
+        let to = ReplicaIdentity { group: [3; 16], node: 2 };
         let last = LogId::new_term_index(3, 9);
-        assert!(read_copy_needed(&copy_needed(to, &Vote::new(4, 2), Some(&last))).is_err());
-        assert!(read_copy_needed(&copy_needed(to, &Vote::new_committed(4, 2), None)).is_err());
-        assert!(read_copy_needed(&wire::CopyNeededRequest::default()).is_err());
+        assert!(
+            decode_copy_needed(&encode_copy_needed(to, &Vote::new(4, 2), Some(&last))).is_err()
+        );
+        assert!(
+            decode_copy_needed(&encode_copy_needed(to, &Vote::new_committed(4, 2), None)).is_err()
+        );
+        assert!(decode_copy_needed(&wire::CopyNeededRequest::default()).is_err());
     }
 }

@@ -1,23 +1,23 @@
 //! Connections between the nodes of a cluster: gRPC on a separate port, so that client load cannot delay heartbeats.
 //! The protocol is `proto/blockdb/cluster/v1/cluster.proto`.
 
+mod append_client;
+mod append_handler;
 mod channels;
 mod client;
 mod convert;
-mod dialogue;
-mod following;
-mod levels;
-mod notes;
-mod questions;
-mod recalling;
-mod sending;
+mod dispatch;
+mod feature_level;
+mod rejoin_request;
+mod requests;
 mod service;
-mod services;
+mod service_state;
+mod streaming_call;
 
-pub use channels::{Channels, NODE_NAME, NodeCertificate, channel, client};
-pub use client::{Peer, Peers};
+pub use channels::{NODE_DNS_NAME, NodeCertificate, PeerChannelCache, channel, client};
+pub use client::{PeerConnection, PeerNetwork};
 pub use convert::{Recipient, target as identity_target};
-pub use notes::Notes;
-pub use recalling::read_known;
-pub use service::{ENCRYPTED, PeerService, Wanted};
-pub use services::Services;
+pub use dispatch::PeerDispatcher;
+pub use rejoin_request::decode_log_report;
+pub use service::{ENCRYPTED_HEADER, PeerService, RestartRequest};
+pub use service_state::PeerServiceState;

@@ -6,32 +6,36 @@ use std::thread;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::disk::simulated::{CrashMode, Fault, OpKind};
-use crate::raft::log::flushes::Act;
+use crate::disk::simulated::{CrashMode, DiskFault, DiskOpKind};
+use crate::raft::log::sync_queue::BlockingTask;
 
 /// The result of an append, after it was reported.
-type Report = futures_util::future::BoxFuture<'static, bool>;
+type AppendCompletion = futures_util::future::BoxFuture<'static, bool>;
 
 /// A store whose background syncs run only when the test calls [`DeferredSyncStore::sync`].
-struct Deferred {
+struct DeferredSyncStore {
     store: LogStore,
-    syncs: Arc<Mutex<Vec<Act>>>,
+    syncs: Arc<Mutex<Vec<BlockingTask>>>,
 }
 
-impl Deferred {
-    fn of(log: &RaftLog) -> Self {
+impl DeferredSyncStore {
+    fn new(log: &RaftLog) -> Self {
         let syncs = Arc::new(Mutex::new(Vec::new()));
-        let waiting = syncs.clone();
-        let syncing = move |_: usize, sync: Act| waiting.lock().push(sync);
-        Deferred { store: log.store().unwrap().sync_on(Arc::new(syncing)), syncs }
+        let queue = syncs.clone();
+        let scheduler = move |_: usize, sync: BlockingTask| queue.lock().push(sync);
+        DeferredSyncStore {
+            store: log.store().unwrap().with_sync_scheduler(Arc::new(scheduler)),
+            syncs,
+        }
     }
 
-    fn append(&mut self, index: u64) -> Report {
-        let (sender, report) = TypeConfig::oneshot::<std::io::Result<()>>();
+    fn append(&mut self, index: u64) -> AppendCompletion {
+        let (sender, completion) = TypeConfig::oneshot::<std::io::Result<()>>();
         let entries = vec![entry(1, index, 1000)];
         let flushed = IOFlushed::signal(sender);
-        now(RaftLogStorage::<TypeConfig>::append(&mut self.store, entries, flushed)).unwrap();
-        report.map(|report| report.expect("the completion is reported").is_ok()).boxed()
+        expect_ready(RaftLogStorage::<TypeConfig>::append(&mut self.store, entries, flushed))
+            .unwrap();
+        completion.map(|completion| completion.expect("the completion is reported").is_ok()).boxed()
     }
 
     fn sync(&self) {
@@ -41,8 +45,8 @@ impl Deferred {
 }
 
 /// The indexes of the entries that a power loss leaves.
-fn durable(disk: &SimDisk, seed: u64) -> Vec<u64> {
-    let log = open(&small(&disk.crash_image(CrashMode::M3, seed)));
+fn durable_indexes(disk: &SimDisk, seed: u64) -> Vec<u64> {
+    let log = open(&small_options(&disk.crash_image(CrashMode::M3, seed)));
     all(&log.store().unwrap()).unwrap().iter().map(|entry| entry.log_id.index).collect()
 }
 
@@ -50,54 +54,54 @@ fn durable(disk: &SimDisk, seed: u64) -> Vec<u64> {
 fn waiting_entries_share_one_sync_and_are_reported_only_after_it() {
     let disk = disk();
     let log = open(&options(Arc::new(disk.clone())));
-    let mut store = Deferred::of(&log);
-    let mut reports: Vec<Report> = (0..5).map(|index| store.append(index)).collect();
-    assert!(reports.iter_mut().all(|report| report.now_or_never().is_none()));
+    let mut store = DeferredSyncStore::new(&log);
+    let mut completions: Vec<AppendCompletion> = (0..5).map(|index| store.append(index)).collect();
+    assert!(completions.iter_mut().all(|completion| completion.now_or_never().is_none()));
     let syncs = Arc::new(AtomicU64::new(0));
-    let seen = syncs.clone();
-    disk.observe(Some(Arc::new(move |_, op| {
-        seen.fetch_add(u64::from(op.kind == OpKind::SyncData), SeqCst);
+    let counter = syncs.clone();
+    disk.set_observer(Some(Arc::new(move |_, op| {
+        counter.fetch_add(u64::from(op.kind == DiskOpKind::SyncData), SeqCst);
     })));
     store.sync();
-    disk.observe(None);
+    disk.set_observer(None);
     assert_eq!(syncs.load(SeqCst), 1);
-    assert!(reports.into_iter().all(now));
-    (0..8).for_each(|seed| assert_eq!(durable(&disk, seed), [0, 1, 2, 3, 4]));
+    assert!(completions.into_iter().all(expect_ready));
+    (0..8).for_each(|seed| assert_eq!(durable_indexes(&disk, seed), [0, 1, 2, 3, 4]));
 }
 
 #[test]
 fn a_failed_sync_acknowledges_none_of_its_entries() {
     let disk = disk();
     let log = open(&options(Arc::new(disk.clone())));
-    let mut store = Deferred::of(&log);
-    let mut reports = vec![store.append(0)];
+    let mut store = DeferredSyncStore::new(&log);
+    let mut completions = vec![store.append(0)];
     store.sync();
-    reports.extend((1..5).map(|index| store.append(index)));
-    disk.fail_at(disk.ops(), Fault::SyncErrorThenClean);
+    completions.extend((1..5).map(|index| store.append(index)));
+    disk.fail_at(disk.ops(), DiskFault::SyncErrorThenClean);
     store.sync();
-    let acknowledged: Vec<bool> = reports.into_iter().map(now).collect();
+    let acknowledged: Vec<bool> = completions.into_iter().map(expect_ready).collect();
     assert_eq!(acknowledged, [true, false, false, false, false]);
 }
 
 #[test]
 fn a_purge_keeps_the_later_entries_that_wait_for_a_sync() {
     let disk = disk();
-    let log = open(&small(&disk));
-    let mut store = Deferred::of(&log);
-    let reports: Vec<Report> = (0..20).map(|index| store.append(index)).collect();
+    let log = open(&small_options(&disk));
+    let mut store = DeferredSyncStore::new(&log);
+    let completions: Vec<AppendCompletion> = (0..20).map(|index| store.append(index)).collect();
     purge(&mut store.store, id(1, 16)).unwrap();
     assert!(log.segments()[0].0 > 1);
     store.sync();
-    assert!(reports.into_iter().all(now));
-    (0..8).for_each(|seed| assert_eq!(durable(&disk, seed), [17, 18, 19]));
+    assert!(completions.into_iter().all(expect_ready));
+    (0..8).for_each(|seed| assert_eq!(durable_indexes(&disk, seed), [17, 18, 19]));
 }
 
 #[test]
 fn readers_see_whole_entries_while_segments_are_recycled() {
     let disk = disk();
-    let log = open(&RaftLogOptions { cache_bytes: 3000, ..small(&disk) });
-    let done = &AtomicBool::new(false);
-    let read = &AtomicU64::new(0);
+    let log = open(&RaftLogOptions { cache_bytes: 3000, ..small_options(&disk) });
+    let is_done = &AtomicBool::new(false);
+    let read_index = &AtomicU64::new(0);
     thread::scope(|scope| {
         let mut store = log.store().unwrap();
         let reader = store.reader();
@@ -106,25 +110,25 @@ fn readers_see_whole_entries_while_segments_are_recycled() {
                 let bytes = (index % 700) as usize;
                 append(&mut store, vec![entry(1, index, bytes)]).unwrap();
                 // Before every second purge, wait until the reader is close. The next purge then overtakes it.
-                while index % 80 == 39 && read.load(SeqCst) + 60 < index {
+                while index % 80 == 39 && read_index.load(SeqCst) + 60 < index {
                     thread::yield_now();
                 }
                 if index % 40 == 39 {
                     purge(&mut store, id(1, index - 20)).unwrap();
                 }
             }
-            done.store(true, SeqCst);
+            is_done.store(true, SeqCst);
         });
         scope.spawn(move || {
             let mut reader = reader;
             let mut next = 0;
-            while !done.load(SeqCst) {
-                let part = RaftLogReader::<TypeConfig>::limited_get_log_entries;
-                match now(part(&mut reader, next, next + 30)) {
+            while !is_done.load(SeqCst) {
+                let read_limited = RaftLogReader::<TypeConfig>::limited_get_log_entries;
+                match expect_ready(read_limited(&mut reader, next, next + 30)) {
                     Ok(entries) => {
-                        for found in entries {
+                        for actual in entries {
                             let bytes = (next % 700) as usize;
-                            assert_eq!(found, entry(1, next, bytes));
+                            assert_eq!(actual, entry(1, next, bytes));
                             next += 1;
                         }
                     }
@@ -133,7 +137,7 @@ fn readers_see_whole_entries_while_segments_are_recycled() {
                         next += 10;
                     }
                 }
-                read.store(next, SeqCst);
+                read_index.store(next, SeqCst);
             }
         });
     });

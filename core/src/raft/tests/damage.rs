@@ -4,16 +4,16 @@
 use super::*;
 use crate::cases::is_sampled;
 use crate::error::Code;
-use crate::wal::{FrameKind, FrameMeta, LogOptions, LogWriter};
+use crate::wal::{FrameMeta, WalFrameKind, WalOptions, WalWriter};
 
 /// Writes a single frame and opens the log.
-fn open_with(kind: FrameKind, payload: &[u8]) -> crate::error::Result<RaftLog> {
+fn open_with_frame(kind: WalFrameKind, payload: &[u8]) -> crate::error::Result<RaftLog> {
     let disk = disk();
     let options = options(Arc::new(disk));
-    let log_options = LogOptions::new(DATABASE);
-    let mut writer = LogWriter::open(options.vfs.clone(), &options.dir, log_options, None).unwrap();
+    let log_options = WalOptions::new(DATABASE_ID);
+    let mut writer = WalWriter::open(options.vfs.clone(), &options.dir, log_options, None).unwrap();
     let meta = FrameMeta {
-        shard: NUMBER,
+        shard: GROUP_ID,
         kind,
         term: 3,
         index: 5,
@@ -28,10 +28,10 @@ fn open_with(kind: FrameKind, payload: &[u8]) -> crate::error::Result<RaftLog> {
 
 #[test]
 fn the_bytes_are_those_of_the_format() {
-    let log = open_with(FrameKind::Entry, b"\x81\x00").unwrap();
+    let log = open_with_frame(WalFrameKind::Entry, b"\x81\x00").unwrap();
     assert_eq!(all(&log.store().unwrap()).unwrap(), [blank(3, 5)]);
-    let log = open_with(FrameKind::Entry, b"\x81\x01abc").unwrap();
-    let Payload::Normal(command) = &all(&log.store().unwrap()).unwrap()[0].payload else {
+    let log = open_with_frame(WalFrameKind::Entry, b"\x81\x01abc").unwrap();
+    let RaftPayload::Normal(command) = &all(&log.store().unwrap()).unwrap()[0].payload else {
         panic!("a command");
     };
     assert_eq!(&command.entry()[..], b"\x81\x01abc");
@@ -46,51 +46,52 @@ fn the_bytes_are_those_of_the_format() {
         &b"\x03\0\0\0\0\0\0\0\x00\x00\x00\x00"[..],
     ]
     .concat();
-    let log = open_with(FrameKind::Entry, &membership).unwrap();
-    let Payload::Membership(found) = &all(&log.store().unwrap()).unwrap()[0].payload else {
+    let log = open_with_frame(WalFrameKind::Entry, &membership).unwrap();
+    let RaftPayload::Membership(decoded) = &all(&log.store().unwrap()).unwrap()[0].payload else {
         panic!("a membership");
     };
-    let member = |peer: &str, client: &str| crate::raft::Member::new(peer, client).unwrap();
+    let member =
+        |peer: &str, client: &str| crate::raft::MemberAddresses::new(peer, client).unwrap();
     let nodes = [(1, member("a", "")), (2, member("bc", "d")), (3, member("", ""))];
     let nodes: std::collections::BTreeMap<u64, _> = nodes.into();
     let expected = crate::raft::Membership::new(vec![[1].into(), [1, 2].into()], nodes);
-    assert_eq!(*found, expected.unwrap());
+    assert_eq!(*decoded, expected.unwrap());
     // Every truncated encoding is rejected, and so is one with an additional byte.
     for bytes in 0..membership.len() {
-        let error = open_with(FrameKind::Entry, &membership[..bytes]).unwrap_err();
+        let error = open_with_frame(WalFrameKind::Entry, &membership[..bytes]).unwrap_err();
         assert_eq!(error.code(), Code::Corrupt, "{bytes} bytes");
         assert!(error.place().is_some());
     }
     let longer = [&membership[..], b"\0"].concat();
-    assert_eq!(open_with(FrameKind::Entry, &longer).unwrap_err().code(), Code::Corrupt);
+    assert_eq!(open_with_frame(WalFrameKind::Entry, &longer).unwrap_err().code(), Code::Corrupt);
     let mut state = vec![0x81, 15];
     (1..=7_u64).for_each(|word| state.extend_from_slice(&word.to_le_bytes()));
-    let log = open_with(FrameKind::State, &state).unwrap();
-    let found = super::model::Model::of(&mut log.store().unwrap()).unwrap();
-    assert_eq!(found.vote, Some(Vote::new_committed(2, 3)));
-    assert_eq!((found.committed, found.purged), (Some(id(4, 5)), Some(id(6, 7))));
+    let log = open_with_frame(WalFrameKind::State, &state).unwrap();
+    let decoded = super::model::RaftLogModel::from_store(&mut log.store().unwrap()).unwrap();
+    assert_eq!(decoded.vote, Some(Vote::new_committed(2, 3)));
+    assert_eq!((decoded.committed, decoded.purged), (Some(id(4, 5)), Some(id(6, 7))));
 }
 
 #[test]
 fn no_bytes_make_an_opening_panic() {
-    let mut dice = crate::host::simulated::Dice::new(3);
+    let mut rng = crate::host::simulated::SeededRng::new(3);
     for round in 0..3000 {
-        let mut payload = vec![0; dice.below(90) as usize];
-        dice.fill(&mut payload);
+        let mut payload = vec![0; rng.below(90) as usize];
+        rng.fill(&mut payload);
         if let Some(first) = payload.first_mut().filter(|_| round % 4 > 0) {
             *first = 0x81;
         }
         if let Some(second) = payload.get_mut(1).filter(|_| round % 3 > 0) {
             *second %= 4;
         }
-        let small = round % 2 > 0;
-        payload.iter_mut().skip(2).filter(|_| small).for_each(|byte| *byte %= 3);
-        let kinds = [FrameKind::Entry, FrameKind::State, FrameKind::Truncate];
-        let kind = kinds[dice.below(3) as usize];
+        let has_small_bytes = round % 2 > 0;
+        payload.iter_mut().skip(2).filter(|_| has_small_bytes).for_each(|byte| *byte %= 3);
+        let kinds = [WalFrameKind::Entry, WalFrameKind::State, WalFrameKind::Truncate];
+        let kind = kinds[rng.below(3) as usize];
         if !is_sampled(5, round) {
             continue;
         }
-        match open_with(kind, &payload) {
+        match open_with_frame(kind, &payload) {
             Ok(log) => drop(all(&log.store().unwrap()).unwrap()),
             Err(error) => assert!(matches!(error.code(), Code::Corrupt | Code::Unsupported)),
         }
@@ -99,10 +100,10 @@ fn no_bytes_make_an_opening_panic() {
 
 #[test]
 fn a_log_without_a_cluster_and_a_log_of_a_newer_version_have_specific_errors() {
-    let error = open_with(FrameKind::Entry, b"\x01batch").unwrap_err();
+    let error = open_with_frame(WalFrameKind::Entry, b"\x01batch").unwrap_err();
     assert_eq!(error.code(), Code::Unsupported);
     assert!(error.detail().contains("without a cluster"), "{error}");
-    let error = open_with(FrameKind::Entry, b"\x82\x00").unwrap_err();
+    let error = open_with_frame(WalFrameKind::Entry, b"\x82\x00").unwrap_err();
     assert!(error.detail().contains("newer"), "{error}");
 }
 
@@ -110,7 +111,7 @@ fn a_log_without_a_cluster_and_a_log_of_a_newer_version_have_specific_errors() {
 fn the_log_of_another_group_is_refused_and_stays_unchanged() {
     let disk = long_log();
     let ops = disk.ops();
-    let error = RaftLog::open(&RaftLogOptions { group: 0, ..small(&disk) }).unwrap_err();
+    let error = RaftLog::open(&RaftLogOptions { group: 0, ..small_options(&disk) }).unwrap_err();
     assert_eq!(error.code(), Code::Corrupt);
     assert!(error.detail().contains("a frame of group 7 is in the log of group 0"), "{error}");
     assert_eq!(disk.ops(), ops);
@@ -119,7 +120,7 @@ fn the_log_of_another_group_is_refused_and_stays_unchanged() {
 /// Creates a log with many segments, all of which are needed.
 fn long_log() -> SimDisk {
     let disk = disk();
-    let log = open(&small(&disk));
+    let log = open(&small_options(&disk));
     let mut store = log.store().unwrap();
     for index in 0..30 {
         append(&mut store, vec![entry(1, index, 1000)]).unwrap();
@@ -145,7 +146,7 @@ fn a_missing_oldest_segment_is_noticed() {
         for path in &segments[..count] {
             image.unlink(path).unwrap();
         }
-        let error = RaftLog::open(&small(&image)).unwrap_err();
+        let error = RaftLog::open(&small_options(&image)).unwrap_err();
         assert_eq!(error.code(), Code::Corrupt, "{count} missing");
     }
 }
@@ -153,14 +154,14 @@ fn a_missing_oldest_segment_is_noticed() {
 #[test]
 fn an_entry_that_was_damaged_while_the_log_was_open_stops_the_group() {
     let disk = long_log();
-    let options = RaftLogOptions { cache_bytes: 0, ..small(&disk) };
+    let options = RaftLogOptions { cache_bytes: 0, ..small_options(&disk) };
     let log = open(&options);
     let store = log.store().unwrap();
     let second = log.segments()[1].0;
-    disk.flip(format!("{DIR}/wal_{second:010}.log"), 64 + 500, 4);
+    disk.flip_bits(format!("{DIR}/wal_{second:010}.log"), 64 + 500, 4);
     let error = all(&store).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::InvalidData);
     assert!(error.to_string().contains("checksum"), "{error}");
-    let error = limited(&store, 29, 30).unwrap_err();
+    let error = read_limited(&store, 29, 30).unwrap_err();
     assert!(error.to_string().contains("open it again"), "{error}");
 }

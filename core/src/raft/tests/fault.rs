@@ -1,58 +1,58 @@
 //! Tests with failing disks. The call that hits the fault fails, and so do all later ones. After the log is opened
 //! again, it contains everything that was acknowledged.
 
-use super::crash::{Known, check_image};
-use super::model::Model;
+use super::crash::{CrashOracle, check_image};
+use super::model::RaftLogModel;
 use super::*;
 use crate::cases::sample;
-use crate::disk::simulated::{CrashMode, Fault};
-use crate::host::simulated::Dice;
+use crate::disk::simulated::{CrashMode, DiskFault};
+use crate::host::simulated::SeededRng;
 
 /// Executes random steps until a fault occurs. Returns false if none did.
-fn run(seed: u64, at: u64, fault: Fault) -> bool {
+fn run_until_fault(seed: u64, fault_op: u64, fault: DiskFault) -> bool {
     let disk = disk();
-    let label = format!("seed {seed}, {fault:?} at {at}");
-    let mut truth = Known::of(Model::default());
-    let mut dice = Dice::new(seed);
-    let log = open(&small(&disk));
-    disk.fail_at(disk.ops() + at, fault);
+    let label = format!("seed {seed}, {fault:?} at {fault_op}");
+    let mut oracle = CrashOracle::new(RaftLogModel::default());
+    let mut rng = SeededRng::new(seed);
+    let log = open(&small_options(&disk));
+    disk.fail_at(disk.ops() + fault_op, fault);
     for _ in 0..40 {
-        let step = truth.acked.roll(&mut dice);
-        truth.pending = Some(step.clone());
+        let step = oracle.acked.random_step(&mut rng);
+        oracle.pending = Some(step.clone());
         let mut store = log.store().unwrap();
-        let Err(error) = step.call(&mut store) else {
-            truth.acknowledge();
+        let Err(error) = step.execute(&mut store) else {
+            oracle.acknowledge();
             continue;
         };
         assert!(error.to_string().contains("storage_f"), "{label}: {error}");
         disk.clear_faults();
-        check_dead(&mut store, &label);
+        check_poisoned(&mut store, &label);
         drop(store);
         assert!(log.store().is_err(), "{label}");
         for mode in CrashMode::HONEST {
             check_image(
                 &disk.crash_image(mode, seed),
-                &truth,
+                &oracle,
                 &format!("{label}, {mode:?}"),
                 false,
             );
         }
-        check_image(&disk.process_crash_image(), &truth, &label, false);
+        check_image(&disk.process_crash_image(), &oracle, &label, false);
         return true;
     }
     false
 }
 
 /// Checks that all reads and writes fail after a failure.
-fn check_dead(store: &mut LogStore, label: &str) {
+fn check_poisoned(store: &mut LogStore, label: &str) {
     let failures = [
         append(store, vec![blank(1 << 40, 1 << 40)]).err(),
         save_vote(store, Vote::new(1 << 40, 0)).err(),
         save_committed(store, None).err(),
         truncate(store, None).err(),
         purge(store, id(1 << 40, 1 << 40)).err(),
-        limited(store, 0, 10).err(),
-        Model::of(store).err(),
+        read_limited(store, 0, 10).err(),
+        RaftLogModel::from_store(store).err(),
     ];
     for failure in failures {
         let failure = failure.unwrap_or_else(|| panic!("{label}: a call after a failure"));
@@ -63,51 +63,52 @@ fn check_dead(store: &mut LogStore, label: &str) {
 #[test]
 fn an_error_stops_the_group_and_loses_nothing_acknowledged() {
     let faults = [
-        Fault::NoSpace,
-        Fault::ShortWrite,
-        Fault::SyncErrorThenClean,
-        Fault::Once(std::io::ErrorKind::Other),
-        Fault::Once(std::io::ErrorKind::StorageFull),
-        Fault::ForGood(std::io::ErrorKind::Other),
+        DiskFault::NoSpace,
+        DiskFault::ShortWrite,
+        DiskFault::SyncErrorThenClean,
+        DiskFault::Once(std::io::ErrorKind::Other),
+        DiskFault::Once(std::io::ErrorKind::StorageFull),
+        DiskFault::Permanent(std::io::ErrorKind::Other),
     ];
     let mut tried = 0;
-    let mut struck = 0;
+    let mut faults_hit = 0;
     for seed in 1..=u64::from(crate::cases::cases(3)) {
-        let all = faults.into_iter().flat_map(|fault| (0..40).map(move |at| (fault, at)));
-        for (fault, at) in sample(3, all) {
+        let all =
+            faults.into_iter().flat_map(|fault| (0..40).map(move |fault_op| (fault, fault_op)));
+        for (fault, fault_op) in sample(3, all) {
             tried += 1;
-            struck += u64::from(run(seed, at, fault));
+            faults_hit += u64::from(run_until_fault(seed, fault_op, fault));
         }
     }
-    assert!(2 * struck > tried, "{struck} of {tried}");
+    assert!(2 * faults_hit > tried, "{faults_hit} of {tried}");
 }
 
 #[test]
 fn calls_that_violate_the_rules_of_raft_are_refused() {
-    let refused = |call: &dyn Fn(&mut LogStore) -> std::io::Result<()>| {
-        let log = open(&small(&disk()));
+    let assert_refused = |call: &dyn Fn(&mut LogStore) -> std::io::Result<()>| {
+        let log = open(&small_options(&disk()));
         let mut store = log.store().unwrap();
         append(&mut store, (0..5).map(|index| blank(2, index)).collect()).unwrap();
         save_vote(&mut store, Vote::new_committed(2, 1)).unwrap();
         save_committed(&mut store, Some(id(2, 2))).unwrap();
         let error = call(&mut store).unwrap_err();
         assert!(error.to_string().contains("refuse"), "{error}");
-        check_dead(&mut store, "refused");
+        check_poisoned(&mut store, "refused");
     };
-    refused(&|store| append(store, vec![blank(2, 6)]));
-    refused(&|store| append(store, vec![blank(2, 4)]));
-    refused(&|store| append(store, vec![blank(2, 5), blank(2, 7)]));
-    refused(&|store| append(store, vec![blank(1, 5)]));
-    refused(&|store| truncate(store, Some(id(2, 1))));
-    refused(&|store| truncate(store, None));
-    refused(&|store| save_vote(store, Vote::new(1, 4)));
-    refused(&|store| save_vote(store, Vote::new(2, 1)));
-    refused(&|store| save_vote(store, Vote::new_committed(2, 3)));
+    assert_refused(&|store| append(store, vec![blank(2, 6)]));
+    assert_refused(&|store| append(store, vec![blank(2, 4)]));
+    assert_refused(&|store| append(store, vec![blank(2, 5), blank(2, 7)]));
+    assert_refused(&|store| append(store, vec![blank(1, 5)]));
+    assert_refused(&|store| truncate(store, Some(id(2, 1))));
+    assert_refused(&|store| truncate(store, None));
+    assert_refused(&|store| save_vote(store, Vote::new(1, 4)));
+    assert_refused(&|store| save_vote(store, Vote::new(2, 1)));
+    assert_refused(&|store| save_vote(store, Vote::new_committed(2, 3)));
 }
 
 #[test]
 fn a_node_votes_for_one_node_in_each_term() {
-    let log = open(&small(&disk()));
+    let log = open(&small_options(&disk()));
     let mut store = log.store().unwrap();
     save_vote(&mut store, Vote::new(1, 1)).unwrap();
     // The others have elected node 2.
@@ -120,7 +121,7 @@ fn a_node_votes_for_one_node_in_each_term() {
 #[test]
 fn a_log_has_one_writer_and_closes_only_without_it() {
     let disk = disk();
-    let options = small(&disk);
+    let options = small_options(&disk);
     let log = open(&options);
     let store = log.store().unwrap();
     assert_eq!(log.store().unwrap_err().code(), crate::error::Code::Locked);
@@ -129,8 +130,9 @@ fn a_log_has_one_writer_and_closes_only_without_it() {
     drop(store);
     drop(log.store().unwrap());
     log.clone().close().unwrap();
-    let late = now(RaftLogReader::<TypeConfig>::limited_get_log_entries(&mut reader, 0, 1));
-    assert!(late.is_err());
+    let read_after_close =
+        expect_ready(RaftLogReader::<TypeConfig>::limited_get_log_entries(&mut reader, 0, 1));
+    assert!(read_after_close.is_err());
     assert!(log.store().is_err());
     assert!(open(&options).store().is_ok());
 }

@@ -1,21 +1,21 @@
 //! Tests of the Raft log, on simulated disks and on real files.
 
 mod concurrent;
-mod copied;
 mod crash;
 mod damage;
 mod fault;
 #[cfg(not(explored))]
-mod levels;
-mod machine;
+mod feature_levels;
 mod model;
-mod node;
+mod network;
+mod openraft_suite;
 mod random;
-mod reopening;
+mod reopening_store;
 mod segments;
-mod suite;
-mod threads;
-mod wires;
+mod state_machine;
+mod state_transfer;
+mod sync_threads;
+mod three_nodes;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -25,14 +25,17 @@ use openraft::RaftLogReader;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
-use super::{Command, Entry, LogId, LogStore, Payload, RaftLog, RaftLogOptions, TypeConfig, Vote};
+use super::{
+    LogId, LogStore, RaftCommand, RaftLog, RaftLogEntry, RaftLogOptions, RaftPayload, TypeConfig,
+    Vote,
+};
 use crate::disk::Vfs;
 use crate::disk::simulated::SimDisk;
-use crate::shard::replica::agreed::ENTRY_HEAD;
+use crate::shard::replica::raft_entry::ENTRY_HEADER;
 
-const DATABASE: [u8; 16] = [7; 16];
+const DATABASE_ID: [u8; 16] = [7; 16];
 /// The number of the group in most tests.
-const NUMBER: u32 = 7;
+const GROUP_ID: u32 = 7;
 const DIR: &str = "db/log";
 
 /// Creates a simulated disk that contains only the folder of the database.
@@ -43,11 +46,11 @@ fn disk() -> SimDisk {
 }
 
 fn options(vfs: Arc<dyn Vfs>) -> RaftLogOptions {
-    RaftLogOptions { group: NUMBER, ..RaftLogOptions::new(vfs, DIR, DATABASE) }
+    RaftLogOptions { group: GROUP_ID, ..RaftLogOptions::new(vfs, DIR, DATABASE_ID) }
 }
 
 /// Options with segments of one page, so that segments are recycled often, and with a very small cache.
-fn small(disk: &SimDisk) -> RaftLogOptions {
+fn small_options(disk: &SimDisk) -> RaftLogOptions {
     RaftLogOptions { segment_bytes: 4096, cache_bytes: 600, ..options(Arc::new(disk.clone())) }
 }
 
@@ -56,7 +59,7 @@ fn open(options: &RaftLogOptions) -> RaftLog {
 }
 
 /// Returns the output of a future that must be ready immediately. No call of the store waits.
-fn now<T>(future: impl Future<Output = T>) -> T {
+fn expect_ready<T>(future: impl Future<Output = T>) -> T {
     future.now_or_never().expect("the call does not wait")
 }
 
@@ -64,53 +67,58 @@ fn id(term: u64, index: u64) -> LogId {
     LogId::new_term_index(term, index)
 }
 
-fn blank(term: u64, index: u64) -> Entry {
-    Entry { log_id: id(term, index), payload: Payload::Blank }
+fn blank(term: u64, index: u64) -> RaftLogEntry {
+    RaftLogEntry { log_id: id(term, index), payload: RaftPayload::Blank }
 }
 
 /// Creates an entry with `bytes` bytes that differ from those of all other entries.
-fn entry(term: u64, index: u64, bytes: usize) -> Entry {
-    let content: Vec<u8> =
-        (0..bytes as u64).map(|at| ((term * 41 + index * 31 + at * 7) % 255 + 1) as u8).collect();
-    Entry { log_id: id(term, index), payload: Payload::Normal(command(&content)) }
+fn entry(term: u64, index: u64, bytes: usize) -> RaftLogEntry {
+    let content: Vec<u8> = (0..bytes as u64)
+        .map(|offset| ((term * 41 + index * 31 + offset * 7) % 255 + 1) as u8)
+        .collect();
+    RaftLogEntry { log_id: id(term, index), payload: RaftPayload::Normal(command(&content)) }
 }
 
-fn command(content: &[u8]) -> Command {
-    Command::new([&ENTRY_HEAD[..], content].concat().into()).unwrap()
+fn command(content: &[u8]) -> RaftCommand {
+    RaftCommand::new([&ENTRY_HEADER[..], content].concat().into()).unwrap()
 }
 
 /// Appends entries. Checks that the completion is reported before the call returns.
-fn append(store: &mut LogStore, entries: Vec<Entry>) -> std::io::Result<()> {
-    let (sender, told) = TypeConfig::oneshot();
-    let outcome =
-        now(RaftLogStorage::<TypeConfig>::append(store, entries, IOFlushed::signal(sender)));
-    let told = now(told).expect("a completion was reported before the call returned");
-    assert_eq!(told.is_ok(), outcome.is_ok());
+fn append(store: &mut LogStore, entries: Vec<RaftLogEntry>) -> std::io::Result<()> {
+    let (sender, completion) = TypeConfig::oneshot();
+    let outcome = expect_ready(RaftLogStorage::<TypeConfig>::append(
+        store,
+        entries,
+        IOFlushed::signal(sender),
+    ));
+    let completion =
+        expect_ready(completion).expect("a completion was reported before the call returned");
+    assert_eq!(completion.is_ok(), outcome.is_ok());
     outcome
 }
 
 fn save_vote(store: &mut LogStore, vote: Vote) -> std::io::Result<()> {
-    now(RaftLogStorage::<TypeConfig>::save_vote(store, &vote))
+    expect_ready(RaftLogStorage::<TypeConfig>::save_vote(store, &vote))
 }
 
 fn save_committed(store: &mut LogStore, committed: Option<LogId>) -> std::io::Result<()> {
-    now(RaftLogStorage::<TypeConfig>::save_committed(store, committed))
+    expect_ready(RaftLogStorage::<TypeConfig>::save_committed(store, committed))
 }
 
 fn truncate(store: &mut LogStore, last: Option<LogId>) -> std::io::Result<()> {
-    now(RaftLogStorage::<TypeConfig>::truncate_after(store, last))
+    expect_ready(RaftLogStorage::<TypeConfig>::truncate_after(store, last))
 }
 
 fn purge(store: &mut LogStore, upto: LogId) -> std::io::Result<()> {
-    now(RaftLogStorage::<TypeConfig>::purge(store, upto))
+    expect_ready(RaftLogStorage::<TypeConfig>::purge(store, upto))
 }
 
-fn limited(store: &LogStore, start: u64, end: u64) -> std::io::Result<Vec<Entry>> {
+fn read_limited(store: &LogStore, start: u64, end: u64) -> std::io::Result<Vec<RaftLogEntry>> {
     let mut reader = store.reader();
-    now(RaftLogReader::<TypeConfig>::limited_get_log_entries(&mut reader, start, end))
+    expect_ready(RaftLogReader::<TypeConfig>::limited_get_log_entries(&mut reader, start, end))
 }
 
-fn all(store: &LogStore) -> std::io::Result<Vec<Entry>> {
+fn all(store: &LogStore) -> std::io::Result<Vec<RaftLogEntry>> {
     let mut reader = store.reader();
-    now(RaftLogReader::<TypeConfig>::try_get_log_entries(&mut reader, ..))
+    expect_ready(RaftLogReader::<TypeConfig>::try_get_log_entries(&mut reader, ..))
 }

@@ -1,11 +1,11 @@
 //! Tests of recycling: a purge frees segments, and the states in them are kept.
 
-use super::model::Model;
+use super::model::RaftLogModel;
 use super::*;
 
 /// Appends `count` entries of one kilobyte. Returns the id of the last one.
 fn fill(store: &mut LogStore, count: u64) -> LogId {
-    let state = now(RaftLogStorage::<TypeConfig>::get_log_state(store)).unwrap();
+    let state = expect_ready(RaftLogStorage::<TypeConfig>::get_log_state(store)).unwrap();
     let state: openraft::LogState<TypeConfig> = state;
     let first = state.last_log_id.map_or(0, |last| last.index + 1);
     for index in first..first + count {
@@ -17,7 +17,7 @@ fn fill(store: &mut LogStore, count: u64) -> LogId {
 #[test]
 fn purging_recycles_segments_and_states_outlive_them() {
     let disk = disk();
-    let options = small(&disk);
+    let options = small_options(&disk);
     let log = open(&options);
     let mut store = log.store().unwrap();
     save_vote(&mut store, Vote::new_committed(1, 9)).unwrap();
@@ -31,33 +31,33 @@ fn purging_recycles_segments_and_states_outlive_them() {
         assert!(log.segments().len() <= 2, "round {round}");
     }
     assert!(log.segments()[0].0 > 50);
-    let expected = Model::of(&mut store).unwrap();
+    let expected = RaftLogModel::from_store(&mut store).unwrap();
     assert_eq!(expected.vote, Some(Vote::new_committed(1, 9)));
     assert_eq!((expected.committed, expected.purged), (Some(id(1, 0)), Some(id(1, 200))));
-    let killed = open(&small(&disk.crash_image(crate::disk::simulated::CrashMode::M3, 5)));
-    assert_eq!(Model::of(&mut killed.store().unwrap()).unwrap(), expected);
+    let killed = open(&small_options(&disk.crash_image(crate::disk::simulated::CrashMode::M3, 5)));
+    assert_eq!(RaftLogModel::from_store(&mut killed.store().unwrap()).unwrap(), expected);
 }
 
 #[test]
 fn after_a_new_file_purged_entries_are_in_no_file() {
     let disk = disk();
-    let log = open(&small(&disk));
+    let log = open(&small_options(&disk));
     let mut store = log.store().unwrap();
     fill(&mut store, 10);
     purge(&mut store, id(1, 5)).unwrap();
     fill(&mut store, 10);
-    let (first_kept, last) = log.begin_new_file().unwrap();
+    let (first_clean_segment, last) = log.begin_new_file().unwrap();
     assert_eq!(last, 19);
-    assert!(!log.is_gone_before(first_kept).unwrap());
+    assert!(!log.try_delete_before(first_clean_segment).unwrap());
     append(&mut store, vec![entry(1, 20, 100)]).unwrap();
     purge(&mut store, id(1, last)).unwrap();
-    assert!(log.is_gone_before(first_kept).unwrap());
+    assert!(log.try_delete_before(first_clean_segment).unwrap());
     for index in 0..=last {
-        let Payload::Normal(command) = entry(1, index, 1000).payload else { unreachable!() };
+        let RaftPayload::Normal(command) = entry(1, index, 1000).payload else { unreachable!() };
         let part = &command.entry()[500..600];
         for file in disk.files() {
             let bytes = disk.read_file(&file);
-            let is_found = bytes.windows(part.len()).any(|found| found == part);
+            let is_found = bytes.windows(part.len()).any(|window| window == part);
             assert!(!is_found, "entry {index} is in {}", file.display());
         }
     }
@@ -67,20 +67,20 @@ fn after_a_new_file_purged_entries_are_in_no_file() {
 #[test]
 fn a_purge_keeps_all_later_entries() {
     let disk = disk();
-    let options = small(&disk);
+    let options = small_options(&disk);
     let log = open(&options);
     let mut store = log.store().unwrap();
     fill(&mut store, 50);
-    let mut expected = Model::of(&mut store).unwrap();
+    let mut expected = RaftLogModel::from_store(&mut store).unwrap();
     for upto in [0, 9, 10, 31, 48] {
         purge(&mut store, id(1, upto)).unwrap();
-        expected.take(&super::model::Step::Purge(id(1, upto)));
-        assert_eq!(Model::of(&mut store).unwrap(), expected);
+        expected.apply(&super::model::RaftLogOp::Purge(id(1, upto)));
+        assert_eq!(RaftLogModel::from_store(&mut store).unwrap(), expected);
         // Purging up to an older entry has no effect.
         purge(&mut store, id(1, upto / 2)).unwrap();
         let image = disk.crash_image(crate::disk::simulated::CrashMode::M3, upto);
-        let again = open(&small(&image));
-        assert_eq!(Model::of(&mut again.store().unwrap()).unwrap(), expected);
+        let reopened = open(&small_options(&image));
+        assert_eq!(RaftLogModel::from_store(&mut reopened.store().unwrap()).unwrap(), expected);
     }
     assert!(log.segments().len() <= 2);
 }
@@ -88,21 +88,21 @@ fn a_purge_keeps_all_later_entries() {
 #[test]
 fn a_truncated_suffix_stays_void_in_every_segment() {
     let disk = disk();
-    let options = small(&disk);
+    let options = small_options(&disk);
     let log = open(&options);
     let mut store = log.store().unwrap();
     for term in 1..=30 {
         let first = term % 5;
         truncate(&mut store, (first > 0).then(|| id(0, first - 1))).unwrap();
         let state: openraft::LogState<TypeConfig> =
-            now(RaftLogStorage::<TypeConfig>::get_log_state(&mut store)).unwrap();
+            expect_ready(RaftLogStorage::<TypeConfig>::get_log_state(&mut store)).unwrap();
         let first = state.last_log_id.map_or(0, |last| last.index + 1);
         append(&mut store, (first..10).map(|index| entry(term, index, 400)).collect()).unwrap();
     }
-    let expected = Model::of(&mut store).unwrap();
+    let expected = RaftLogModel::from_store(&mut store).unwrap();
     assert_eq!(expected.entries.keys().copied().collect::<Vec<_>>(), (0..10).collect::<Vec<_>>());
     drop((store, log));
-    assert_eq!(Model::of(&mut open(&options).store().unwrap()).unwrap(), expected);
+    assert_eq!(RaftLogModel::from_store(&mut open(&options).store().unwrap()).unwrap(), expected);
 }
 
 #[test]
@@ -112,18 +112,19 @@ fn reads_and_appends_are_bounded() {
     let log = open(&options);
     let mut store = log.store().unwrap();
     let sizes = [300_000, 300_000, 300_000, 300_000, 5_000_000, 10, 10, 2_000_000];
-    let entries: Vec<Entry> =
+    let entries: Vec<RaftLogEntry> =
         sizes.iter().enumerate().map(|(n, bytes)| entry(1, n as u64, *bytes)).collect();
     append(&mut store, entries.clone()).unwrap();
-    let count = |start| limited(&store, start, 8).unwrap().len();
+    let count = |start| read_limited(&store, start, 8).unwrap().len();
     assert_eq!((0..8).map(count).collect::<Vec<_>>(), [3, 3, 2, 1, 1, 2, 1, 1]);
-    assert_eq!(limited(&store, 4, 8).unwrap(), entries[4..5]);
+    assert_eq!(read_limited(&store, 4, 8).unwrap(), entries[4..5]);
     assert_eq!(all(&store).unwrap(), entries);
     // A stream reads in several parts and returns all entries.
     let mut reader = store.reader();
-    let stream = now(RaftLogReader::<TypeConfig>::entries_stream(&mut reader, 1..));
-    let read: Vec<std::io::Result<Entry>> = now(futures_util::StreamExt::collect(stream));
-    let read: Vec<Entry> = read.into_iter().map(Result::unwrap).collect();
+    let stream = expect_ready(RaftLogReader::<TypeConfig>::entries_stream(&mut reader, 1..));
+    let read: Vec<std::io::Result<RaftLogEntry>> =
+        expect_ready(futures_util::StreamExt::collect(stream));
+    let read: Vec<RaftLogEntry> = read.into_iter().map(Result::unwrap).collect();
     assert_eq!(read, entries[1..]);
 }
 
@@ -143,20 +144,20 @@ fn a_stream_ends_when_another_leads_or_entries_are_gone() {
     let mut other = store.reader();
     let stream =
         RaftLogReader::<TypeConfig>::leader_bounded_stream(&mut reader, vote.leader_id, ..);
-    let mut bounded = std::pin::pin!(now(stream));
+    let mut bounded = std::pin::pin!(expect_ready(stream));
     let stream = RaftLogReader::<TypeConfig>::entries_stream(&mut other, ..);
-    let mut unbounded = std::pin::pin!(now(stream));
+    let mut unbounded = std::pin::pin!(expect_ready(stream));
     for index in 0..2 {
-        assert_eq!(now(bounded.next()).unwrap().unwrap().log_id, id(1, index));
-        assert_eq!(now(unbounded.next()).unwrap().unwrap().log_id, id(1, index));
+        assert_eq!(expect_ready(bounded.next()).unwrap().unwrap().log_id, id(1, index));
+        assert_eq!(expect_ready(unbounded.next()).unwrap().unwrap().log_id, id(1, index));
     }
     save_vote(&mut store, Vote::new(2, 3)).unwrap();
-    let item = now(bounded.next()).unwrap();
+    let item = expect_ready(bounded.next()).unwrap();
     assert!(matches!(item, Err(LeaderBoundedStreamError::LeaderChanged(_))), "{item:?}");
-    assert!(now(bounded.next()).is_none());
+    assert!(expect_ready(bounded.next()).is_none());
     purge(&mut store, id(1, 4)).unwrap();
-    let error = now(unbounded.next()).unwrap().unwrap_err();
+    let error = expect_ready(unbounded.next()).unwrap().unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::NotFound);
-    assert!(now(unbounded.next()).is_none());
+    assert!(expect_ready(unbounded.next()).is_none());
     assert_eq!(all(&store).unwrap().len(), 1);
 }

@@ -10,7 +10,7 @@ fn validating_keywords_outside_the_subset_are_refused_by_name() {
     for word in super::super::keyword::all_refused() {
         let source = doc! { "properties": { "v": { (word): true } } }.to_object();
         let error = Schema::compile(&source).unwrap_err();
-        assert_eq!(places(&error), [("/properties/v", word)]);
+        assert_eq!(paths_and_rules(&error), [("/properties/v", word)]);
         assert!(error.errors()[0].found.starts_with("an unsupported keyword"), "{error}");
         assert!(error.detail().contains("const, enum, allOf"), "{error}");
     }
@@ -31,14 +31,14 @@ fn annotations_are_kept_and_not_read() {
         "properties":{"allOf":{"title":"a field of that name"},"$id":true},"default":{"anyOf":1}}"#;
     let schema = schema(json);
     assert_eq!(schema.source(), &object(json));
-    assert_eq!(checked(&schema, r#"{"allOf":1,"$id":2}"#), r#"{"$id":2,"allOf":1}"#);
+    assert_eq!(assert_valid(&schema, r#"{"allOf":1,"$id":2}"#), r#"{"$id":2,"allOf":1}"#);
     assert!(format!("{schema:?}").starts_with("Schema({\"$id\":"));
 }
 
 #[test]
 fn an_id_below_the_root_is_refused_since_references_are_local() {
-    let error = refused(r#"{"properties":{"v":{"$id":"urn:y"}}}"#);
-    assert_eq!(places(&error), [("/properties/v", "$id")]);
+    let error = compile_error(r#"{"properties":{"v":{"$id":"urn:y"}}}"#);
+    assert_eq!(paths_and_rules(&error), [("/properties/v", "$id")]);
 }
 
 #[test]
@@ -88,26 +88,30 @@ fn keywords_refuse_values_of_the_wrong_form() {
     ];
     for case in cases {
         let json = format!(r#"{{"properties":{{"v":{case}}}}}"#);
-        let error = refused(&json);
+        let error = compile_error(&json);
         let word = case.split('"').nth(1).unwrap();
         // A value that is not a schema is reported at its own position.
-        let below = matches!((word, case.contains('[')), ("items", false));
-        let place = match word {
+        let is_reported_inside = matches!((word, case.contains('[')), ("items", false));
+        let pointer = match word {
             "additionalProperties" => "/properties/v/additionalProperties",
-            "items" if below => "/properties/v/items",
+            "items" if is_reported_inside => "/properties/v/items",
             _ => "/properties/v",
         };
-        assert_eq!(places(&error), [(place, word)], "{case}");
+        assert_eq!(paths_and_rules(&error), [(pointer, word)], "{case}");
     }
-    let error = refused(r#"{"properties":{"a/b~":1}}"#);
-    assert_eq!(places(&error), [("/properties/a~1b~0", "properties")]);
-    let look = refused(r#"{"properties":{"v":{"pattern":"(?!x)"}}}"#);
-    assert!(look.errors()[0].found.contains("look-around"), "{:?}", look.errors());
+    let error = compile_error(r#"{"properties":{"a/b~":1}}"#);
+    assert_eq!(paths_and_rules(&error), [("/properties/a~1b~0", "properties")]);
+    let look_around_error = compile_error(r#"{"properties":{"v":{"pattern":"(?!x)"}}}"#);
+    assert!(
+        look_around_error.errors()[0].found.contains("look-around"),
+        "{:?}",
+        look_around_error.errors()
+    );
 }
 
 #[test]
 fn all_errors_of_a_schema_are_reported_at_once() {
-    let error = refused(
+    let error = compile_error(
         r##"{"type":"array","required":"id","oneOf":[],"properties":{
             "a":{"type":"strin","minimum":"0","default":1,"maxLength":1},
             "b":{"type":"string","default":5},
@@ -129,17 +133,17 @@ fn all_errors_of_a_schema_are_reported_at_once() {
         ("/properties/b", "default"),
         ("/$defs/unused", "default"),
     ];
-    assert_eq!(places(&error), expected);
+    assert_eq!(paths_and_rules(&error), expected);
     assert!(error.detail().contains("(11 in all)"), "{error}");
 }
 
 #[test]
 fn the_root_describes_an_object() {
     for json in ["{}", r#"{"type":"object"}"#, r#"{"type":["object","null"]}"#] {
-        checked(&schema(json), r#"{"a":1}"#);
+        assert_valid(&schema(json), r#"{"a":1}"#);
     }
     let refs = r##"{"$ref":"#/$defs/d","$defs":{"d":{"type":"object","required":["a"]}}}"##;
-    assert_eq!(places(&breaks(&schema(refs), "{}")), [("a", "required")]);
+    assert_eq!(paths_and_rules(&validation_error(&schema(refs), "{}")), [("a", "required")]);
     for (json, rule) in [
         (r#"{"type":"array"}"#, "type"),
         (r#"{"type":["string","null"]}"#, "type"),
@@ -147,7 +151,7 @@ fn the_root_describes_an_object() {
         (r##"{"$ref":"#/$defs/d","$defs":{"d":{"type":"string"}}}"##, "type"),
         (r##"{"$ref":"#/$defs/d","$defs":{"d":false}}"##, "type"),
     ] {
-        assert_eq!(places(&refused(json)), [("", rule)], "{json}");
+        assert_eq!(paths_and_rules(&compile_error(json)), [("", rule)], "{json}");
     }
 }
 
@@ -195,5 +199,8 @@ fn a_flat_schema_of_the_maximal_size_compiles() {
     let fields = (0..74_000).map(|at| (format!("{at:05}"), field.clone()));
     let source = Object::from_iter([("properties", Value::Object(Object::from_iter(fields)))]);
     let schema = Schema::compile(&source).unwrap();
-    assert_eq!(places(&breaks(&schema, r#"{"00000":2,"70000":3,"x":4}"#)).len(), 2);
+    assert_eq!(
+        paths_and_rules(&validation_error(&schema, r#"{"00000":2,"70000":3,"x":4}"#)).len(),
+        2
+    );
 }

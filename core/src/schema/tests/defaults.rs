@@ -16,9 +16,12 @@ fn missing_fields_with_a_default_are_filled_in() {
             "m":{"additionalProperties":{"properties":{"k":{"default":"v"}}}}}}"#,
     );
     let time = r#"{"$timestamp":"2026-11-24T05:00:00.000000Z"}"#;
-    assert_eq!(checked(&schema, "{}"), format!(r#"{{"a":1,"n":null,"t":{time}}}"#));
+    assert_eq!(assert_valid(&schema, "{}"), format!(r#"{{"a":1,"n":null,"t":{time}}}"#));
     assert_eq!(
-        checked(&schema, r#"{"a":2,"o":{"q":false},"l":[{},7,{"i":3},[{}]],"m":{"x":{},"y":1}}"#),
+        assert_valid(
+            &schema,
+            r#"{"a":2,"o":{"q":false},"l":[{},7,{"i":3},[{}]],"m":{"x":{},"y":1}}"#
+        ),
         format!(
             r#"{{"a":2,"l":[{{"i":0}},7,{{"i":3}},[{{}}]],"m":{{"x":{{"k":"v"}},"y":1}},"n":null,
             "o":{{"p":[1,"x"],"q":false}},"t":{time}}}"#
@@ -27,15 +30,15 @@ fn missing_fields_with_a_default_are_filled_in() {
         .collect::<String>()
     );
     // Null is an existing value, so no default is filled in.
-    assert_eq!(places(&breaks(&schema, r#"{"a":null}"#)), [("a", "type")]);
+    assert_eq!(paths_and_rules(&validation_error(&schema, r#"{"a":null}"#)), [("a", "type")]);
 }
 
 #[test]
 fn a_default_is_filled_only_where_its_parent_exists() {
     let schema = schema(r#"{"properties":{"o":{"properties":{"p":{"default":1}}}}}"#);
-    assert_eq!(checked(&schema, "{}"), "{}");
-    assert_eq!(checked(&schema, r#"{"o":{}}"#), r#"{"o":{"p":1}}"#);
-    assert_eq!(checked(&schema, r#"{"o":[]}"#), r#"{"o":[]}"#);
+    assert_eq!(assert_valid(&schema, "{}"), "{}");
+    assert_eq!(assert_valid(&schema, r#"{"o":{}}"#), r#"{"o":{"p":1}}"#);
+    assert_eq!(assert_valid(&schema, r#"{"o":[]}"#), r#"{"o":[]}"#);
 }
 
 #[test]
@@ -45,7 +48,7 @@ fn a_default_contains_the_defaults_inside_it() {
             "required":["a","b","c"],"properties":{"a":{"default":1},"b":{"default":2},
             "c":{"default":{},"properties":{"d":{"default":[]}}}}}}}"##,
     );
-    assert_eq!(checked(&schema, "{}"), r#"{"o":{"a":1,"b":5,"c":{"d":[]}}}"#);
+    assert_eq!(assert_valid(&schema, "{}"), r#"{"o":{"a":1,"b":5,"c":{"d":[]}}}"#);
 }
 
 #[test]
@@ -53,10 +56,10 @@ fn many_defaults_and_fields_come_in_order() {
     let fields = (0..500).map(|at| (format!("f{at}"), doc! { "default": at }.to_object()));
     let source = Object::from_iter([("properties", Value::Object(Object::from_iter(fields)))]);
     let schema = Schema::compile(&source).unwrap();
-    let given = Object::from_iter((100..900).step_by(3).map(|at| (format!("f{at}"), -1)));
-    let filled = schema.check(Document::from_value(&given).unwrap()).unwrap().to_object();
-    let mut expected = given.clone();
-    for at in (0..500).filter(|at| !given.contains(&format!("f{at}"))) {
+    let input = Object::from_iter((100..900).step_by(3).map(|at| (format!("f{at}"), -1)));
+    let filled = schema.check(Document::from_value(&input).unwrap()).unwrap().to_object();
+    let mut expected = input.clone();
+    for at in (0..500).filter(|at| !input.contains(&format!("f{at}"))) {
         expected.insert(format!("f{at}"), at);
     }
     assert_eq!(filled, expected);
@@ -72,14 +75,14 @@ fn a_default_behind_a_reference_counts_and_the_nearest_wins() {
             "base":{"properties":{"x":{"default":"base"},"y":{"default":"base"}}}}}"##,
     );
     assert_eq!(
-        checked(&schema, r#"{"o":{}}"#),
+        assert_valid(&schema, r#"{"o":{}}"#),
         r#"{"o":{"x":"own","y":"base"},"far":"far","near":"near"}"#
     );
 }
 
 #[test]
 fn a_default_satisfies_its_own_schema() {
-    let wrong = [
+    let invalid_cases = [
         r#"{"type":"string","default":1}"#,
         r#"{"enum":["a"],"default":"b"}"#,
         r#"{"required":["x"],"default":{}}"#,
@@ -88,7 +91,7 @@ fn a_default_satisfies_its_own_schema() {
         r##"{"$ref":"#/$defs/none","default":9}"##,
         r##"{"$ref":"#/$defs/base","properties":{"x":{"minimum":5}},"default":{}}"##,
     ];
-    for case in wrong {
+    for case in invalid_cases {
         let json = format!(
             r#"{{"properties":{{"v":{case}}},"$defs":{{"small":{{"maximum":5}},"none":false,
                 "base":{{"properties":{{"x":{{"default":5}}}}}}}}}}"#
@@ -98,24 +101,30 @@ fn a_default_satisfies_its_own_schema() {
             let bad = json.replace(r#"{"default":5}"#, r#"{"default":4}"#);
             // The default is valid for its own schema, but not for the keywords next to the
             // reference.
-            let error = refused(&bad);
+            let error = compile_error(&bad);
             let expected = [("/properties/v", "default"), ("/$defs/base/properties/x", "default")];
-            assert_eq!(places(&error), expected);
+            assert_eq!(paths_and_rules(&error), expected);
             continue;
         }
-        let error = refused(&json);
-        assert_eq!(places(&error), [("/properties/v", "default")], "{case}");
+        let error = compile_error(&json);
+        assert_eq!(paths_and_rules(&error), [("/properties/v", "default")], "{case}");
         assert!(error.detail().contains("a value that satisfies its own schema ("), "{error}");
     }
     schema(
         r#"{"properties":{"v":{"required":["x"],"properties":{"x":{"default":1}},"default":{}}}}"#,
     );
-    for place in ["items", "additionalProperties"] {
+    for keyword in ["items", "additionalProperties"] {
         let json =
-            format!(r#"{{"properties":{{"v":{{"{place}":{{"type":"null","default":0}}}}}}}}"#);
-        assert_eq!(places(&refused(&json)), [(&*format!("/properties/v/{place}"), "default")]);
+            format!(r#"{{"properties":{{"v":{{"{keyword}":{{"type":"null","default":0}}}}}}}}"#);
+        assert_eq!(
+            paths_and_rules(&compile_error(&json)),
+            [(&*format!("/properties/v/{keyword}"), "default")]
+        );
     }
-    assert_eq!(places(&refused(r#"{"required":["a"],"default":{}}"#)), [("", "default")]);
+    assert_eq!(
+        paths_and_rules(&compile_error(r#"{"required":["a"],"default":{}}"#)),
+        [("", "default")]
+    );
 }
 
 #[test]
@@ -128,15 +137,18 @@ fn a_default_that_is_filled_into_itself_is_refused() {
                     "back":{{"$ref":"#/$defs/n","default":{{}}}}}}}}}}}}"##
         )
     };
-    let error = refused(&tree(r#","default":{}"#));
+    let error = compile_error(&tree(r#","default":{}"#));
     let paths = ["/$defs/n/properties/next", "/$defs/m/properties/back"];
     assert_eq!(error.errors().len(), 2);
-    for (violation, rule) in places(&error) {
+    for (violation, rule) in paths_and_rules(&error) {
         assert!(paths.contains(&violation) && rule == "default", "{error}");
     }
-    let ends = schema(&tree(r#","default":null"#));
-    assert_eq!(checked(&ends, "{}"), r#"{"next":null}"#);
-    assert_eq!(checked(&ends, r#"{"next":{}}"#), r#"{"next":{"back":{"next":null}}}"#);
+    let finite_schema = schema(&tree(r#","default":null"#));
+    assert_eq!(assert_valid(&finite_schema, "{}"), r#"{"next":null}"#);
+    assert_eq!(
+        assert_valid(&finite_schema, r#"{"next":{}}"#),
+        r#"{"next":{"back":{"next":null}}}"#
+    );
 }
 
 #[test]
@@ -151,7 +163,7 @@ fn nested_defaults_do_not_multiply_without_end() {
     };
     let levels: Vec<String> = (0..60).map(level).collect();
     let wide = format!(r##"{{"$ref":"#/$defs/d0","$defs":{{{},"d60":{{}}}}}}"##, levels.join(","));
-    let error = refused(&wide);
+    let error = compile_error(&wide);
     assert!(error.errors().iter().all(|v| v.rule == "default"), "{error}");
     assert!(error.detail().contains("bytes of defaults"), "{error}");
 
@@ -169,10 +181,10 @@ fn nested_defaults_do_not_multiply_without_end() {
         )
     };
     let deepest = schema(&chain(99));
-    assert_eq!(checked(&deepest, "{}").matches('{').count(), 100);
-    let error = refused(&chain(100));
+    assert_eq!(assert_valid(&deepest, "{}").matches('{').count(), 100);
+    let error = compile_error(&chain(100));
     assert!(error.detail().contains("at most 100 levels"), "{error}");
-    refused(&chain(2000));
+    compile_error(&chain(2000));
 }
 
 #[test]
@@ -198,7 +210,7 @@ fn a_default_that_nests_too_deep_for_its_place_is_too_large() {
     );
     let nested =
         |levels: usize| format!(r#"{{"a":{}{{}}{}}}"#, "[".repeat(levels), "]".repeat(levels));
-    checked(&schema, &nested(96));
+    assert_valid(&schema, &nested(96));
     let error = schema.check(Document::from_json(&nested(97)).unwrap()).unwrap_err();
     assert_eq!(error.code(), Code::TooLarge);
 }

@@ -26,22 +26,22 @@ fn type_admits_its_kinds_and_an_array_of_words_the_union() {
     for (types, admitted) in cases {
         for (value, admitted) in values.iter().zip(admitted.chars()) {
             let rules: &[&str] = if admitted == 'x' { &[] } else { &["type"] };
-            judge(&format!(r#"{{"type":{types}}}"#), &[(value, rules)]);
+            assert_violations(&format!(r#"{{"type":{types}}}"#), &[(value, rules)]);
         }
     }
 }
 
 #[test]
 fn format_binary_and_timestamp_take_the_place_of_string() {
-    judge(
+    assert_violations(
         r#"{"format":"binary"}"#,
         &[(BINARY, &[]), (TIME, &["format"]), (r#""AP8Q""#, &["format"]), ("1", &["format"])],
     );
-    judge(
+    assert_violations(
         r#"{"type":"string","format":"timestamp"}"#,
         &[(TIME, &[]), (BINARY, &["format"]), (r#""2026""#, &["format"]), ("1", &["type"])],
     );
-    judge(
+    assert_violations(
         r#"{"type":["string","object","null"],"format":"binary"}"#,
         &[(BINARY, &[]), ("null", &[]), ("{}", &[]), (r#""a""#, &["format"]), ("[]", &["type"])],
     );
@@ -49,40 +49,43 @@ fn format_binary_and_timestamp_take_the_place_of_string() {
         r#"{"properties":{"v":{"type":"object","format":"binary"}}}"#,
         r#"{"properties":{"v":{"type":["integer","null"],"format":"timestamp"}}}"#,
     ] {
-        assert_eq!(places(&refused(json)), [("/properties/v", "format")]);
+        assert_eq!(paths_and_rules(&compile_error(json)), [("/properties/v", "format")]);
     }
 }
 
 #[test]
 fn a_time_as_text_is_refused_with_the_form_of_a_timestamp() {
     let schema = schema_of_v(r#"{"format":"timestamp"}"#);
-    let error = breaks(&schema, r#"{"v":"2026-03-04T09:30:00Z"}"#);
+    let error = validation_error(&schema, r#"{"v":"2026-03-04T09:30:00Z"}"#);
     let form = r#"{"$timestamp":"2026-03-04T09:30:00.000000Z"}"#;
     assert!(error.detail().contains(form), "{error}");
-    let error = breaks(&schema, r#"{"v":"tomorrow"}"#);
+    let error = validation_error(&schema, r#"{"v":"tomorrow"}"#);
     assert!(!error.detail().contains("$timestamp"), "{error}");
 }
 
 #[test]
 fn a_string_with_the_format_date_time_can_be_a_timestamp() {
     let schema = r#"{"type":"string","format":"date-time"}"#;
-    judge(schema, &[(r#""not a date""#, &[]), (TIME, &[]), ("1", &["type"])]);
-    judge(r#"{"type":"integer","format":"date-time"}"#, &[(TIME, &["type"])]);
+    assert_violations(schema, &[(r#""not a date""#, &[]), (TIME, &[]), ("1", &["type"])]);
+    assert_violations(r#"{"type":"integer","format":"date-time"}"#, &[(TIME, &["type"])]);
 }
 
 #[test]
 fn other_formats_are_annotations() {
     for format in ["date", "email", "binaries", "Timestamp", ""] {
         let schema = format!(r#"{{"type":"string","format":"{format}"}}"#);
-        judge(&schema, &[(r#""not a date""#, &[]), (TIME, &["type"]), ("1", &["type"])]);
-        judge(&format!(r#"{{"format":"{format}"}}"#), &[(TIME, &[]), ("1", &[])]);
+        assert_violations(
+            &schema,
+            &[(r#""not a date""#, &[]), (TIME, &["type"]), ("1", &["type"])],
+        );
+        assert_violations(&format!(r#"{{"format":"{format}"}}"#), &[(TIME, &[]), ("1", &[])]);
     }
 }
 
 #[test]
 fn lengths_count_code_points_of_text_and_bytes_of_binary() {
     let schema = r#"{"minLength":2,"maxLength":3}"#;
-    judge(
+    assert_violations(
         schema,
         &[
             (r#""a""#, &["minLength"]),
@@ -101,16 +104,22 @@ fn lengths_count_code_points_of_text_and_bytes_of_binary() {
             (TIME, &[]),
         ],
     );
-    judge(r#"{"minLength":0,"maxLength":0}"#, &[(r#""""#, &[]), (r#""a""#, &["maxLength"])]);
-    judge(r#"{"minLength":9223372036854775807}"#, &[(r#""a""#, &["minLength"])]);
+    assert_violations(
+        r#"{"minLength":0,"maxLength":0}"#,
+        &[(r#""""#, &[]), (r#""a""#, &["maxLength"])],
+    );
+    assert_violations(r#"{"minLength":9223372036854775807}"#, &[(r#""a""#, &["minLength"])]);
     // `2.0` is an integer in JSON Schema.
-    judge(r#"{"minLength":2.0}"#, &[(r#""a""#, &["minLength"]), (r#""ab""#, &[])]);
+    assert_violations(r#"{"minLength":2.0}"#, &[(r#""a""#, &["minLength"]), (r#""ab""#, &[])]);
 }
 
 #[test]
 fn pattern_is_searched_anywhere_in_text_only() {
-    judge(r#"{"pattern":"b+"}"#, &[(r#""abbc""#, &[]), (r#""ac""#, &["pattern"]), ("1", &[])]);
-    judge(
+    assert_violations(
+        r#"{"pattern":"b+"}"#,
+        &[(r#""abbc""#, &[]), (r#""ac""#, &["pattern"]), ("1", &[])],
+    );
+    assert_violations(
         r#"{"pattern":"^\\p{Lu}[a-z]{1,3}$"}"#,
         &[
             (r#""Абc""#, &["pattern"]),
@@ -131,7 +140,7 @@ fn a_pattern_takes_linear_time() {
 
 #[test]
 fn bounds_are_inclusive_and_compare_integers_and_floats_exactly() {
-    judge(
+    assert_violations(
         r#"{"minimum":-1,"maximum":2.5}"#,
         &[
             ("-1", &[]),
@@ -146,20 +155,20 @@ fn bounds_are_inclusive_and_compare_integers_and_floats_exactly() {
         ],
     );
     // 2^53 and 2^53 + 1 are equal when rounded to a float.
-    judge(
+    assert_violations(
         r#"{"maximum":9007199254740992.0}"#,
         &[("9007199254740992", &[]), ("9007199254740993", &["maximum"])],
     );
-    judge(
+    assert_violations(
         r#"{"minimum":9223372036854775807}"#,
         &[("9223372036854775808.0", &[]), ("9.2e18", &["minimum"])],
     );
-    judge(r#"{"minimum":0}"#, &[("-0.0", &[]), ("-5e-324", &["minimum"])]);
+    assert_violations(r#"{"minimum":0}"#, &[("-0.0", &[]), ("-5e-324", &["minimum"])]);
 }
 
 #[test]
 fn enum_compares_whole_values_and_compares_numbers_numerically() {
-    judge(
+    assert_violations(
         r#"{"enum":["a",1,2.0,null,[1,"x"],{"k":[true]},{"$binary":"AP8Q"}]}"#,
         &[
             (r#""a""#, &[]),
@@ -180,53 +189,59 @@ fn enum_compares_whole_values_and_compares_numbers_numerically() {
             (TIME, &["enum"]),
         ],
     );
-    judge(r#"{"type":"integer","enum":[1]}"#, &[("1", &[]), ("1.0", &["type"])]);
+    assert_violations(r#"{"type":"integer","enum":[1]}"#, &[("1", &[]), ("1.0", &["type"])]);
 }
 
 #[test]
 fn items_holds_for_every_item() {
-    judge(
+    assert_violations(
         r#"{"items":{"type":"integer"}}"#,
         &[("[]", &[]), ("[1,2]", &[]), (r#"[1,"a",2.5]"#, &["type", "type"]), ("{}", &[])],
     );
-    judge(r#"{"items":false}"#, &[("[]", &[]), ("[1]", &["items"])]);
-    judge(r#"{"items":true}"#, &[("[1,null]", &[])]);
+    assert_violations(r#"{"items":false}"#, &[("[]", &[]), ("[1]", &["items"])]);
+    assert_violations(r#"{"items":true}"#, &[("[1,null]", &[])]);
     let schema = schema_of_v(r#"{"items":{"items":{"type":"string"}}}"#);
-    assert_eq!(places(&breaks(&schema, r#"{"v":[["a"],["b",7]]}"#)), [("v.1.1", "type")]);
+    assert_eq!(
+        paths_and_rules(&validation_error(&schema, r#"{"v":[["a"],["b",7]]}"#)),
+        [("v.1.1", "type")]
+    );
 }
 
 #[test]
 fn unnamed_fields_are_checked_against_additional_properties() {
     let closed = schema(r#"{"properties":{"a":{"type":"integer"}},"additionalProperties":false}"#);
-    assert_eq!(checked(&closed, r#"{"a":1}"#), r#"{"a":1}"#);
-    let error = breaks(&closed, r#"{"a":1,"b":2,"cc":3}"#);
+    assert_eq!(assert_valid(&closed, r#"{"a":1}"#), r#"{"a":1}"#);
+    let error = validation_error(&closed, r#"{"a":1,"b":2,"cc":3}"#);
     let rule = "additionalProperties";
-    assert_eq!(places(&error), [("b", rule), ("cc", rule)]);
+    assert_eq!(paths_and_rules(&error), [("b", rule), ("cc", rule)]);
     let typed = schema(r#"{"properties":{"a":true},"additionalProperties":{"type":"null"}}"#);
-    assert_eq!(checked(&typed, r#"{"a":1,"b":null}"#), r#"{"a":1,"b":null}"#);
-    assert_eq!(places(&breaks(&typed, r#"{"b":1}"#)), [("b", "type")]);
+    assert_eq!(assert_valid(&typed, r#"{"a":1,"b":null}"#), r#"{"a":1,"b":null}"#);
+    assert_eq!(paths_and_rules(&validation_error(&typed, r#"{"b":1}"#)), [("b", "type")]);
     let forbidden = schema(r#"{"properties":{"a":false}}"#);
-    assert_eq!(checked(&forbidden, r#"{"b":1}"#), r#"{"b":1}"#);
-    assert_eq!(places(&breaks(&forbidden, r#"{"a":null}"#)), [("a", "properties")]);
+    assert_eq!(assert_valid(&forbidden, r#"{"b":1}"#), r#"{"b":1}"#);
+    assert_eq!(
+        paths_and_rules(&validation_error(&forbidden, r#"{"a":null}"#)),
+        [("a", "properties")]
+    );
 }
 
 #[test]
 fn a_required_field_can_be_null() {
     let schema = schema(r#"{"required":["a","bb"],"properties":{"n":{"required":["c"]}}}"#);
-    assert_eq!(checked(&schema, r#"{"a":null,"bb":1}"#), r#"{"a":null,"bb":1}"#);
-    let error = breaks(&schema, r#"{"n":{},"a":1}"#);
-    assert_eq!(places(&error), [("n.c", "required"), ("bb", "required")]);
+    assert_eq!(assert_valid(&schema, r#"{"a":null,"bb":1}"#), r#"{"a":null,"bb":1}"#);
+    let error = validation_error(&schema, r#"{"n":{},"a":1}"#);
+    assert_eq!(paths_and_rules(&error), [("n.c", "required"), ("bb", "required")]);
     assert_eq!(error.errors()[0].found, "nothing");
     // Names of different lengths, unsorted.
     let schema = super::schema(r#"{"required":["ccc","bb","dddd","a"]}"#);
-    let error = breaks(&schema, r#"{"bb":1}"#);
+    let error = validation_error(&schema, r#"{"bb":1}"#);
     assert_eq!(
-        places(&error).iter().map(|(path, _)| *path).collect::<Vec<_>>(),
+        paths_and_rules(&error).iter().map(|(path, _)| *path).collect::<Vec<_>>(),
         ["a", "ccc", "dddd"]
     );
     // `required` applies only to objects.
     let schema = super::schema(r#"{"properties":{"n":{"required":["c"]}}}"#);
-    checked(&schema, r#"{"n":[]}"#);
+    assert_valid(&schema, r#"{"n":[]}"#);
 }
 
 #[test]
@@ -239,7 +254,7 @@ fn all_violations_are_reported_at_once_with_the_values_found() {
             "tags":{"type":"array","items":{"enum":["a","b"]}},
             "at":{"format":"timestamp"}}}"#,
     );
-    let error = breaks(
+    let error = validation_error(
         &schema,
         r#"{"age":-1.5,"name":"x","tags":["a","c",{"k":null}],"at":"now",
             "zzz":{"$binary":"AA=="}}"#,
@@ -275,7 +290,7 @@ fn the_example_of_the_documentation_is_true() {
     let inline: Vec<&str> = text.split('`').filter(|code| code.starts_with("{\"")).collect();
     let written = Document::from_json(inline[1]).unwrap();
     assert_eq!(schema.check(Document::from_json(inline[0]).unwrap()).unwrap(), written);
-    let error = breaks(&schema, inline[2]);
+    let error = validation_error(&schema, inline[2]);
     for (violation, line) in
         error.errors().iter().zip(text.lines().skip_while(|l| *l != "|---|---|---|").skip(1))
     {
@@ -325,7 +340,7 @@ fn the_deepest_document_is_checked_on_a_small_stack() {
                 "additionalProperties":{"$ref":"#/$defs/any"}}}}"##,
     );
     let json = format!(r#"{{"a":{}1{}}}"#, "[".repeat(99), "]".repeat(99));
-    let check = move || places(&breaks(&schema, &json)).len();
+    let check = move || paths_and_rules(&validation_error(&schema, &json)).len();
     // Unoptimised code has several times larger stack frames.
     let stack_bytes = if cfg!(debug_assertions) { 1 << 20 } else { 256 << 10 };
     let thread = std::thread::Builder::new().stack_size(stack_bytes).spawn(check).unwrap();

@@ -1,7 +1,7 @@
 //! Tests of schemas: keywords, invalid schemas, defaults, references and comparisons. Random
 //! schemas are compared with a direct implementation of the specification.
 
-mod compatible;
+mod compatibility;
 mod compiling;
 mod defaults;
 mod keywords;
@@ -26,30 +26,30 @@ fn schema_of_v(json: &str) -> Schema {
     schema(&format!(r#"{{"properties":{{"v":{json}}}}}"#))
 }
 
-fn refused(json: &str) -> Error {
+fn compile_error(json: &str) -> Error {
     let error = Schema::compile(&object(json)).expect_err(json);
     assert_eq!(error.code(), Code::InvalidArgument, "{json}");
     error
 }
 
 /// The path and rule of each violation.
-fn places(error: &Error) -> Vec<(&str, &str)> {
+fn paths_and_rules(error: &Error) -> Vec<(&str, &str)> {
     error.errors().iter().map(|v| (&*v.path, &*v.rule)).collect()
 }
 
-fn breaks(schema: &Schema, json: &str) -> Error {
+fn validation_error(schema: &Schema, json: &str) -> Error {
     let error = schema.check(Document::from_json(json).unwrap()).expect_err(json);
     assert_eq!(error.code(), Code::SchemaViolation, "{json}");
     error
 }
 
-fn checked(schema: &Schema, json: &str) -> String {
+fn assert_valid(schema: &Schema, json: &str) -> String {
     let document = Document::from_json(json).unwrap();
     schema.check(document).unwrap_or_else(|error| panic!("{json}: {error}")).to_json()
 }
 
 /// Checks each value as the field `v`. An empty list of rules means that it is accepted.
-fn judge(schema_of_v: &str, cases: &[(&str, &[&str])]) {
+fn assert_violations(schema_of_v: &str, cases: &[(&str, &[&str])]) {
     let schema = self::schema_of_v(schema_of_v);
     for (value, rules) in cases {
         let json = format!(r#"{{"v":{value}}}"#);

@@ -4,9 +4,9 @@
 
 use proptest::prelude::*;
 
-use super::super::default::fill_document;
-use super::super::kinds::Kinds;
-use super::super::order::{self, Number};
+use super::super::defaults::fill_document;
+use super::super::order::{self, SchemaNumber};
+use super::super::type_set::TypeSet;
 use super::*;
 use crate::document::{Timestamp, Value};
 
@@ -17,11 +17,11 @@ fn accepts(root: &Object, schema: &Value, value: &Value) -> bool {
         Value::Object(schema) => schema,
         other => return other == &Value::Bool(true),
     };
-    let number = |word: &str| schema.get(word).and_then(Number::of);
+    let number = |word: &str| schema.get(word).and_then(SchemaNumber::from_value);
     let schemas = |word: &str| schema.get(word).and_then(Value::as_array).unwrap_or_default();
     let accepted =
         |word: &str| schemas(word).iter().filter(|schema| accepts(root, schema, value)).count();
-    let united = accepted("allOf") == schemas("allOf").len()
+    let passes_combinators = accepted("allOf") == schemas("allOf").len()
         && (schemas("anyOf").is_empty() || accepted("anyOf") > 0)
         && (schemas("oneOf").is_empty() || accepted("oneOf") == 1)
         && schema.get("not").is_none_or(|refused| !accepts(root, refused, value));
@@ -32,7 +32,7 @@ fn accepts(root: &Object, schema: &Value, value: &Value) -> bool {
         _ => None,
     };
     let pattern = schema.get("pattern").and_then(Value::as_str);
-    let referred = schema.get("$ref").and_then(Value::as_str).is_none_or(|text| {
+    let passes_reference = schema.get("$ref").and_then(Value::as_str).is_none_or(|text| {
         let target = match text.strip_prefix("#/$defs/") {
             Some(name) => {
                 root.get("$defs").unwrap().as_object().unwrap().get(name).unwrap().clone()
@@ -41,19 +41,19 @@ fn accepts(root: &Object, schema: &Value, value: &Value) -> bool {
         };
         accepts(root, &target, value)
     });
-    let listed = schema.get("enum").and_then(Value::as_array);
-    referred
-        && united
+    let enum_values = schema.get("enum").and_then(Value::as_array);
+    passes_reference
+        && passes_combinators
         && counts_are_accepted(schema, value)
         && schema.get("const").is_none_or(|only| order::compare(only, value).is_eq())
-        && kinds(schema).meets(Kinds::of(value))
-        && listed.is_none_or(|list| list.iter().any(|v| order::compare(v, value).is_eq()))
+        && accepted_types(schema).intersects(TypeSet::from_value(value))
+        && enum_values.is_none_or(|list| list.iter().any(|v| order::compare(v, value).is_eq()))
         && size.is_none_or(|size| length("minLength").is_none_or(|min| size >= min))
         && size.is_none_or(|size| length("maxLength").is_none_or(|max| size <= max))
         && pattern.is_none_or(|pattern| {
             value.as_str().is_none_or(|text| regex::Regex::new(pattern).unwrap().is_match(text))
         })
-        && Number::of(value).is_none_or(|value| {
+        && SchemaNumber::from_value(value).is_none_or(|value| {
             number("minimum").is_none_or(|min| value.compare(min).is_ge())
                 && number("maximum").is_none_or(|max| value.compare(max).is_le())
                 && number("exclusiveMinimum").is_none_or(|min| value.compare(min).is_gt())
@@ -65,10 +65,10 @@ fn accepts(root: &Object, schema: &Value, value: &Value) -> bool {
 }
 
 /// All numbers in these tests are integers or end in .5.
-fn halves(number: Number) -> i64 {
+fn halves(number: SchemaNumber) -> i64 {
     match number {
-        Number::Integer(value) => value * 2,
-        Number::Float(value) => (value * 2.0) as i64,
+        SchemaNumber::Integer(value) => value * 2,
+        SchemaNumber::Float(value) => (value * 2.0) as i64,
     }
 }
 
@@ -79,27 +79,27 @@ fn counts_are_accepted(schema: &Object, value: &Value) -> bool {
         _ => return true,
     };
     let bound = |word| schema.get(word).and_then(Value::as_i64);
-    let differ = |items: &[Value]| {
+    let all_distinct = |items: &[Value]| {
         let same = |a: &Value, b: &Value| order::compare(a, b).is_eq();
         (0..items.len()).all(|at| items[..at].iter().all(|before| !same(before, &items[at])))
     };
     bound(min).is_none_or(|min| count as i64 >= min)
         && bound(max).is_none_or(|max| count as i64 <= max)
         && (schema.get("uniqueItems") != Some(&Value::Bool(true))
-            || value.as_array().is_none_or(differ))
+            || value.as_array().is_none_or(all_distinct))
 }
 
-fn kinds(schema: &Object) -> Kinds {
-    let format = schema.get("format").and_then(Value::as_str).and_then(Kinds::of_format);
+fn accepted_types(schema: &Object) -> TypeSet {
+    let format = schema.get("format").and_then(Value::as_str).and_then(TypeSet::from_format);
     let words = match schema.get("type") {
-        None => return format.unwrap_or(Kinds::ALL),
+        None => return format.unwrap_or(TypeSet::ALL),
         Some(Value::Array(words)) => words.clone(),
         Some(word) => vec![word.clone()],
     };
-    words.iter().fold(Kinds::NONE, |kinds, word| {
+    words.iter().fold(TypeSet::NONE, |kinds, word| {
         kinds.or(match (word.as_str().unwrap(), format) {
             ("string", Some(format)) => format,
-            (word, _) => Kinds::of_type(word).unwrap(),
+            (word, _) => TypeSet::from_type_name(word).unwrap(),
         })
     })
 }
@@ -219,7 +219,7 @@ fn any_schema() -> BoxedStrategy<Value> {
 }
 
 /// A root schema with definitions.
-fn source() -> impl Strategy<Value = Object> {
+fn root_schema() -> impl Strategy<Value = Object> {
     let words = prop::collection::vec(keyword(any_schema()), 1..4);
     (words, any_schema(), any_schema()).prop_map(|(words, d, e)| {
         let mut root = Object::from_iter(words);
@@ -230,7 +230,7 @@ fn source() -> impl Strategy<Value = Object> {
 }
 
 /// Removes the most frequent errors from a random schema until it compiles.
-fn compiled(mut source: Object) -> Option<Schema> {
+fn repair_and_compile(mut source: Object) -> Option<Schema> {
     for _ in 0..20 {
         let error = match Schema::compile(&source) {
             Ok(schema) => return Some(schema),
@@ -261,8 +261,8 @@ fn edits() -> impl Strategy<Value = (Vec<u8>, (&'static str, Value))> {
 }
 
 /// Removes or replaces one random keyword somewhere in the schema.
-fn edit(object: &mut Object, way: &[u8], word: &(&'static str, Value)) {
-    let Some((step, rest)) = way.split_first() else {
+fn edit(object: &mut Object, path_choices: &[u8], word: &(&'static str, Value)) {
+    let Some((step, rest)) = path_choices.split_first() else {
         match object.remove(word.0) {
             Some(_) => {}
             None => drop(object.insert(word.0, word.1.clone())),
@@ -285,10 +285,10 @@ proptest! {
 
     #[test]
     fn a_check_agrees_with_the_specification(
-        source in source(),
+        source in root_schema(),
         documents in prop::collection::vec(fields(value()), 4),
     ) {
-        let Some(schema) = compiled(source) else { return Ok(()) };
+        let Some(schema) = repair_and_compile(source) else { return Ok(()) };
         for object in documents {
             let document = Document::from_value(&object).unwrap();
             let mut filled = Value::Object(object);
@@ -307,8 +307,8 @@ proptest! {
 
     #[test]
     fn a_compatible_schema_accepts_all_documents_of_the_older_one(
-        older in source(),
-        other in source(),
+        older in root_schema(),
+        other in root_schema(),
         edits in prop::collection::vec(edits(), 0..3),
         documents in prop::collection::vec(fields(value()), 12),
     ) {
@@ -316,9 +316,9 @@ proptest! {
         for (way, word) in &edits {
             edit(&mut edited, way, word);
         }
-        let Some(older) = compiled(older) else { return Ok(()) };
+        let Some(older) = repair_and_compile(older) else { return Ok(()) };
         for newer in [edited, other] {
-            let Some(newer) = compiled(newer) else { continue };
+            let Some(newer) = repair_and_compile(newer) else { continue };
             let same = Schema::incompatibilities(Some(&older), &newer);
             let fresh = Schema::incompatibilities(None, &newer);
             for object in &documents {
@@ -406,10 +406,13 @@ fn the_random_comparisons_cover_enough_cases() {
     let mut refused = 0;
     let cases = crate::cases::cases(1500) as usize;
     for _ in 0..cases {
-        let older = source().new_tree(&mut runner).unwrap().current();
+        let older = root_schema().new_tree(&mut runner).unwrap().current();
         let mut newer = older.clone();
         edit(&mut newer, &[1, 0, 0][..changed % 3], &word.new_tree(&mut runner).unwrap().current());
-        let (Some(older), Some(newer)) = (compiled(older), compiled(newer)) else { continue };
+        let (Some(older), Some(newer)) = (repair_and_compile(older), repair_and_compile(newer))
+        else {
+            continue;
+        };
         changed += usize::from(older.source() != newer.source());
         if older.source() != newer.source()
             && Schema::incompatibilities(Some(&older), &newer).is_empty()

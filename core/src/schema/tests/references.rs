@@ -23,10 +23,10 @@ fn a_reference_leads_to_any_place_of_a_schema() {
     );
     let good = r#"{"no1":1,"def":"a","old":1.5,"yes":[],"null":null,"list":[true],
         "odd":1,"root":{"def":"b"},"dotted":"d","sibling":false}"#;
-    checked(&schema, good);
+    assert_valid(&schema, good);
     let bad = r#"{"no":1,"def":1,"old":"1","yes":[],"null":0,"list":[0],
         "odd":1.5,"root":{"def":2},"dotted":0,"sibling":1}"#;
-    let error = breaks(&schema, bad);
+    let error = validation_error(&schema, bad);
     let expected = [
         ("no", "properties"),
         ("def", "type"),
@@ -38,7 +38,7 @@ fn a_reference_leads_to_any_place_of_a_schema() {
         ("dotted", "type"),
         ("sibling", "type"),
     ];
-    assert_eq!(places(&error), expected);
+    assert_eq!(paths_and_rules(&error), expected);
 }
 
 #[test]
@@ -69,8 +69,8 @@ fn a_reference_that_leads_nowhere_is_refused() {
             r#"{{"properties":{{"v":{{"$ref":"{text}"}}}},"$defs":{{"a":true}},
                 "x-defs":{{"a":{{}}}}}}"#
         );
-        let error = refused(&json);
-        assert_eq!(places(&error), [("/properties/v", "$ref")], "{text}");
+        let error = compile_error(&json);
+        assert_eq!(paths_and_rules(&error), [("/properties/v", "$ref")], "{text}");
         assert_eq!(error.errors()[0].found, format!("\"{text}\""));
     }
 }
@@ -84,8 +84,8 @@ fn a_tree_may_refer_to_itself_through_its_fields() {
                 "parent":{"$ref":"#"}},
             "additionalProperties":false}}}"##,
     );
-    checked(&tree, r#"{"name":"a","children":[{"name":"b","children":[{"name":"c"}]}]}"#);
-    let error = breaks(
+    assert_valid(&tree, r#"{"name":"a","children":[{"name":"b","children":[{"name":"c"}]}]}"#);
+    let error = validation_error(
         &tree,
         r#"{"name":"a","children":[{"name":"b","children":[{"nam":1}]}],"parent":{"name":1}}"#,
     );
@@ -94,12 +94,13 @@ fn a_tree_may_refer_to_itself_through_its_fields() {
         ("children.0.children.0.nam", "additionalProperties"),
         ("children.0.children.0.name", "required"),
     ];
-    assert_eq!(places(&error), expected);
+    assert_eq!(paths_and_rules(&error), expected);
 }
 
 #[test]
 fn references_that_consume_nothing_are_refused() {
-    let cycle = |json| refused(json).errors().iter().map(|v| v.path.clone()).collect::<Vec<_>>();
+    let cycle =
+        |json| compile_error(json).errors().iter().map(|v| v.path.clone()).collect::<Vec<_>>();
     assert_eq!(cycle(r##"{"$ref":"#"}"##), [""]);
     assert_eq!(
         cycle(
@@ -126,13 +127,16 @@ fn keywords_next_to_a_reference_apply_too() {
                 "a":{"type":"integer","maximum":9,"minimum":1},"c":{"type":"null"}},
                 "additionalProperties":{"minLength":2}}}}"##,
     );
-    checked(&schema, r#"{"v":{"a":5,"b":"xx","c":null}}"#);
-    let error = breaks(&schema, r#"{"v":{"a":6,"b":"x","c":1,"d":"y"}}"#);
+    assert_valid(&schema, r#"{"v":{"a":5,"b":"xx","c":null}}"#);
+    let error = validation_error(&schema, r#"{"v":{"a":6,"b":"x","c":1,"d":"y"}}"#);
     let expected =
         [("v.a", "maximum"), ("v.b", "minLength"), ("v.c", "type"), ("v.d", "minLength")];
-    assert_eq!(places(&error), expected);
-    assert_eq!(places(&breaks(&schema, r#"{"v":{}}"#)), [("v.a", "required"), ("v.b", "required")]);
-    assert_eq!(places(&breaks(&schema, r#"{"v":1}"#)), [("v", "type")]);
+    assert_eq!(paths_and_rules(&error), expected);
+    assert_eq!(
+        paths_and_rules(&validation_error(&schema, r#"{"v":{}}"#)),
+        [("v.a", "required"), ("v.b", "required")]
+    );
+    assert_eq!(paths_and_rules(&validation_error(&schema, r#"{"v":1}"#)), [("v", "type")]);
 }
 
 #[test]
@@ -144,7 +148,7 @@ fn a_value_is_checked_once_however_many_references_lead_to_it() {
             "b":{"properties":{"c":{"$ref":"#/$defs/a"}},"maximum":5}}}"##,
     );
     let json = format!("{}7{}", r#"{"c":"#.repeat(99), "}".repeat(99));
-    assert_eq!(breaks(&schema, &json).errors().len(), 1);
+    assert_eq!(validation_error(&schema, &json).errors().len(), 1);
 }
 
 #[test]

@@ -5,18 +5,24 @@ use super::*;
 
 #[test]
 fn equal_numbers_of_different_types_are_equal_values() {
-    judge(r#"{"const":1}"#, &[("1", &[]), ("1.0", &[]), ("2", &["const"]), ("\"1\"", &["const"])]);
-    judge(r#"{"const":{"a":[1]}}"#, &[(r#"{"a":[1.0]}"#, &[]), (r#"{"a":[1,1]}"#, &["const"])]);
-    judge(
+    assert_violations(
+        r#"{"const":1}"#,
+        &[("1", &[]), ("1.0", &[]), ("2", &["const"]), ("\"1\"", &["const"])],
+    );
+    assert_violations(
+        r#"{"const":{"a":[1]}}"#,
+        &[(r#"{"a":[1.0]}"#, &[]), (r#"{"a":[1,1]}"#, &["const"])],
+    );
+    assert_violations(
         r#"{"uniqueItems":true}"#,
         &[("[1,2]", &[]), ("[1,\"1\"]", &[]), ("[1,2,1.0]", &["uniqueItems"]), ("1", &[])],
     );
-    judge(r#"{"uniqueItems":false}"#, &[("[1,1]", &[])]);
+    assert_violations(r#"{"uniqueItems":false}"#, &[("[1,1]", &[])]);
 }
 
 #[test]
 fn bounds_can_exclude_their_number() {
-    judge(
+    assert_violations(
         r#"{"exclusiveMinimum":0,"exclusiveMaximum":1}"#,
         &[
             ("0", &["exclusiveMinimum"]),
@@ -25,21 +31,24 @@ fn bounds_can_exclude_their_number() {
             ("\"0\"", &[]),
         ],
     );
-    judge(r#"{"minimum":0,"exclusiveMinimum":0}"#, &[("0", &["exclusiveMinimum"]), ("0.1", &[])]);
-    judge(r#"{"multipleOf":0.01}"#, &[("19.99", &[]), ("19.999", &["multipleOf"])]);
+    assert_violations(
+        r#"{"minimum":0,"exclusiveMinimum":0}"#,
+        &[("0", &["exclusiveMinimum"]), ("0.1", &[])],
+    );
+    assert_violations(r#"{"multipleOf":0.01}"#, &[("19.99", &[]), ("19.999", &["multipleOf"])]);
 }
 
 #[test]
 fn items_and_fields_are_counted() {
-    judge(
+    assert_violations(
         r#"{"minItems":1,"maxItems":2}"#,
         &[("[]", &["minItems"]), ("[1]", &[]), ("[1,2,3]", &["maxItems"]), ("{}", &[])],
     );
-    judge(
+    assert_violations(
         r#"{"minProperties":1,"maxProperties":1}"#,
         &[("{}", &["minProperties"]), (r#"{"a":1,"b":2}"#, &["maxProperties"]), ("[]", &[])],
     );
-    judge(
+    assert_violations(
         r#"{"prefixItems":[{"type":"string"},{"type":"integer"}],"items":false}"#,
         &[("[\"a\",1]", &[]), ("[\"a\"]", &[]), ("[1,1]", &["type"]), ("[\"a\",1,1]", &["items"])],
     );
@@ -49,7 +58,7 @@ fn items_and_fields_are_counted() {
 fn fields_are_judged_by_patterns_of_their_names() {
     let schema = r#"{"properties":{"x-a":{"type":"integer"}},
         "patternProperties":{"^x-":{"maximum":5}},"additionalProperties":false}"#;
-    judge(
+    assert_violations(
         schema,
         &[
             (r#"{"x-a":5,"x-b":"text"}"#, &[]),
@@ -58,7 +67,7 @@ fn fields_are_judged_by_patterns_of_their_names() {
             (r#"{"y":1}"#, &["additionalProperties"]),
         ],
     );
-    judge(
+    assert_violations(
         r#"{"propertyNames":{"pattern":"^[a-z]+$"}}"#,
         &[(r#"{"a":1}"#, &[]), (r#"{"A":1}"#, &["propertyNames"])],
     );
@@ -66,20 +75,20 @@ fn fields_are_judged_by_patterns_of_their_names() {
 
 #[test]
 fn unions_accept_what_their_schemas_do() {
-    judge(
+    assert_violations(
         r#"{"anyOf":[{"type":"string","maxLength":2},{"type":"integer"}]}"#,
         &[("\"ab\"", &[]), ("1", &[]), ("\"abc\"", &["maxLength"]), ("null", &["type"])],
     );
-    judge(
+    assert_violations(
         r#"{"oneOf":[{"minimum":0},{"maximum":5}]}"#,
         &[("-1", &[]), ("6", &[]), ("3", &["oneOf"]), ("\"a\"", &["oneOf"])],
     );
-    judge(
+    assert_violations(
         r#"{"allOf":[{"minimum":0},{"maximum":5}],"type":"integer"}"#,
         &[("3", &[]), ("-1", &["minimum"]), ("6", &["maximum"]), ("1.5", &["type"])],
     );
-    judge(r#"{"not":{"type":"string"}}"#, &[("1", &[]), ("\"a\"", &["not"])]);
-    judge(
+    assert_violations(r#"{"not":{"type":"string"}}"#, &[("1", &[]), ("\"a\"", &["not"])]);
+    assert_violations(
         r#"{"anyOf":[{"required":["a"]},{"required":["b"]}]}"#,
         &[(r#"{"b":1}"#, &[]), ("{}", &["anyOf"])],
     );
@@ -91,11 +100,17 @@ fn an_optional_schema_names_the_fault_inside_it() {
         r##"{"properties":{"to":{"anyOf":[{"$ref":"#/$defs/Address"},{"type":"null"}]}},"$defs":{
             "Address":{"type":"object","required":["zip"],"properties":{"zip":{"type":"string"}}}}}"##,
     );
-    checked(&schema, r#"{"to":null}"#);
-    checked(&schema, r#"{"to":{"zip":"00100"}}"#);
-    assert_eq!(places(&breaks(&schema, r#"{"to":{"zip":5}}"#)), [("to.zip", "type")]);
-    assert_eq!(places(&breaks(&schema, r#"{"to":{}}"#)), [("to.zip", "required")]);
-    assert_eq!(places(&breaks(&schema, r#"{"to":5}"#)), [("to", "type")]);
+    assert_valid(&schema, r#"{"to":null}"#);
+    assert_valid(&schema, r#"{"to":{"zip":"00100"}}"#);
+    assert_eq!(
+        paths_and_rules(&validation_error(&schema, r#"{"to":{"zip":5}}"#)),
+        [("to.zip", "type")]
+    );
+    assert_eq!(
+        paths_and_rules(&validation_error(&schema, r#"{"to":{}}"#)),
+        [("to.zip", "required")]
+    );
+    assert_eq!(paths_and_rules(&validation_error(&schema, r#"{"to":5}"#)), [("to", "type")]);
 }
 
 #[test]
@@ -104,7 +119,7 @@ fn defaults_in_all_of_are_filled_in_and_those_in_unions_are_not() {
         r#"{"allOf":[{"properties":{"a":{"default":1}}}],
             "properties":{"u":{"anyOf":[{"properties":{"b":{"default":2}}},{"type":"null"}]}}}"#,
     );
-    assert_eq!(checked(&schema, r#"{"u":{}}"#), r#"{"a":1,"u":{}}"#);
+    assert_eq!(assert_valid(&schema, r#"{"u":{}}"#), r#"{"a":1,"u":{}}"#);
 }
 
 #[test]
@@ -117,35 +132,35 @@ fn unions_within_unions_take_bounded_work() {
             {"properties":{"n":{"$ref":"#/$defs/n"}},"required":["y"]}]}}}"##,
     );
     let nested = |last: &str| format!("{}{last}{}", r#"{"y":1,"n":"#.repeat(90), "}".repeat(90));
-    checked(&schema, &nested(r#"{"x":1}"#));
-    breaks(&schema, &nested("{}"));
+    assert_valid(&schema, &nested(r#"{"x":1}"#));
+    validation_error(&schema, &nested("{}"));
 }
 
 #[test]
 fn references_through_unions_must_consume_something() {
     for word in ["allOf", "anyOf", "oneOf"] {
-        let error = refused(&format!(
+        let error = compile_error(&format!(
             r##"{{"$ref":"#/$defs/a","$defs":{{"a":{{"{word}":[{{"$ref":"#/$defs/a"}}]}}}}}}"##
         ));
-        assert_eq!(places(&error), [(&*format!("/$defs/a/{word}/0"), "$ref")]);
+        assert_eq!(paths_and_rules(&error), [(&*format!("/$defs/a/{word}/0"), "$ref")]);
     }
-    refused(r##"{"not":{"$ref":"#"}}"##);
+    compile_error(r##"{"not":{"$ref":"#"}}"##);
 }
 
 #[test]
 fn words_of_other_schema_languages_are_refused_in_new_schemas_only() {
     let source = object(r#"{"properties":{"a":{"bsonType":"string"}}}"#);
     let error = Schema::compile(&source).unwrap_err();
-    assert_eq!(places(&error), [("/properties/a", "bsonType")]);
+    assert_eq!(paths_and_rules(&error), [("/properties/a", "bsonType")]);
     let stored = Schema::compile_stored(&source).unwrap();
-    assert_eq!(checked(&stored, r#"{"a":1}"#), r#"{"a":1}"#);
+    assert_eq!(assert_valid(&stored, r#"{"a":1}"#), r#"{"a":1}"#);
 }
 
 #[test]
 fn an_optional_type_is_the_type_or_null() {
-    let of = |v: &str| schema(&format!(r#"{{"properties":{{"v":{v}}}}}"#));
-    let optional = of(r#"{"anyOf":[{"type":"string"},{"type":"null"}],"title":"V"}"#);
-    let text = of(r#"{"type":"string"}"#);
+    let field_schema = |v: &str| schema(&format!(r#"{{"properties":{{"v":{v}}}}}"#));
+    let optional = field_schema(r#"{"anyOf":[{"type":"string"},{"type":"null"}],"title":"V"}"#);
+    let text = field_schema(r#"{"type":"string"}"#);
     assert!(Schema::incompatibilities(Some(&text), &optional).is_empty());
     assert!(!Schema::incompatibilities(Some(&optional), &text).is_empty());
 }

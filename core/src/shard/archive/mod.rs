@@ -5,72 +5,72 @@
 //! is after it, and its erasure leaves are complete. The leader creates the objects. Each other replica compares them
 //! with its own blocks.
 
+mod free_space;
 mod removal;
-mod room;
 mod timer;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::archive::{Archive, ArchiveSettings};
-use crate::collection::{CollectionId, Status};
+use crate::collection::{CollectionId, CollectionStatus};
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::{AtomicUsize, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
-use crate::ledger::{Destination, OldestLocal, Sending};
+use crate::ledger::{ArchiveDestination, OldestLocalSegment, SegmentUploadOptions};
 use crate::shard::Shard;
-use crate::shard::environment::level::Level;
-use crate::shard::environment::{Environment, Signal};
-use crate::shard::state::View;
+use crate::shard::environment::feature_level::FeatureLevel;
+use crate::shard::environment::{EventCount, ShardEnv};
+use crate::shard::state::CollectionView;
 use crate::sorting::ColdSort;
 
-use removal::Awaited;
-use room::Room;
+use free_space::FreeSpaceReserve;
+use removal::PendingArchiveRemoval;
 use timer::RoundTimer;
 
 /// After this time, a follower does the work of its leader, whose settings or segments may differ.
-const LEADER_WITHIN_US: u64 = 120_000_000;
+const LEADER_TIMEOUT_US: u64 = 120_000_000;
 
 /// Moves the segments of a shard to the archive and back, and changes their objects.
 #[derive(Debug, Default)]
 pub struct Archiver {
     /// Wakes the thread when the workers stop.
-    pub(crate) wake: Signal,
+    pub(crate) wake: EventCount,
     /// The free disk space that writers must leave, so that segments can still move.
-    pub(in crate::shard) room: Room,
+    pub(in crate::shard) free_space: FreeSpaceReserve,
     /// When the next round is due.
     timer: Mutex<RoundTimer>,
     /// Locked during a round.
-    turn: Mutex<()>,
+    round_lock: Mutex<()>,
     /// Since when rounds fail, in monotonic microseconds, and the last error.
-    problem: Mutex<Option<(u64, String)>>,
-    /// The number of [`Pause`]s.
+    failure: Mutex<Option<(u64, String)>>,
+    /// The number of [`ArchivePause`]s.
     pauses: AtomicUsize,
     /// Since when a follower waits for objects of each collection, in monotonic microseconds.
-    waiting_us: Mutex<BTreeMap<CollectionId, u64>>,
+    waiting_since_us: Mutex<BTreeMap<CollectionId, u64>>,
     /// The purged collections whose objects are known to have no documents.
     purged: Mutex<BTreeSet<CollectionId>>,
     /// The collections whose stubs have been updated to name the configured object store, where it has their objects.
     readdressed: Mutex<BTreeSet<CollectionId>>,
     /// The removals that wait for the leader.
-    awaited: Mutex<BTreeMap<CollectionId, Awaited>>,
+    pending_removals: Mutex<BTreeMap<CollectionId, PendingArchiveRemoval>>,
     /// When a follower next checks whether the leader has encrypted the objects of each collection, in monotonic
     /// microseconds.
-    key_looks_us: Mutex<BTreeMap<CollectionId, u64>>,
+    next_key_poll_us: Mutex<BTreeMap<CollectionId, u64>>,
 }
 
 /// The work of the archiver on one collection.
 struct ArchiveStep<'a> {
     archiver: &'a Archiver,
     shard: &'a Shard,
-    view: &'a View,
+    view: &'a CollectionView,
     /// Ends the step with an error.
     cancel: &'a dyn Cancel,
 }
 
 /// The result of a round, for one collection or for all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Round {
+pub enum ArchiveProgress {
     /// No segment is due.
     Idle,
     /// A segment is due, and waits for other work.
@@ -81,9 +81,9 @@ pub enum Round {
 
 /// While this exists, no further segment begins to move.
 #[derive(Debug)]
-pub struct Pause<'a>(&'a Archiver);
+pub struct ArchivePause<'a>(&'a Archiver);
 
-impl Drop for Pause<'_> {
+impl Drop for ArchivePause<'_> {
     fn drop(&mut self) {
         self.0.pauses.fetch_sub(1, Ordering::AcqRel);
     }
@@ -91,31 +91,33 @@ impl Drop for Pause<'_> {
 
 impl Archiver {
     /// Keeps the segments after the next restart point local.
-    pub fn pause(&self) -> Pause<'_> {
+    pub fn pause(&self) -> ArchivePause<'_> {
         self.pauses.fetch_add(1, Ordering::AcqRel);
-        Pause(self)
+        ArchivePause(self)
     }
 
     /// Waits until no segment is moving. None moves while the result exists.
     pub(crate) fn stop_moves(&self) -> MutexGuard<'_, ()> {
-        self.turn.lock()
+        self.round_lock.lock()
     }
 
     /// Moves at most one segment of each collection, and completes purges and encryptions. The error of one collection
     /// does not stop the others. `cancel` ends the round with an error.
-    pub fn run_round(&self, shard: &Shard, cancel: &dyn Cancel) -> Result<Round> {
-        let _turn = self.turn.lock();
+    pub fn run_round(&self, shard: &Shard, cancel: &dyn Cancel) -> Result<ArchiveProgress> {
+        let _round_guard = self.round_lock.lock();
         shard.env.check_healthy()?;
         let state = shard.snapshot();
         // The system collection is never archived, because each opening reads all of it.
-        let is_closed = |view: &&View| view.collection.ledger.position().segment > 1;
-        let others = state.collections.values().filter(|view| view.collection.id != state.system);
-        let mut views: Vec<&View> = others.filter(is_closed).collect();
+        let has_closed_segment =
+            |view: &&CollectionView| view.collection.ledger.position().segment > 1;
+        let user_views =
+            state.collections.values().filter(|view| view.collection.id != state.system_id);
+        let mut views: Vec<&CollectionView> = user_views.filter(has_closed_segment).collect();
         views.cold_sort_by_key(|view| view.collection.id);
-        let fitness = check_place(&shard.env.archive, &views);
-        let mut round = Round::Idle;
-        let is_fit = fitness.is_ok();
-        let mut outcome = fitness.and_then(|()| shard.env.archive.probe());
+        let store_check = check_object_store(&shard.env.archive, &views);
+        let mut round = ArchiveProgress::Idle;
+        let is_store_usable = store_check.is_ok();
+        let mut outcome = store_check.and_then(|()| shard.env.archive.probe());
         for view in views {
             let id = view.collection.id;
             let cancel = || {
@@ -127,11 +129,11 @@ impl Archiver {
                 }
             };
             let step = ArchiveStep { archiver: self, shard, view, cancel: &cancel };
-            match step.run(is_fit) {
+            match step.run(is_store_usable) {
                 Ok(step) => round = round.max(step),
                 Err(error) if error.code() == Code::Closed => return Err(error),
                 // The collection was dropped or moved, so its files may be gone.
-                Err(_) if cancel.check().is_err() => round = round.max(Round::Waiting),
+                Err(_) if cancel.check().is_err() => round = round.max(ArchiveProgress::Waiting),
                 Err(error) => {
                     let name = &view.descriptor.name;
                     outcome = outcome.and(Err(error.note(format!("in collection {name:?}"))));
@@ -139,31 +141,39 @@ impl Archiver {
             }
         }
         // Publish the result to waiting writers and to health checks.
-        self.room.set_growing(round == Round::Moved || round == Round::Waiting && outcome.is_ok());
-        if round == Round::Moved {
-            shard.env.progress.notify();
+        self.free_space.set_archiving(
+            round == ArchiveProgress::Moved || round == ArchiveProgress::Waiting && outcome.is_ok(),
+        );
+        if round == ArchiveProgress::Moved {
+            shard.env.progress_signal.notify();
         }
-        let mut problem = self.problem.lock();
+        let mut problem = self.failure.lock();
         let since_us =
             problem.take().map_or_else(|| shard.env.host.clock.monotonic_us(), |it| it.0);
         *problem = outcome.as_ref().err().map(|error| (since_us, error.to_string()));
         // The other collections must not wait for the pause after a failure.
-        if round == Round::Moved { Ok(round) } else { outcome.map(|()| round) }
+        if round == ArchiveProgress::Moved { Ok(round) } else { outcome.map(|()| round) }
     }
 }
 
 /// Returns where the segments of a collection move, if an object store is configured.
-fn destination(env: &Environment, id: CollectionId) -> Option<Destination> {
-    env.archive.own_place().map(|place| Destination { place, folder: env.archive.folder(id) })
+fn destination(env: &ShardEnv, id: CollectionId) -> Option<ArchiveDestination> {
+    env.archive.configured_store().map(|object_store| ArchiveDestination {
+        object_store,
+        folder: env.archive.collection_folder(id),
+    })
 }
 
 /// Returns where a collection can have objects. This includes object stores that were configured earlier.
 pub(in crate::shard) fn destinations(
-    env: &Environment,
+    env: &ShardEnv,
     id: CollectionId,
-) -> Result<Vec<Destination>> {
-    let to = |(place, folder): (_, String)| Destination { place, folder: format!("{folder}/{id}") };
-    Ok(env.archive.claimed()?.into_iter().map(to).collect())
+) -> Result<Vec<ArchiveDestination>> {
+    let to = |(object_store, folder): (_, String)| ArchiveDestination {
+        object_store,
+        folder: format!("{folder}/{id}"),
+    };
+    Ok(env.archive.claimed_folders()?.into_iter().map(to).collect())
 }
 
 impl Shard {
@@ -174,115 +184,130 @@ impl Shard {
 
     /// For how many milliseconds the work on the archive has failed, and its last error.
     pub fn archive_problem(&self) -> Option<(u64, String)> {
-        let (since_us, error) = self.archiver.problem.lock().clone()?;
+        let (since_us, error) = self.archiver.failure.lock().clone()?;
         Some((self.env.host.clock.monotonic_us().saturating_sub(since_us) / 1000, error))
     }
 }
 
 impl ArchiveStep<'_> {
     /// Runs the due purge, download, upload or encryption. `is_store_usable` is the result of [`check_object_store`].
-    fn run(&self, is_fit: bool) -> Result<Round> {
+    fn run(&self, is_store_usable: bool) -> Result<ArchiveProgress> {
         let &ArchiveStep { shard, view, cancel, .. } = self;
         let settings = shard.env.archive.settings();
         let status = view.descriptor.status;
-        if status == Status::Purged && !self.purge()? {
-            return Ok(Round::Idle);
+        if status == CollectionStatus::Purged && !self.purge()? {
+            return Ok(ArchiveProgress::Idle);
         }
-        if settings.bring_back && status != Status::Moved {
-            return Ok(match view.collection.ledger.bring_back(cancel)? {
-                true => Round::Moved,
-                false if view.collection.ledger.archived_end()? > 0 => Round::Waiting,
+        if settings.bring_back && status != CollectionStatus::Moved {
+            return Ok(match view.collection.ledger.unarchive_last(cancel)? {
+                true => ArchiveProgress::Moved,
+                false if view.collection.ledger.archived_end()? > 0 => ArchiveProgress::Waiting,
                 false => self.encrypt()?,
             });
         }
-        if !is_fit {
-            return Ok(Round::Idle);
+        if !is_store_usable {
+            return Ok(ArchiveProgress::Idle);
         }
-        if let Some(place) = shard.env.archive.own_place().filter(|_| status != Status::Moved)
+        if let Some(object_store) =
+            shard.env.archive.configured_store().filter(|_| status != CollectionStatus::Moved)
             && !self.archiver.readdressed.lock().contains(&view.collection.id)
         {
-            view.collection.ledger.readdress(&place, cancel)?;
+            view.collection.ledger.switch_object_store(&object_store, cancel)?;
             self.archiver.readdressed.lock().insert(view.collection.id);
         }
-        let may_grow = matches!(status, Status::Live | Status::Arriving | Status::Leaving);
+        let may_grow = matches!(
+            status,
+            CollectionStatus::Live | CollectionStatus::Arriving | CollectionStatus::Leaving
+        );
         let to = destination(&shard.env, view.collection.id)
             .filter(|_| may_grow && !settings.bring_back);
-        let round = to.map_or(Ok(Round::Idle), |to| self.send_due(&to))?;
+        let round = to.map_or(Ok(ArchiveProgress::Idle), |to| self.upload_due(&to))?;
         // Moves come first, because they free the disk.
         match round {
-            Round::Moved => Ok(round),
+            ArchiveProgress::Moved => Ok(round),
             _ => Ok(round.max(self.encrypt()?)),
         }
     }
 
-    fn send_due(&self, to: &Destination) -> Result<Round> {
+    fn upload_due(&self, destination: &ArchiveDestination) -> Result<ArchiveProgress> {
         let &ArchiveStep { shard, view, cancel, .. } = self;
         let env = &shard.env;
         let collection = &view.collection;
         let oldest = match collection.ledger.oldest_local()? {
-            _ if !env.levels.all_read(Level::Archives) => return Ok(Round::Idle),
-            Some(oldest) if is_due(env.archive.settings(), &oldest, env.times.now_us())? => oldest,
+            _ if !env.feature_levels.all_support(FeatureLevel::Archives) => {
+                return Ok(ArchiveProgress::Idle);
+            }
+            Some(oldest) if is_due(env.archive.settings(), &oldest, env.commit_clock.now_us())? => {
+                oldest
+            }
             _ => {
-                self.archiver.waiting_us.lock().remove(&collection.id);
-                return Ok(Round::Idle);
+                self.archiver.waiting_since_us.lock().remove(&collection.id);
+                return Ok(ArchiveProgress::Idle);
             }
         };
         // This must precede the check for pauses. A copy that begins after that check then has a restart point after
         // this segment.
-        if let Some(round) = self.release(&oldest)? {
+        if let Some(round) = self.prepare_upload(&oldest)? {
             return Ok(round);
         }
-        env.archive.keep_spare()?;
+        env.archive.ensure_ballast()?;
         if self.archiver.pauses.load(Ordering::Acquire) > 0 {
-            return Ok(Round::Waiting);
+            return Ok(ArchiveProgress::Waiting);
         }
         let now_us = env.host.clock.monotonic_us();
-        let since_us = *self.archiver.waiting_us.lock().entry(collection.id).or_insert(now_us);
-        let is_late = now_us >= since_us + LEADER_WITHIN_US;
-        let sending = Sending {
-            to,
-            creates: shard.leads() || is_late,
-            awaits_erasures: view.descriptor.status == Status::Arriving,
-            renews_keys: env.levels.all_read(Level::OwnedArchives),
+        let since_us =
+            *self.archiver.waiting_since_us.lock().entry(collection.id).or_insert(now_us);
+        let leader_timed_out = now_us >= since_us + LEADER_TIMEOUT_US;
+        let sending = SegmentUploadOptions {
+            destination,
+            may_create: shard.is_leader() || leader_timed_out,
+            awaits_erasures: view.descriptor.status == CollectionStatus::Arriving,
+            renews_keys: env.feature_levels.all_support(FeatureLevel::OwnedArchives),
             cancel,
         };
-        if self.archiver.problem.lock().is_none() {
-            self.archiver.room.set_growing(true);
+        if self.archiver.failure.lock().is_none() {
+            self.archiver.free_space.set_archiving(true);
         }
-        if !collection.ledger.send_segment(oldest.number, &sending)? {
-            return Ok(Round::Waiting);
+        if !collection.ledger.archive_segment(oldest.number, &sending)? {
+            return Ok(ArchiveProgress::Waiting);
         }
-        if !is_late {
-            self.archiver.waiting_us.lock().remove(&collection.id);
+        if !leader_timed_out {
+            self.archiver.waiting_since_us.lock().remove(&collection.id);
         }
-        Ok(Round::Moved)
+        Ok(ArchiveProgress::Moved)
     }
 
     /// Makes sure that the next opening needs nothing of a segment. Returns the result of the round if this is not
     /// true yet.
-    fn release(&self, oldest: &OldestLocal) -> Result<Option<Round>> {
+    fn prepare_upload(&self, oldest: &OldestLocalSegment) -> Result<Option<ArchiveProgress>> {
         let shard = self.shard;
         let collection = &self.view.collection;
-        let is_flushing = !collection.flushing.lock().units.is_empty();
+        let is_flushing = !collection.flush_queue.lock().units.is_empty();
         // A restart point covers the watermark, so its last segment is a later one.
-        if collection.table_work.lock().manifest.watermark_seq <= oldest.end_seq {
+        if collection.lsm_state.lock().manifest.watermark_seq <= oldest.end_seq {
             let now_us = shard.env.host.clock.monotonic_us();
-            if let Some(error) = shard.env.workers.full_disk(now_us).filter(|_| is_flushing) {
+            if let Some(error) = shard.env.workers.recent_disk_full(now_us).filter(|_| is_flushing)
+            {
                 // Another program has taken the space that writers leave.
-                shard.env.archive.use_spare()?;
+                shard.env.archive.release_ballast()?;
                 return Err(error.note("no segment can move until you free some space"));
             }
             let has_keys = collection.memtable_since_us.load(Ordering::Relaxed) > 0;
             if has_keys && !is_flushing {
-                shard.rotate(collection.id)?;
+                shard.rotate_memtable(collection.id)?;
             }
             // Without keys, the watermark stays until the next record.
-            return Ok(Some(if has_keys || is_flushing { Round::Waiting } else { Round::Idle }));
+            return Ok(Some(if has_keys || is_flushing {
+                ArchiveProgress::Waiting
+            } else {
+                ArchiveProgress::Idle
+            }));
         }
         if collection.removals.lock().front().is_some_and(|(seq, _)| *seq < oldest.end_seq) {
-            return Ok(Some(Round::Waiting));
+            return Ok(Some(ArchiveProgress::Waiting));
         }
-        let removed_seq = shard.sealer.lock().removed.get(&collection.id).copied().unwrap_or(0);
+        let removed_seq =
+            shard.sealer.lock().removed_seqs.get(&collection.id).copied().unwrap_or(0);
         let erasures = collection.erasures.load_full();
         if erasures.leaves.iter().any(|leaf| (removed_seq..oldest.end_seq).contains(&leaf.seq)) {
             shard.make_restart_point()?;
@@ -292,35 +317,41 @@ impl ArchiveStep<'_> {
 }
 
 /// Checks that the segments of `views` can move to the configured object store.
-fn check_place(archive: &Archive, views: &[&View]) -> Result<()> {
-    let Some(place) = archive.own_place().filter(|_| archive.settings().moves_segments()) else {
+fn check_object_store(archive: &Archive, views: &[&CollectionView]) -> Result<()> {
+    let Some(object_store) =
+        archive.configured_store().filter(|_| archive.settings().moves_segments())
+    else {
         return Ok(());
     };
     // Earlier versions have written no marker, so only their objects show that this is the right object store.
-    let is_claimed = archive.has_claim(&place)?;
-    for view in views.iter().filter(|view| !is_claimed && view.descriptor.status != Status::Moved) {
-        let is_there = view
+    let is_claimed = archive.has_claim(&object_store)?;
+    for view in
+        views.iter().filter(|view| !is_claimed && view.descriptor.status != CollectionStatus::Moved)
+    {
+        let expects_objects = view
             .collection
             .ledger
-            .archived()?
-            .is_some_and(|it| it.place == place.address() && !it.is_purged);
-        if is_there && place.folders(&archive.folder(view.collection.id))?.is_empty() {
+            .archived_part()?
+            .is_some_and(|it| it.address == object_store.address() && !it.is_purged);
+        if expects_objects
+            && object_store.folders(&archive.collection_folder(view.collection.id))?.is_empty()
+        {
             let detail = format!(
                 "{} lacks the objects of collection {:?}; check that the destination is mounted, and that its endpoint is right. If they \
                      are lost, run `blockdb archive --take-over`",
-                place.address(),
+                object_store.address(),
                 view.descriptor.name
             );
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
     }
-    archive.check_place()
+    archive.check_store()
 }
 
 /// Whether one of the rules moves a segment.
 pub(crate) fn is_due(
     settings: &ArchiveSettings,
-    oldest: &OldestLocal,
+    oldest: &OldestLocalSegment,
     now_us: i64,
 ) -> Result<bool> {
     let age_us = u128::try_from(now_us.saturating_sub(oldest.last_time_us)).unwrap_or(0);

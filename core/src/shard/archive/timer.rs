@@ -1,12 +1,12 @@
 //! Schedules the rounds of the archiver.
 
-use super::{Archiver, Round};
+use super::{ArchiveProgress, Archiver};
 use crate::host::cancel::Cancel;
 use crate::shard::Shard;
-use crate::shard::background::jobs::Next;
+use crate::shard::background::jobs::NextRun;
 
 /// Interval between checks for due segments. A short-lived command ends before the first check.
-const LOOK_US: u64 = 1_000_000;
+const POLL_INTERVAL_US: u64 = 1_000_000;
 /// Delay before the next check while a segment waits for a flush or for another replica.
 const WAIT_US: u64 = 250_000;
 /// Delay after a failure.
@@ -24,31 +24,31 @@ pub(super) struct RoundTimer {
 impl Archiver {
     /// Sets the time of the first round.
     pub(in crate::shard) fn start(&self, shard: &Shard) {
-        let first_us = shard.env.host.clock.monotonic_us() + LOOK_US;
-        *self.timer.lock() = RoundTimer { due_us: first_us, wake_count: self.wake.seen() };
+        let first_us = shard.env.host.clock.monotonic_us() + POLL_INTERVAL_US;
+        *self.timer.lock() = RoundTimer { due_us: first_us, wake_count: self.wake.count() };
     }
 
     /// Runs a round if one is due. A failure changes no file, so it does not disable writes. It is kept for health
     /// checks.
-    pub(in crate::shard) fn run_due(&self, shard: &Shard, cancel: &dyn Cancel) -> Next {
+    pub(in crate::shard) fn run_due(&self, shard: &Shard, cancel: &dyn Cancel) -> NextRun {
         let clock = &shard.env.host.clock;
-        let seen = self.wake.seen();
+        let seen = self.wake.count();
         let RoundTimer { due_us, wake_count } = *self.timer.lock();
         if seen == wake_count && clock.monotonic_us() < due_us {
-            return Next::At(due_us);
+            return NextRun::At(due_us);
         }
         let pause_us = match self.run_round(shard, cancel) {
-            Ok(Round::Moved) => {
+            Ok(ArchiveProgress::Moved) => {
                 // The waiting work on a collection may now be that of another thread (`scope.rs`).
-                shard.env.work.notify();
-                return Next::Again;
+                shard.env.work_signal.notify();
+                return NextRun::Immediately;
             }
-            Ok(Round::Waiting) => WAIT_US,
-            Ok(Round::Idle) => LOOK_US,
+            Ok(ArchiveProgress::Waiting) => WAIT_US,
+            Ok(ArchiveProgress::Idle) => POLL_INTERVAL_US,
             Err(_) => RETRY_US,
         };
         let due_us = clock.monotonic_us() + pause_us;
         *self.timer.lock() = RoundTimer { due_us, wake_count: seen };
-        Next::At(due_us)
+        NextRun::At(due_us)
     }
 }

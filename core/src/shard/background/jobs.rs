@@ -2,7 +2,7 @@
 //! and simulations ([`Shard::run_background`]) both use it.
 //!
 //! A job is a function that does one step, and returns when it is due again. A *round* runs the jobs of one kind of
-//! thread in the order of the table. It ends after the first job that returns [`Next::Again`], so earlier jobs have
+//! thread in the order of the table. It ends after the first job that returns [`NextRun::Immediately`], so earlier jobs have
 //! priority.
 //!
 //! Writers wait for the sealer and for the table workers. So these threads never wait for the archive: they leave such
@@ -10,44 +10,44 @@
 
 use std::time::Duration;
 
-use super::scope::Scope;
-use super::syncer;
+use super::scope::JobScope;
+use super::wal_sync;
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::{Cancel, CancelFlag};
 use crate::host::sync::atomic::{AtomicBool, Ordering};
-use crate::shard::background::departed::delete_departed;
-use crate::shard::environment::Signal;
+use crate::shard::background::move_cleanup::delete_moved_collections;
+use crate::shard::environment::EventCount;
 use crate::shard::{Shard, derived};
 
-use self::Thread::{ArchiveWorker, Archiver, Sealer, Syncer, Tables};
+use self::WorkerKind::{ArchiveWorker, Archiver, Sealer, Syncer, Tables};
 
 /// Delay before a round is repeated after a failure.
-pub const RETRY: Duration = Duration::from_millis(500);
+pub const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 #[rustfmt::skip]
 const JOBS: &[Job] = &[
-    job("sealing", Sealer, |s, _, _| s.sealer.seal_due(s).map(Next::from)),
-    job("writing blocks", Sealer, |s, _, _| s.write_blocks().map(|_| Next::Idle)),
-    job("signing", Sealer, |s, scope, _| s.signing.sign_due(s, scope).map(Next::from)).reads_archive(),
-    job("freezing memtables", Sealer, |s, _, _| s.tables.rotate_due(s).map(Next::from)),
-    job("purging a replica", Sealer, |s, scope, _| s.purges.purge_agreed(s, scope).map(|()| Next::Idle)).reads_archive(),
-    job("deleting moved collections", Sealer, |s, scope, _| delete_departed(s, scope).map(Next::from)).reads_archive(),
+    job("sealing", Sealer, |s, _, _| s.sealer.seal_due(s).map(NextRun::from)),
+    job("writing blocks", Sealer, |s, _, _| s.write_blocks().map(|_| NextRun::Idle)),
+    job("signing", Sealer, |s, scope, _| s.signing.sign_due(s, scope).map(NextRun::from)).reads_archive(),
+    job("freezing memtables", Sealer, |s, _, _| s.table_workers.rotate_due(s).map(NextRun::from)),
+    job("purging a replica", Sealer, |s, scope, _| s.purger.purge_replicated(s, scope).map(|()| NextRun::Idle)).reads_archive(),
+    job("deleting moved collections", Sealer, |s, scope, _| delete_moved_collections(s, scope).map(NextRun::from)).reads_archive(),
     job("queueing removals", Sealer, |s, _, _| Ok(s.removals.queue_due(&s.env).into())),
-    job("erasing in the log", Sealer, |s, _, _| s.erasure.continue_erasure(s).map(Next::from)),
-    job("making a restart point", Sealer, |s, _, _| s.sealer.make_due_restart_point(s).map(|()| Next::Idle)),
-    job("writing TOML files", Sealer, |s, _, _| s.rendering.render_due(s.context()).map(Next::from)),
-    job("expiring records", Sealer, |s, scope, _| s.purges.purge_due(s, scope).map(Next::from)).reads_archive(),
+    job("erasing in the log", Sealer, |s, _, _| s.log_cleaner.continue_erasure(s).map(NextRun::from)),
+    job("making a restart point", Sealer, |s, _, _| s.sealer.make_due_restart_point(s).map(|()| NextRun::Idle)),
+    job("writing TOML files", Sealer, |s, _, _| s.toml_renderer.render_due(s.context()).map(NextRun::from)),
+    job("expiring records", Sealer, |s, scope, _| s.purger.purge_due(s, scope).map(NextRun::from)).reads_archive(),
     job("ending idle transactions", Sealer, |s, _, _| Ok(s.sessions.expire_due(&s.env).into())),
-    job("ending rests", Sealer, |s, _, _| Ok(s.env.end_rests().into())),
+    job("ending rests", Sealer, |s, _, _| Ok(s.env.resume_paced_queues().into())),
 
-    job("replacing damaged files", Tables, |s, scope, cancel| s.heals.heal_one(s, scope, cancel).map(Next::from)).reads_archive(),
-    job("syncing a ledger", Tables, |s, _, _| s.sealer.sync_ledger_early(s.context()).map(Next::from)),
-    job("flushing", Tables, |s, _, _| s.tables.flush_one(s).map(Next::from)),
-    job("building an index", Tables, |s, scope, cancel| s.tables.build_one(s, scope, cancel).map(Next::from)).reads_archive(),
-    job("deleting an index", Tables, |s, _, _| s.tables.forget_one(s).map(Next::from)),
-    job("removing documents", Tables, |s, scope, cancel| s.removals.remove_one(s, scope, cancel).map(Next::from)).reads_archive(),
-    job("compacting", Tables, |s, _, cancel| s.tables.compact_one(s, cancel).map(Next::from)),
-    job("making optional files", Tables, |s, scope, cancel| Ok(derived::make_one(s, scope, cancel).into())).reads_archive(),
+    job("replacing damaged files", Tables, |s, scope, cancel| s.repair_queue.repair_one(s, scope, cancel).map(NextRun::from)).reads_archive(),
+    job("syncing a ledger", Tables, |s, _, _| s.sealer.sync_ledger_early(s.context()).map(NextRun::from)),
+    job("flushing", Tables, |s, _, _| s.table_workers.flush_one(s).map(NextRun::from)),
+    job("building an index", Tables, |s, scope, cancel| s.table_workers.build_one(s, scope, cancel).map(NextRun::from)).reads_archive(),
+    job("deleting an index", Tables, |s, _, _| s.table_workers.delete_dropped_index(s).map(NextRun::from)),
+    job("removing documents", Tables, |s, scope, cancel| s.removals.remove_one(s, scope, cancel).map(NextRun::from)).reads_archive(),
+    job("compacting", Tables, |s, _, cancel| s.table_workers.compact_one(s, cancel).map(NextRun::from)),
+    job("making optional files", Tables, |s, scope, cancel| Ok(derived::build_one(s, scope, cancel).into())).reads_archive(),
 
     job("syncing the log", Syncer, |s, _, _| s.jobs.syncer.sync_due(s)),
     job("archiving", Archiver, |s, _, cancel| Ok(s.archiver.run_due(s, cancel))),
@@ -55,7 +55,7 @@ const JOBS: &[Job] = &[
 
 /// The kinds of threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Thread {
+pub enum WorkerKind {
     /// Writes blocks and restart points, and runs the timers.
     Sealer,
     /// Flushes, compacts and makes derived files. There can be several.
@@ -68,7 +68,7 @@ pub enum Thread {
     Archiver,
 }
 
-impl Thread {
+impl WorkerKind {
     /// Its name in the operating system and in errors.
     pub const fn name(self) -> &'static str {
         match self {
@@ -81,60 +81,60 @@ impl Thread {
     }
 
     /// The signal that starts a round before its time.
-    pub fn signal(self, shard: &Shard) -> &Signal {
-        if self == Archiver { &shard.archiver.wake } else { &shard.env.work }
+    pub fn signal(self, shard: &Shard) -> &EventCount {
+        if self == Archiver { &shard.archiver.wake } else { &shard.env.work_signal }
     }
 }
 
 /// When a job, or a round, is due again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Next {
+pub enum NextRun {
     /// It has done a step, and there may be more work.
-    Again,
+    Immediately,
     /// At this time, in monotonic microseconds, or after a notification.
     At(u64),
     /// After a notification.
     Idle,
 }
 
-impl Next {
+impl NextRun {
     /// How long to wait for a notification. `None` means without a limit.
-    pub fn wait(self, shard: &Shard) -> Option<Duration> {
-        let left_us = |at_us: u64| at_us.saturating_sub(shard.env.host.clock.monotonic_us());
+    pub fn wait_time(self, shard: &Shard) -> Option<Duration> {
+        let remaining_us = |at_us: u64| at_us.saturating_sub(shard.env.host.clock.monotonic_us());
         match self {
-            Next::Again => Some(Duration::ZERO),
-            Next::At(at_us) => Some(Duration::from_micros(left_us(at_us))),
-            Next::Idle => None,
+            NextRun::Immediately => Some(Duration::ZERO),
+            NextRun::At(at_us) => Some(Duration::from_micros(remaining_us(at_us))),
+            NextRun::Idle => None,
         }
     }
 }
 
-impl From<Option<u64>> for Next {
-    fn from(at_us: Option<u64>) -> Next {
-        at_us.map_or(Next::Idle, Next::At)
+impl From<Option<u64>> for NextRun {
+    fn from(at_us: Option<u64>) -> NextRun {
+        at_us.map_or(NextRun::Idle, NextRun::At)
     }
 }
 
-impl From<bool> for Next {
-    fn from(has_worked: bool) -> Next {
-        if has_worked { Next::Again } else { Next::Idle }
+impl From<bool> for NextRun {
+    fn from(has_worked: bool) -> NextRun {
+        if has_worked { NextRun::Immediately } else { NextRun::Idle }
     }
 }
 
-/// One step of a job. [`note_failure`] is the rule for its errors. A job whose failure must not disable writes keeps
+/// One step of a job. [`handle_failure`] is the rule for its errors. A job whose failure must not disable writes keeps
 /// the error for health checks, and does not return it.
-type Step = fn(&Shard, Scope, &dyn Cancel) -> Result<Next>;
+type JobFn = fn(&Shard, JobScope, &dyn Cancel) -> Result<NextRun>;
 
 struct Job {
     /// Completes the words "while …" in errors.
     name: &'static str,
-    thread: Thread,
-    /// Whether a step can wait for the archive. Then the job does only the steps of its [`Scope`].
+    thread: WorkerKind,
+    /// Whether a step can wait for the archive. Then the job does only the steps of its [`JobScope`].
     reads_archive: bool,
-    step: Step,
+    step: JobFn,
 }
 
-const fn job(name: &'static str, thread: Thread, step: Step) -> Job {
+const fn job(name: &'static str, thread: WorkerKind, step: JobFn) -> Job {
     Job { name, thread, reads_archive: false, step }
 }
 
@@ -146,66 +146,67 @@ impl Job {
 
 /// The state of the jobs that have no other owner.
 #[derive(Debug, Default)]
-pub(crate) struct Jobs {
+pub(crate) struct JobsState {
     /// Whether the archiver and the archive worker run.
     uses_archive: AtomicBool,
     /// Decides when the log is synced in the durability mode `interval`.
-    syncer: syncer::Timer,
+    syncer: wal_sync::WalSyncTimer,
 }
 
-impl Jobs {
+impl JobsState {
     /// Adds the archiver and the archive worker. Call this before any job runs.
     pub fn use_archive(&self, shard: &Shard) {
         shard.archiver.start(shard);
         self.uses_archive.store(true, Ordering::Release);
     }
 
-    /// Whether [`Jobs::use_archive`] was called.
+    /// Whether [`JobsState::use_archive`] was called.
     pub fn uses_archive(&self) -> bool {
         self.uses_archive.load(Ordering::Acquire)
     }
 }
 
-/// Runs one round of `thread`. After an error, the round is due again in [`RETRY`].
-pub fn run_round(shard: &Shard, thread: Thread, cancel: &dyn Cancel) -> Result<Next> {
+/// Runs one round of `thread`. After an error, the round is due again in [`RETRY_DELAY`].
+pub fn run_round(shard: &Shard, thread: WorkerKind, cancel: &dyn Cancel) -> Result<NextRun> {
     let env = &shard.env;
     let scope = match (shard.jobs.uses_archive(), thread) {
-        (false, ArchiveWorker | Archiver) => return Ok(Next::Idle),
-        (false, _) => Scope::All,
-        (true, ArchiveWorker) => Scope::Archived,
-        (true, _) => Scope::Local,
+        (false, ArchiveWorker | Archiver) => return Ok(NextRun::Idle),
+        (false, _) => JobScope::All,
+        (true, ArchiveWorker) => JobScope::Archived,
+        (true, _) => JobScope::Local,
     };
-    let is_own = |job: &&Job| job.thread == thread || job.reads_archive && thread == ArchiveWorker;
-    let mut next = Next::Idle;
-    for job in JOBS.iter().filter(is_own) {
+    let runs_here =
+        |job: &&Job| job.thread == thread || job.reads_archive && thread == ArchiveWorker;
+    let mut next = NextRun::Idle;
+    for job in JOBS.iter().filter(runs_here) {
         // While writes are disabled, readers still need the table workers to replace damaged files.
         if job.thread != Tables && env.check_healthy().is_err() {
             continue;
         }
         match (job.step)(shard, scope, cancel) {
-            Ok(Next::Again) => {
-                env.workers.advance();
-                return Ok(Next::Again);
+            Ok(NextRun::Immediately) => {
+                env.workers.record_progress();
+                return Ok(NextRun::Immediately);
             }
             Ok(due) => next = next.min(due),
             // The other jobs must not wait until the archive is back.
-            Err(error) if env.archive.has_caused(&error) => {}
+            Err(error) if env.archive.is_cause_of(&error) => {}
             Err(error) => {
-                note_failure(shard, job.name, &error);
+                handle_failure(shard, job.name, &error);
                 return Err(error);
             }
         }
     }
-    Ok(next.min(env.archive.rests_until_us().into()))
+    Ok(next.min(env.archive.backoff_deadline_us().into()))
 }
 
 /// Handles an error of background work. A step is retried after a full disk, while the archive is unreachable, and in
 /// a replica while its group is unreachable. Any other failure disables writes, because it leaves the state of a file
 /// unknown.
-pub fn note_failure(shard: &Shard, job: &str, error: &Error) {
+pub fn handle_failure(shard: &Shard, job: &str, error: &Error) {
     match error.code() {
         Code::StorageFull | Code::Closed => {}
-        _ if shard.env.archive.has_caused(error) => {}
+        _ if shard.env.archive.is_cause_of(error) => {}
         Code::NotLeader | Code::Unavailable | Code::Timeout if shard.is_replica() => {}
         _ => shard.env.poison(&error.again().note(format!("while {job}"))),
     }
@@ -218,7 +219,7 @@ impl Shard {
         let mut has_worked = !self.env.read_only;
         while std::mem::take(&mut has_worked) {
             for thread in [Sealer, Syncer, Tables, ArchiveWorker, Archiver] {
-                while run_round(self, thread, &cancel)?.wait(self) == Some(Duration::ZERO) {
+                while run_round(self, thread, &cancel)?.wait_time(self) == Some(Duration::ZERO) {
                     has_worked = true;
                 }
             }

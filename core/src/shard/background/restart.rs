@@ -20,18 +20,18 @@ use crate::host::bugs::bug;
 use crate::host::sync::atomic::Ordering;
 use crate::shard::Shard;
 use crate::shard::background::sealer::Sealer;
-use crate::shard::commit::state::Journal;
-use crate::shard::context::Context;
-use crate::shard::environment::Environment;
+use crate::shard::commit::state::LogBackend;
+use crate::shard::context::ShardContext;
+use crate::shard::environment::ShardEnv;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::open_collection::note_file::sync_note;
-use crate::shard::prepared::TwoPhase;
+use crate::shard::open_collection::checkpoint_file::sync_note;
+use crate::shard::prepared::TwoPhaseState;
 use crate::shard::restart_point::RestartPoint;
 use crate::shard::state::ShardState;
 
 impl Sealer {
     /// Adds a group to the stored list of the database's groups.
-    pub(crate) fn add_group(&self, env: &Environment, group: u32) -> Result<()> {
+    pub(crate) fn add_group(&self, env: &ShardEnv, group: u32) -> Result<()> {
         let mut restart = self.lock();
         if let Err(at) = restart.groups.binary_search(&group) {
             restart.update(env, |next| next.groups.insert(at, group))?;
@@ -41,10 +41,10 @@ impl Sealer {
 
     /// Stores that the folder can have runs of maps. An earlier engine then refuses it, because its erasures would not
     /// reach them.
-    pub(in crate::shard) fn note_maps(&self, env: &Environment) -> Result<()> {
+    pub(in crate::shard) fn enable_maps_feature(&self, env: &ShardEnv) -> Result<()> {
         let mut restart = self.lock();
         if !restart.has_maps {
-            let next = RestartPoint { has_maps: true, clean: false, ..restart.clone() };
+            let next = RestartPoint { has_maps: true, clean_shutdown: false, ..restart.clone() };
             self.store_restart_point(env, &next)?;
             *restart = next;
         }
@@ -52,7 +52,7 @@ impl Sealer {
     }
 
     /// Makes a restart point and recycles log segments that are no longer needed.
-    pub fn make_restart_point(&self, cx: Context<'_>) -> Result<()> {
+    pub fn make_restart_point(&self, cx: ShardContext<'_>) -> Result<()> {
         let mut restart = self.lock();
         self.write_blocks_locked(cx, &mut restart)?;
         self.make_restart_point_locked(cx, &mut restart)
@@ -60,7 +60,7 @@ impl Sealer {
 
     pub(in crate::shard) fn make_restart_point_locked(
         &self,
-        cx: Context<'_>,
+        cx: ShardContext<'_>,
         restart: &mut RestartPoint,
     ) -> Result<()> {
         self.make_restart_point_until(cx, restart, u64::MAX)
@@ -70,7 +70,7 @@ impl Sealer {
     /// remains.
     fn make_restart_point_until(
         &self,
-        cx: Context<'_>,
+        cx: ShardContext<'_>,
         restart: &mut RestartPoint,
         deadline_us: u64,
     ) -> Result<()> {
@@ -83,28 +83,28 @@ impl Sealer {
         let next = self.write_restart_point(cx, restart, &state, &dirty, deadline_us);
         let next = next.inspect_err(|error| {
             // Put the ledgers back, because the next restart point has to sync them.
-            self.note_dirty(dirty.iter().copied());
+            self.mark_dirty(dirty.iter().copied());
             if !matches!(error.code(), Code::StorageFull | Code::Closed) {
                 cx.env.poison(error);
             }
         })?;
         let Some(next) = next else {
-            self.note_dirty(dirty);
+            self.mark_dirty(dirty);
             return Ok(());
         };
         *restart = next;
-        self.note_restart(restart);
+        self.on_restart_point(restart);
         self.retire_log(cx, restart.applied)?;
         self.statistics.store(cx)?;
-        cx.env.workers.advance();
-        cx.env.progress.notify();
+        cx.env.workers.record_progress();
+        cx.env.progress_signal.notify();
         Ok(())
     }
 
     /// Syncs the log and the `dirty` ledgers, then stores a new restart point. Returns `None` after `deadline_us`.
     fn write_restart_point(
         &self,
-        cx: Context<'_>,
+        cx: ShardContext<'_>,
         restart: &RestartPoint,
         state: &ShardState,
         dirty: &BTreeSet<CollectionId>,
@@ -115,9 +115,9 @@ impl Sealer {
         if !self.sync_ledgers(cx.env, &mut next, state, dirty, deadline_us)? {
             return Ok(None);
         }
-        self.advance(cx, &mut next, state)?;
+        self.advance_restart_point(cx, &mut next, state)?;
         debug_assert!(next.applied >= restart.applied, "a restart point never moves back");
-        next.clean = false;
+        next.clean_shutdown = false;
         if next != *restart || !self.is_durable.load(Ordering::Acquire) {
             self.store_restart_point(cx.env, &next)?;
         }
@@ -125,7 +125,7 @@ impl Sealer {
     }
 
     /// Replaces the file of the restart point.
-    fn store_restart_point(&self, env: &Environment, next: &RestartPoint) -> Result<()> {
+    fn store_restart_point(&self, env: &ShardEnv, next: &RestartPoint) -> Result<()> {
         let vfs = &*env.host.vfs;
         if env.has_new_folders.swap(false, Ordering::AcqRel) {
             let folder = env.dir.join("collections");
@@ -137,22 +137,27 @@ impl Sealer {
     }
 
     /// Sets the state in `next` to that after the last entry whose records are all in the ledgers.
-    fn advance(&self, cx: Context<'_>, next: &mut RestartPoint, state: &ShardState) -> Result<()> {
-        next.applied = state.covered();
+    fn advance_restart_point(
+        &self,
+        cx: ShardContext<'_>,
+        next: &mut RestartPoint,
+        state: &ShardState,
+    ) -> Result<()> {
+        next.applied = state.last_index_in_ledgers();
         next.two_phase = match bug!("restart_point_ahead") {
-            true => TwoPhase::clone(&state.two_phase),
+            true => TwoPhaseState::clone(&state.two_phase),
             false => self.two_phase.lock().advance(next.applied)?.clone(),
         };
         let signed = state.collections.iter();
-        next.signed = signed.filter_map(|(id, view)| Some((*id, view.signed?))).collect();
+        next.signed = signed.filter_map(|(id, view)| Some((*id, view.signed_head?))).collect();
         next.member = cx.committer.lock_state().member_at(next.applied, state.applied);
-        next.requests = state.requests.clone();
+        next.requests = state.request_results.clone();
         let erased = state.collections.iter();
-        next.removed =
+        next.removed_seqs =
             erased.filter_map(|(id, view)| Some((*id, view.collection.removed_seq()?))).collect();
         // Lost erasures are stored together with these numbers.
         for id in next.lost_erasures.keys() {
-            next.removed.entry(*id).or_insert(0);
+            next.removed_seqs.entry(*id).or_insert(0);
         }
         next.last_time_us = state.last_time_us;
         next.clock = cx.env.clock_mark(state.last_time_us);
@@ -163,7 +168,7 @@ impl Sealer {
     /// if some are left.
     fn sync_ledgers(
         &self,
-        env: &Environment,
+        env: &ShardEnv,
         next: &mut RestartPoint,
         state: &ShardState,
         dirty: &BTreeSet<CollectionId>,
@@ -179,8 +184,8 @@ impl Sealer {
             let position = view.collection.ledger.sync().inspect_err(|error| env.poison(error))?;
             sync_note(env, &view.collection).inspect_err(|error| env.poison(error))?;
             next.collections.insert(*id, position);
-            next.signed.extend(view.signed.map(|signed| (*id, signed)));
-            env.workers.advance();
+            next.signed.extend(view.signed_head.map(|signed| (*id, signed)));
+            env.workers.record_progress();
         }
         Ok(true)
     }
@@ -189,61 +194,63 @@ impl Sealer {
     /// outside the ledgers.
     pub(in crate::shard) fn restart_point_frees_log(
         &self,
-        cx: Context<'_>,
+        cx: ShardContext<'_>,
         restart: &RestartPoint,
     ) -> bool {
-        let applied = cx.snapshot().covered();
+        let applied = cx.snapshot().last_index_in_ledgers();
         let commit_state = cx.committer.lock_state();
-        match commit_state.journal {
-            Journal::Agreed(_) => applied > restart.applied,
-            Journal::Own(_) | Journal::Closed => commit_state.can_retire_log(applied + 1),
+        match commit_state.backend {
+            LogBackend::Replicated(_) => applied > restart.applied,
+            LogBackend::Wal(_) | LogBackend::Closed => commit_state.can_retire_log(applied + 1),
         }
     }
 
-    fn retire_log(&self, cx: Context<'_>, applied: u64) -> Result<()> {
+    fn retire_log(&self, cx: ShardContext<'_>, applied: u64) -> Result<()> {
         let mut commit_state = cx.committer.lock_state();
-        if let Some(agreement) = commit_state.agreement() {
+        if let Some(consensus) = commit_state.consensus() {
             drop(commit_state);
-            cx.committer.note_log_bytes(0);
-            agreement.covered(applied);
+            cx.committer.set_log_bytes(0);
+            consensus.release_up_to(applied);
             return Ok(());
         }
         commit_state.retire_log(applied + 1)?;
         if let Some(log) = commit_state.log() {
             self.restart_log_bytes.store(log.total_bytes(), Ordering::Relaxed);
-            cx.committer.note_log_bytes(log.total_bytes());
+            cx.committer.set_log_bytes(log.total_bytes());
         }
         Ok(())
     }
 
     /// Makes a new restart point if the last one does not cover the ledger of `id` up to `end_seq`.
-    pub(in crate::shard) fn cover(
+    pub(in crate::shard) fn ensure_durable(
         &self,
-        cx: Context<'_>,
+        cx: ShardContext<'_>,
         id: CollectionId,
         end_seq: u64,
     ) -> Result<()> {
         let mut restart = self.lock();
         self.write_blocks_locked(cx, &mut restart)?;
-        let covered = restart.collections.get(&id).map_or(0, |position| position.end_seq);
-        if covered < end_seq || !self.is_durable.load(Ordering::Acquire) {
+        let durable_end_seq = restart.collections.get(&id).map_or(0, |position| position.end_seq);
+        if durable_end_seq < end_seq || !self.is_durable.load(Ordering::Acquire) {
             self.make_restart_point_locked(cx, &mut restart)?;
         }
-        let covered = restart.collections.get(&id).map_or(0, |position| position.end_seq);
-        match covered >= end_seq {
+        let durable_end_seq = restart.collections.get(&id).map_or(0, |position| position.end_seq);
+        match durable_end_seq >= end_seq {
             true => Ok(()),
             false => Err(Error::new(
                 Code::Internal,
-                format!("collection {id}: sealed to {covered}, but a memtable ends at {end_seq}"),
+                format!(
+                    "collection {id}: sealed to {durable_end_seq}, but a memtable ends at {end_seq}"
+                ),
             )),
         }
     }
 
     /// Makes the ledger of a collection durable while the database is opened, and enters its end in the restart point.
     /// The last close may not have synced it, and no manifest may cover blocks that a power loss can remove.
-    pub(in crate::shard) fn cover_at_opening(
+    pub(in crate::shard) fn ensure_durable_at_open(
         &self,
-        env: &Environment,
+        env: &ShardEnv,
         collection: &OpenCollection,
     ) -> Result<()> {
         if !env.has_unsynced_ledgers {
@@ -255,7 +262,7 @@ impl Sealer {
         if collection.ledger.position().end_seq <= durable.end_seq {
             return Ok(());
         }
-        collection.ledger.note_unsynced(&durable)?;
+        collection.ledger.mark_unsynced(&durable)?;
         let mut next = restart.clone();
         next.collections.insert(collection.id, collection.ledger.sync()?);
         self.store_restart_point(env, &next)?;
@@ -264,15 +271,15 @@ impl Sealer {
     }
 
     /// Whether the log has grown enough for the next restart point.
-    pub fn restart_point_is_due(&self, cx: Context<'_>) -> bool {
+    pub fn restart_point_is_due(&self, cx: ShardContext<'_>) -> bool {
         // The last commit has cached the size. Reading it from the log would wait for the next commit, which locks the
         // commit state while it syncs.
-        let noted_bytes = cx.committer.log_bytes();
-        if noted_bytes > 0 && !cx.is_replica() {
-            return self.log_has_grown(cx.env, noted_bytes);
+        let cached_bytes = cx.committer.log_bytes();
+        if cached_bytes > 0 && !cx.is_replica() {
+            return self.log_has_grown(cx.env, cached_bytes);
         }
         let commit_state = cx.committer.lock_state();
-        if matches!(commit_state.journal, Journal::Agreed(_)) {
+        if matches!(commit_state.backend, LogBackend::Replicated(_)) {
             // Count only what was applied since the last restart point. The replicated log may be longer, because
             // other nodes may still need its entries.
             return cx.committer.log_bytes() > cx.env.tuning.log_bytes_max / 8;
@@ -282,12 +289,12 @@ impl Sealer {
 
     /// Whether the log is almost at its limit and a restart point would free some of it. Writers then wait for the
     /// restart point.
-    pub(in crate::shard) fn log_is_full(&self, cx: Context<'_>) -> bool {
+    pub(in crate::shard) fn log_is_full(&self, cx: ShardContext<'_>) -> bool {
         let bytes_max = cx.env.tuning.log_bytes_max;
         cx.committer.log_bytes() > bytes_max / 4 * 3 && self.restart_point_is_due(cx)
     }
 
-    fn log_has_grown(&self, env: &Environment, bytes: u64) -> bool {
+    fn log_has_grown(&self, env: &ShardEnv, bytes: u64) -> bool {
         let bytes_max = env.tuning.log_bytes_max;
         let before = self.restart_log_bytes.load(Ordering::Relaxed);
         bytes > bytes_max / 2 && bytes > before + bytes_max / 8
@@ -299,7 +306,7 @@ impl Sealer {
         if !self.restart_point_is_due(shard.context()) {
             return Ok(());
         }
-        if shard.leads() {
+        if shard.is_leader() {
             shard.seal_all()?;
         }
         self.make_restart_point(shard.context())
@@ -310,7 +317,7 @@ impl Sealer {
     /// remains, and the next start applies the group's log from there.
     pub fn close_replica(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
         shard.close_epoch();
-        shard.committer.lock_state().journal = Journal::Closed;
+        shard.committer.lock_state().backend = LogBackend::Closed;
         let cx = shard.context();
         let mut restart = self.lock();
         self.write_blocks_locked(cx, &mut restart)?;
@@ -329,22 +336,22 @@ impl Sealer {
         let is_complete = self.sync_ledgers(&shard.env, &mut next, &state, &dirty, deadline_us)?;
         if is_complete {
             shard.committer.lock_state().begin_log_segment()?;
-            self.advance(shard.context(), &mut next, &state)?;
+            self.advance_restart_point(shard.context(), &mut next, &state)?;
         }
-        let (log, needed) = {
+        let (log, needed_generation) = {
             let mut commit_state = shard.committer.lock_state();
-            let needed = commit_state.needed_generation(next.applied + 1);
-            (commit_state.take_log(), needed)
+            let needed_generation = commit_state.needed_generation(next.applied + 1);
+            (commit_state.take_log(), needed_generation)
         };
         let Some(mut log) = log else { return Ok(()) };
-        next.log_synced = log.end()?;
+        next.log_synced = log.write_close_frame()?;
         // The next opening relies on all files after a complete close.
-        next.clean = is_complete && shard.rendering.stale_count() == 0;
+        next.clean_shutdown = is_complete && shard.toml_renderer.stale_count() == 0;
         // Storing the restart point syncs the folder that contains both files.
         self.statistics.store(shard.context())?;
         self.store_restart_point(&shard.env, &next)?;
         *restart = next;
-        log.clear(needed)
+        log.delete_obsolete(needed_generation)
     }
 }
 

@@ -4,12 +4,12 @@
 use crate::collection::CollectionId;
 use crate::host::sync::{Mutex, MutexGuard};
 use crate::shard::Shard;
-use crate::shard::environment::Environment;
+use crate::shard::environment::ShardEnv;
 use crate::shard::open_collection::OpenCollection;
 
 /// The steps of a job that the current thread does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub enum JobScope {
     /// All of them. The database has no archive worker, or a caller does the work itself.
     All,
     /// Those that do not need the archive.
@@ -18,39 +18,39 @@ pub enum Scope {
     Archived,
 }
 
-impl Scope {
+impl JobScope {
     /// Whether the thread does a step that reads the ledger of this collection.
-    pub fn takes(self, collection: &OpenCollection) -> bool {
-        self.takes_if(|| collection.has_archived())
+    pub fn includes(self, collection: &OpenCollection) -> bool {
+        self.includes_if(|| collection.has_archived())
     }
 
-    /// [`Scope::takes`] for a collection that may not exist any more.
-    pub fn takes_id(self, shard: &Shard, id: CollectionId) -> bool {
-        self.takes_if(|| {
+    /// [`JobScope::includes`] for a collection that may not exist any more.
+    pub fn includes_id(self, shard: &Shard, id: CollectionId) -> bool {
+        self.includes_if(|| {
             shard.snapshot().collections.get(&id).is_some_and(|view| view.collection.has_archived())
         })
     }
 
     /// Whether long reads have to wait, because a recent request to the archive got no response.
-    pub fn rests(self, env: &Environment) -> bool {
-        self != Scope::Local && env.archive.rests_until_us().is_some()
+    pub fn is_backing_off(self, env: &ShardEnv) -> bool {
+        self != JobScope::Local && env.archive.backoff_deadline_us().is_some()
     }
 
     /// Whether the thread does a step. `needs_archive` returns whether the step can wait for the archive.
-    pub fn takes_if(self, needs_archive: impl FnOnce() -> bool) -> bool {
-        self == Scope::All || needs_archive() == (self == Scope::Archived)
+    pub fn includes_if(self, needs_archive: impl FnOnce() -> bool) -> bool {
+        self == JobScope::All || needs_archive() == (self == JobScope::Archived)
     }
 }
 
 /// Lets one table worker at a time do a kind of work. The archive worker has its own permit, because it can hold it
 /// for long.
 #[derive(Debug, Default)]
-pub(in crate::shard) struct Turns([Mutex<()>; 2]);
+pub(in crate::shard) struct JobPermits([Mutex<()>; 2]);
 
-impl Turns {
+impl JobPermits {
     /// Returns `None` if another thread holds the permit.
-    pub fn try_take(&self, scope: Scope) -> Option<MutexGuard<'_, ()>> {
-        self.0[usize::from(scope == Scope::Archived)].try_lock()
+    pub fn try_acquire(&self, scope: JobScope) -> Option<MutexGuard<'_, ()>> {
+        self.0[usize::from(scope == JobScope::Archived)].try_lock()
     }
 }
 

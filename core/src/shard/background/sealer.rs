@@ -1,31 +1,31 @@
 //! The sealer turns sealed records into blocks. It takes the sealed ranges in order, hashes and encodes them, and
 //! appends the blocks to their ledgers without fsync. It also seals records that have been pending for too long, and
 //! makes restart points. Only one thread at a time does this work, so a restart point never meets a block that is only
-//! partly written. If several large blocks wait, helpers hash and encode the next ones meanwhile (`ahead.rs`).
+//! partly written. If several large blocks wait, helpers hash and encode the next ones meanwhile (`pipeline.rs`).
 
-mod ahead;
+mod pipeline;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use self::ahead::Ahead;
+use self::pipeline::BlockPipeline;
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::host::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
 use crate::shard::Shard;
-use crate::shard::background::statistics::Statistics;
-use crate::shard::context::Context;
-use crate::shard::derived::KINDS;
-use crate::shard::environment::{Durability, Environment};
-use crate::shard::member::Member;
+use crate::shard::background::statistics::StatisticsFile;
+use crate::shard::context::ShardContext;
+use crate::shard::derived::DERIVED_KINDS;
+use crate::shard::environment::{Durability, ShardEnv};
+use crate::shard::member::MemberState;
 use crate::shard::open_collection::{OpenCollection, SealJob};
-use crate::shard::prepared::StepTrail;
+use crate::shard::prepared::StepHistory;
 use crate::shard::restart_point::RestartPoint;
-use crate::shard::state::{ShardState, View};
+use crate::shard::state::{CollectionView, ShardState};
 
 /// How often a follower checks for records that have been pending for too long.
-const FOLLOWER_LOOK_US: u64 = 1_000_000;
+const FOLLOWER_POLL_US: u64 = 1_000_000;
 /// Unsynced data after which a ledger is synced before the next restart point. A commit that comes at the same time
 /// waits until the disk has written this much.
 const EARLY_SYNC_BYTES: u64 = 4 << 20;
@@ -35,25 +35,25 @@ pub(crate) struct Sealer {
     /// The last restart point. The lock is held by the thread that writes blocks or makes a restart point.
     restart: Mutex<RestartPoint>,
     /// Collections with a sealed block that is not in the ledger yet. Contains one element per block.
-    sealed: Mutex<VecDeque<CollectionId>>,
+    block_queue: Mutex<VecDeque<CollectionId>>,
     /// Deadlines for sealing the pending records of a collection, in monotonic microseconds.
     deadlines: Mutex<BTreeSet<(u64, CollectionId)>>,
     /// Collections whose ledgers were written to since the last restart point.
-    dirty: Mutex<BTreeSet<CollectionId>>,
+    dirty_ledgers: Mutex<BTreeSet<CollectionId>>,
     /// Collections whose ledgers contain much unsynced data.
-    unsynced: Mutex<BTreeSet<CollectionId>>,
+    early_sync_queue: Mutex<BTreeSet<CollectionId>>,
     /// Held by the worker that syncs such a ledger.
-    syncing: Mutex<()>,
+    early_sync_lock: Mutex<()>,
     /// Collections with blocks that no signed checkpoint contains, and since when, in monotonic microseconds.
-    pub(in crate::shard) unsigned: Mutex<BTreeMap<CollectionId, u64>>,
+    pub(in crate::shard) unsigned_since_us: Mutex<BTreeMap<CollectionId, u64>>,
     /// Two-phase commit as of the last entry whose records are in the ledgers, and the later steps.
-    pub(in crate::shard) two_phase: Mutex<StepTrail>,
+    pub(in crate::shard) two_phase: Mutex<StepHistory>,
     /// Stored with each restart point.
-    pub statistics: Statistics,
+    pub statistics: StatisticsFile,
     /// Size of the log after the last restart point, in bytes.
     pub restart_log_bytes: AtomicU64,
     /// State of the replica in the last restart point, and the index of its entry.
-    member: Mutex<Option<(u64, Member)>>,
+    member: Mutex<Option<(u64, MemberState)>>,
     /// Whether the last restart point is known to be durable. The process that stored it may have been killed before
     /// it synced the folder.
     pub is_durable: AtomicBool,
@@ -62,18 +62,18 @@ pub(crate) struct Sealer {
 impl Sealer {
     /// Creates the sealer of a shard as of a restart point.
     pub fn new(restart: RestartPoint) -> Self {
-        let two_phase = StepTrail::new(restart.two_phase.clone());
+        let two_phase = StepHistory::new(restart.two_phase.clone());
         let member = restart.member.clone().map(|member| (restart.applied, member));
         Sealer {
             restart: Mutex::new(restart),
-            sealed: Mutex::default(),
+            block_queue: Mutex::default(),
             deadlines: Mutex::default(),
-            dirty: Mutex::default(),
-            unsynced: Mutex::default(),
-            syncing: Mutex::new(()),
-            unsigned: Mutex::default(),
+            dirty_ledgers: Mutex::default(),
+            early_sync_queue: Mutex::default(),
+            early_sync_lock: Mutex::new(()),
+            unsigned_since_us: Mutex::default(),
             two_phase: Mutex::new(two_phase),
-            statistics: Statistics::default(),
+            statistics: StatisticsFile::default(),
             restart_log_bytes: AtomicU64::new(0),
             member: Mutex::new(member),
             is_durable: AtomicBool::new(false),
@@ -81,12 +81,12 @@ impl Sealer {
     }
 
     /// Returns the state of the replica in the last restart point, and the index of its entry.
-    pub fn member(&self) -> Option<(u64, Member)> {
+    pub fn member(&self) -> Option<(u64, MemberState)> {
         self.member.lock().clone()
     }
 
     /// Caches the replica state of a new restart point.
-    pub fn note_restart(&self, restart: &RestartPoint) {
+    pub fn on_restart_point(&self, restart: &RestartPoint) {
         *self.member.lock() = restart.member.clone().map(|member| (restart.applied, member));
     }
 
@@ -96,13 +96,13 @@ impl Sealer {
     }
 
     /// Queues a sealed block of a collection.
-    pub fn note_sealed(&self, id: CollectionId) {
-        self.sealed.lock().push_back(id);
+    pub fn queue_block(&self, id: CollectionId) {
+        self.block_queue.lock().push_back(id);
     }
 
     /// Whether no sealed block waits. The last one may still be written.
     pub fn is_idle(&self) -> bool {
-        self.sealed.lock().is_empty()
+        self.block_queue.lock().is_empty()
     }
 
     /// Waits until the block that is being written, if any, is in its ledger.
@@ -111,97 +111,93 @@ impl Sealer {
     }
 
     /// Records that a collection has pending records since `now_us`, so that they are sealed in time.
-    pub fn note_pending(
-        &self,
-        env: &Environment,
-        state: &ShardState,
-        id: CollectionId,
-        now_us: u64,
-    ) {
+    pub fn schedule_seal(&self, env: &ShardEnv, state: &ShardState, id: CollectionId, now_us: u64) {
         let Some(view) = state.collections.get(&id) else { return };
         let deadline_us = view.descriptor.settings.seal_deadline_us(now_us);
         if deadline_us.is_some_and(|deadline_us| self.deadlines.lock().insert((deadline_us, id))) {
-            env.work.notify();
+            env.work_signal.notify();
         }
     }
 
     /// Blocks until every sealed block of a collection is in the ledger.
     pub fn wait_for_ledger(&self, shard: &Shard, id: CollectionId) -> Result<()> {
         let collection = shard.collection(id)?;
-        let look = || Ok(collection.sealing.lock().is_empty().then_some(()));
+        let poll = || Ok(collection.seal_queue.lock().is_empty().then_some(()));
         let write = || self.write_blocks(shard.context()).map(drop);
-        shard.env.wait_for_workers("a block to be written", look, write)
+        shard.env.wait_for_workers("a block to be written", poll, write)
     }
 
     /// Records ledgers that the next restart point has to sync.
-    pub fn note_dirty(&self, ids: impl IntoIterator<Item = CollectionId>) {
-        self.dirty.lock().extend(ids);
+    pub fn mark_dirty(&self, ids: impl IntoIterator<Item = CollectionId>) {
+        self.dirty_ledgers.lock().extend(ids);
     }
 
     /// Records that a power loss can remove or damage the file of the last signed checkpoint.
-    pub fn note_unsynced_note(&self, collection: &OpenCollection) {
+    pub fn mark_checkpoint_unsynced(&self, collection: &OpenCollection) {
         collection.has_unsynced_note.store(true, Ordering::Release);
-        self.note_dirty([collection.id]);
+        self.mark_dirty([collection.id]);
     }
 
     /// Records that `id` has blocks without a signed checkpoint.
-    pub fn note_unsigned(&self, env: &Environment, id: CollectionId) {
+    pub fn mark_unsigned(&self, env: &ShardEnv, id: CollectionId) {
         if env.durability != Durability::None {
-            self.unsigned.lock().entry(id).or_insert(env.host.clock.monotonic_us());
+            self.unsigned_since_us.lock().entry(id).or_insert(env.host.clock.monotonic_us());
         }
     }
 
     /// Returns the number of ledgers that the next restart point has to sync.
     pub fn dirty_count(&self) -> usize {
-        self.dirty.lock().len()
+        self.dirty_ledgers.lock().len()
     }
 
     /// Takes the ledgers that the next restart point has to sync.
     pub fn take_dirty(&self) -> BTreeSet<CollectionId> {
-        std::mem::take(&mut *self.dirty.lock())
+        std::mem::take(&mut *self.dirty_ledgers.lock())
     }
 
     /// Writes all blocks that are sealed at the time of the call to their ledgers. Returns their number.
-    pub fn write_blocks(&self, cx: Context<'_>) -> Result<usize> {
+    pub fn write_blocks(&self, cx: ShardContext<'_>) -> Result<usize> {
         self.write_blocks_locked(cx, &mut self.lock())
     }
 
     pub(in crate::shard) fn write_blocks_locked(
         &self,
-        cx: Context<'_>,
+        cx: ShardContext<'_>,
         restart: &mut RestartPoint,
     ) -> Result<usize> {
         // Blocks that are sealed from now on wait for the next call. During a load, the loop would not end otherwise,
         // and flushes and timers would wait for it.
-        let queued: Vec<CollectionId> = self.sealed.lock().iter().copied().collect();
+        let queued: Vec<CollectionId> = self.block_queue.lock().iter().copied().collect();
         if queued.is_empty() {
             return Ok(0);
         }
-        Ahead::run(cx, &queued, |ahead| self.write_queued(cx, restart, queued.len(), ahead))
+        BlockPipeline::run(cx, &queued, |pipeline| {
+            self.write_queued(cx, restart, queued.len(), pipeline)
+        })
     }
 
     fn write_queued(
         &self,
-        cx: Context<'_>,
+        cx: ShardContext<'_>,
         restart: &mut RestartPoint,
         queued: usize,
-        ahead: &mut Ahead<'_>,
+        pipeline: &mut BlockPipeline<'_>,
     ) -> Result<usize> {
         let mut count = 0;
         while count < queued
             && let Some(id) = self.next_sealed()
         {
-            let written = self.write_block(cx, restart, id, ahead).inspect_err(|error| {
+            let written = self.write_block(cx, restart, id, pipeline).inspect_err(|error| {
                 // The ledger does not show any part of the block, so writing it can be retried, in the same order.
-                self.sealed.lock().push_front(id);
+                self.block_queue.lock().push_front(id);
                 if error.code() != Code::StorageFull {
                     cx.env.poison(error);
                 }
             });
             written?;
             count += 1;
-            cx.env.workers.advance();
-            cx.env.progress.notify();
+            cx.env.workers.record_progress();
+            cx.env.progress_signal.notify();
             if self.log_is_full(cx) && self.restart_point_frees_log(cx, restart) {
                 // Writers wait for a restart point. Make it for the blocks written so far. If an old record is in no
                 // block yet, the writers wait until `make_due_restart_point` has ended all blocks.
@@ -209,39 +205,39 @@ impl Sealer {
             }
         }
         if count > 0 {
-            self.shorten_trail(cx)?;
+            self.advance_two_phase(cx)?;
         }
         Ok(count)
     }
 
     /// Applies the steps of two-phase commit up to the last entry whose records are in the ledgers.
-    fn shorten_trail(&self, cx: Context<'_>) -> Result<()> {
+    fn advance_two_phase(&self, cx: ShardContext<'_>) -> Result<()> {
         if self.two_phase.lock().is_empty() {
             return Ok(());
         }
-        let covered = cx.snapshot().covered();
+        let covered = cx.snapshot().last_index_in_ledgers();
         self.two_phase.lock().advance(covered).map(drop)
     }
 
     fn next_sealed(&self) -> Option<CollectionId> {
-        self.sealed.lock().pop_front()
+        self.block_queue.lock().pop_front()
     }
 
     fn write_block(
         &self,
-        cx: Context<'_>,
+        cx: ShardContext<'_>,
         restart: &mut RestartPoint,
         id: CollectionId,
-        ahead: &mut Ahead<'_>,
+        pipeline: &mut BlockPipeline<'_>,
     ) -> Result<()> {
         let state = cx.current();
         let Some(view) = state.collections.get(&id) else { return Ok(()) };
         let collection = view.collection.clone();
         drop(state);
-        let Some(job) = collection.sealing.lock().front().cloned() else { return Ok(()) };
+        let Some(job) = collection.seal_queue.lock().front().cloned() else { return Ok(()) };
         // Hash and encode the block, and append it once its seal is durable.
-        collection.mend_end()?;
-        let prepared = ahead.take(&collection, &job)?;
+        collection.check_and_repair_tail()?;
+        let prepared = pipeline.take(&collection, &job)?;
         let block = collection.ledger.seal_prepared(job.timestamp_us, prepared)?;
         let head = (block.header.id, block.hash);
         let append = || {
@@ -254,24 +250,24 @@ impl Sealer {
             collection.pending.remove_below(job.first_seq + job.count);
         }
         // A failed append has no visible effect. The block is sealed again when it is retried.
-        append().inspect_err(|_| collection.ledger.unseal())?;
-        *collection.head.lock() = Some(head);
+        append().inspect_err(|_| collection.ledger.discard_sealed())?;
+        *collection.last_header.lock() = Some(head);
         // A setting may have named columns while the block was written.
         if let Some(view) = cx.current().collections.get(&id) {
             let seqs = job.first_seq..job.first_seq + job.count + 1;
-            KINDS.iter().for_each(|kind| kind.note_block(cx.env, view, seqs.clone()));
+            DERIVED_KINDS.iter().for_each(|kind| kind.on_block(cx.env, view, seqs.clone()));
         }
         // Schedule the sync and the signature of the block.
-        collection.sealing.lock().pop_front();
-        self.note_dirty([id]);
-        self.note_unsigned(cx.env, id);
+        collection.seal_queue.lock().pop_front();
+        self.mark_dirty([id]);
+        self.mark_unsigned(cx.env, id);
         // A record leaves the memory only after readers can find it in the ledger.
         debug_assert!(collection.ledger.position().end_seq > job.first_seq + job.count);
         let freed = collection.pending.remove_below(job.first_seq + job.count);
-        cx.env.pending.remove(freed);
+        cx.env.pending_memory.remove(freed);
         if collection.ledger.unsynced_bytes() >= EARLY_SYNC_BYTES {
-            self.unsynced.lock().insert(id);
-            cx.env.work.notify();
+            self.early_sync_queue.lock().insert(id);
+            cx.env.work_signal.notify();
         }
         Ok(())
     }
@@ -279,11 +275,11 @@ impl Sealer {
     /// Syncs a ledger that contains much unsynced data. Returns false if there is none, or if another worker does
     /// this. Without early syncs, a restart point would have to write up to 20 MiB at once, and all commits and the
     /// sealer would wait meanwhile.
-    pub(in crate::shard) fn sync_ledger_early(&self, cx: Context<'_>) -> Result<bool> {
+    pub(in crate::shard) fn sync_ledger_early(&self, cx: ShardContext<'_>) -> Result<bool> {
         // If a disk needs longer for a sync than the next 4 MiB need to arrive, all workers would only sync. So one
         // worker does this, and another one flushes and compacts.
-        let Some(_turn) = self.syncing.try_lock() else { return Ok(false) };
-        let Some(id) = self.unsynced.lock().pop_first() else { return Ok(false) };
+        let Some(_guard) = self.early_sync_lock.try_lock() else { return Ok(false) };
+        let Some(id) = self.early_sync_queue.lock().pop_first() else { return Ok(false) };
         let collection = cx.current().collections.get(&id).map(|view| view.collection.clone());
         if let Some(collection) = collection {
             // After a failed fsync the state of the pages is unknown, so no restart point may follow.
@@ -296,9 +292,9 @@ impl Sealer {
     /// ledger.
     fn sync_log_to(
         &self,
-        cx: Context<'_>,
+        cx: ShardContext<'_>,
         restart: &mut RestartPoint,
-        end: crate::wal::Position,
+        end: crate::wal::WalPosition,
     ) -> Result<()> {
         if cx.env.durability == Durability::Sync || end <= restart.log_synced {
             return Ok(());
@@ -310,7 +306,7 @@ impl Sealer {
     /// continue.
     pub(in crate::shard) fn sync_log(
         &self,
-        cx: Context<'_>,
+        cx: ShardContext<'_>,
         restart: &mut RestartPoint,
     ) -> Result<()> {
         let handle = match cx.committer.lock_state().log() {
@@ -321,18 +317,18 @@ impl Sealer {
             Some(log) => log.sync_handle(),
             None => return Ok(()),
         };
-        let begun_us = cx.env.host.clock.monotonic_us();
+        let started_us = cx.env.host.clock.monotonic_us();
         let synced = handle.sync().inspect_err(|error| cx.env.poison(error))?;
-        cx.env.efforts.log_syncs.end(begun_us, &*cx.env.host.clock);
+        cx.env.metrics.log_syncs.record_since(started_us, &*cx.env.host.clock);
         if let Some(log) = cx.committer.lock_state().log_mut() {
-            log.note_synced(synced);
+            log.mark_synced(synced);
         }
         restart.log_synced = restart.log_synced.max(synced);
         Ok(())
     }
 
     /// Syncs everything written to the log. Used in mode `interval` and before closing.
-    pub fn sync_log_now(&self, cx: Context<'_>) -> Result<()> {
+    pub fn sync_log_now(&self, cx: ShardContext<'_>) -> Result<()> {
         self.sync_log(cx, &mut self.lock())
     }
 
@@ -352,11 +348,11 @@ impl Sealer {
                 None => {}
             }
         }
-        if shard.leads() {
+        if shard.is_leader() {
             shard.seal_each(due)?;
         } else {
             // The leader seals these records. Check again soon, because this node may become the leader.
-            let later = due.into_iter().map(|id| (now_us + FOLLOWER_LOOK_US, id));
+            let later = due.into_iter().map(|id| (now_us + FOLLOWER_POLL_US, id));
             self.deadlines.lock().extend(later);
         }
         Ok(self.deadlines.lock().first().map(|(deadline_us, _)| *deadline_us))
@@ -377,13 +373,13 @@ impl Sealer {
 
 /// Compares the block header in the seal with this node's own one. If they differ, this replica has diverged.
 fn check_head(collection: &OpenCollection, job: &SealJob) -> Result<()> {
-    let Some((id, expected)) = job.head else { return Ok(()) };
-    let newest = *collection.head.lock();
-    let own = match newest {
+    let Some((id, expected)) = job.recent_header else { return Ok(()) };
+    let newest = *collection.last_header.lock();
+    let local_hash = match newest {
         Some((newest, hash)) if newest == id => Some(hash),
         _ => collection.ledger.header(id)?.map(|(_, hash)| hash),
     };
-    match own == Some(expected) {
+    match local_hash == Some(expected) {
         true => Ok(()),
         false => Err(Error::new(
             Code::Corrupt,
@@ -394,9 +390,9 @@ fn check_head(collection: &OpenCollection, job: &SealJob) -> Result<()> {
 
 /// Returns when the pending records of a collection must be sealed. `None` if there are none, or if no interval is
 /// set.
-fn deadline_of(view: &View) -> Option<u64> {
+fn deadline_of(view: &CollectionView) -> Option<u64> {
     let progress = *view.collection.progress.lock();
-    let is_pending = progress.next_seq > progress.unsealed_first;
+    let is_pending = progress.next_seq > progress.first_unsealed_seq;
     let deadline_us = view.descriptor.settings.seal_deadline_us(progress.unsealed_since_us);
     deadline_us.filter(|_| is_pending)
 }

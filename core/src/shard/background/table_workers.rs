@@ -1,13 +1,13 @@
 //! Queues of the table workers: memtables to flush, tables to compact and indexes to build. The work itself is in
-//! `flusher.rs` and `builder.rs`.
+//! `flush_and_compaction.rs` and `index_builder.rs`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::collection::CollectionId;
 use crate::host::sync::Mutex;
-use crate::shard::background::builder::Builds;
-use crate::shard::index::Index;
+use crate::shard::background::index_builder::IndexBuildQueue;
+use crate::shard::secondary_index::SecondaryIndex;
 
 /// The queues of the table workers.
 #[derive(Default)]
@@ -17,9 +17,9 @@ pub(crate) struct TableWorkers {
     /// Collections whose tables have changed and may need a compaction.
     compactions: Mutex<BTreeSet<CollectionId>>,
     /// Indexes that need another build step.
-    pub(in crate::shard) builds: Mutex<Builds>,
+    pub(in crate::shard) builds: Mutex<IndexBuildQueue>,
     /// Indexes that are no longer maintained but still have tables.
-    forgotten: Mutex<BTreeMap<(CollectionId, u32), Arc<Index>>>,
+    dropped_indexes: Mutex<BTreeMap<(CollectionId, u32), Arc<SecondaryIndex>>>,
 }
 
 impl TableWorkers {
@@ -39,28 +39,32 @@ impl TableWorkers {
     }
 
     /// Returns the collections that may need a compaction.
-    pub fn to_compact(&self) -> BTreeSet<CollectionId> {
+    pub fn compaction_candidates(&self) -> BTreeSet<CollectionId> {
         self.compactions.lock().clone()
     }
 
     /// Records that a collection needs no compaction.
-    pub fn is_compact(&self, id: CollectionId) {
+    pub fn dequeue_compaction(&self, id: CollectionId) {
         self.compactions.lock().remove(&id);
     }
 
     /// Keeps an index that is no longer maintained until its tables can be deleted.
-    pub fn forget(&self, id: CollectionId, index: Arc<Index>) {
-        self.forgotten.lock().insert((id, index.id), index);
+    pub fn add_dropped_index(&self, id: CollectionId, index: Arc<SecondaryIndex>) {
+        self.dropped_indexes.lock().insert((id, index.id), index);
     }
 
     /// Returns the collection and the id of each dropped index that still has tables.
-    pub fn forgotten_indexes(&self) -> Vec<(CollectionId, u32)> {
-        self.forgotten.lock().keys().copied().collect()
+    pub fn dropped_index_ids(&self) -> Vec<(CollectionId, u32)> {
+        self.dropped_indexes.lock().keys().copied().collect()
     }
 
     /// Takes a dropped index, so that its tables can be deleted.
-    pub fn take_forgotten(&self, id: CollectionId, number: u32) -> Option<Arc<Index>> {
-        self.forgotten.lock().remove(&(id, number))
+    pub fn take_dropped_index(
+        &self,
+        id: CollectionId,
+        index_id: u32,
+    ) -> Option<Arc<SecondaryIndex>> {
+        self.dropped_indexes.lock().remove(&(id, index_id))
     }
 
     /// Whether there are no memtables, tables and indexes to work on.

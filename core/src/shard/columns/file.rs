@@ -9,23 +9,25 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::disk::Access;
-use crate::disk::fields::{Field, Short};
-use crate::disk::found::{found, read_found};
-use crate::disk::header::{FileHeader, FileKind, HEADER_BYTES, body_of, header_of, with_body};
+use crate::disk::FileAccess;
+use crate::disk::fields::{Field, ShortVec};
+use crate::disk::header::{
+    FileHeader, FileKind, HEADER_BYTES, body_of, decode_header, encode_file,
+};
+use crate::disk::if_exists::{if_exists, read_if_exists};
 use crate::error::{Error, Result, Storage};
 use crate::proof::Hash;
-use crate::query::column::{Builder, Column, Numbers};
+use crate::query::column::{Column, ColumnBuilder, NumberRange};
 use crate::shard::open_collection::OpenCollection;
 
 /// No column is longer. A longer file is not read.
 const FILE_BYTES_MAX: usize = 16 << 20;
 
 /// Ends the name of a file. Releases that know only the first version ignore such a name, and delete the file.
-const VERSION: &str = "_2";
+const VERSION_SUFFIX: &str = "_2";
 
 /// Gives each file a unique key in the block cache.
-static PLACES: AtomicU64 = AtomicU64::new(0);
+static NEXT_CACHE_KEY: AtomicU64 = AtomicU64::new(0);
 
 /// The id of a field in the names of files. The name of a field could be too long, or contain any character.
 pub fn field_id(field: &str) -> u64 {
@@ -40,33 +42,33 @@ pub struct ColumnFile {
     /// The leaves.
     pub seqs: Range<u64>,
     /// How many of them were erased before the file was made.
-    pub erased: u64,
+    pub erased_count: u64,
     is_first_version: bool,
     /// Identifies the file in the block cache.
-    place: u64,
+    cache_key: u64,
     /// The length of the file, cached at its first use.
     bytes: OnceLock<u64>,
     /// Set by the first read that has validated the file.
-    checked: OnceLock<Checked>,
+    summary: OnceLock<ColumnSummary>,
     /// Whether any record has a value, cached at its first use.
     has_values: OnceLock<bool>,
     /// The bytes of a file that exists only in memory.
-    pub(super) unstored: Option<Bytes>,
+    pub(super) in_memory: Option<Bytes>,
 }
 
 /// What is known of a file after it was read once.
 #[derive(Debug)]
-struct Checked {
+struct ColumnSummary {
     /// The length and the checksum of its body.
-    sum: [u8; 8],
-    range: Option<Numbers>,
+    checksum: [u8; 8],
+    range: Option<NumberRange>,
     has_nulls: bool,
-    has_others: bool,
+    has_omitted_values: bool,
 }
 
 /// The content of a file.
 #[derive(Debug)]
-pub struct Content {
+pub struct ColumnContent {
     /// The name of the field.
     pub field: String,
     /// Its values.
@@ -76,24 +78,24 @@ pub struct Content {
 }
 
 impl ColumnFile {
-    pub(super) fn new(field: u64, seqs: Range<u64>, erased: u64) -> Self {
-        let place = PLACES.fetch_add(1, Ordering::Relaxed);
-        let (bytes, checked, has_values) = Default::default();
+    pub(super) fn new(field: u64, seqs: Range<u64>, erased_count: u64) -> Self {
+        let cache_key = NEXT_CACHE_KEY.fetch_add(1, Ordering::Relaxed);
+        let (bytes, summary, has_values) = Default::default();
         ColumnFile {
             field,
             seqs,
-            erased,
+            erased_count,
             is_first_version: false,
-            place,
+            cache_key,
             bytes,
-            checked,
+            summary,
             has_values,
-            unstored: None,
+            in_memory: None,
         }
     }
 
     /// The file with this name; `None` if it is not the name of a column file.
-    pub(super) fn named(name: &str) -> Option<Self> {
+    pub(super) fn from_name(name: &str) -> Option<Self> {
         let mut parts = name.strip_suffix(".col")?.split('_');
         let field = u64::from_str_radix(parts.next()?, 16).ok()?;
         let mut number = || parts.next()?.parse::<u64>().ok();
@@ -106,18 +108,18 @@ impl ColumnFile {
     }
 
     pub(super) fn name(&self) -> String {
-        let ColumnFile { field, seqs, erased, .. } = self;
+        let ColumnFile { field, seqs, erased_count, .. } = self;
         let rows = self.rows();
-        let version = if self.is_first_version { "" } else { VERSION };
-        format!("{field:016x}_{:012}_{rows}_{erased}{version}.col", seqs.start)
+        let version = if self.is_first_version { "" } else { VERSION_SUFFIX };
+        format!("{field:016x}_{:012}_{rows}_{erased_count}{version}.col", seqs.start)
     }
 
     pub(super) fn key(&self) -> (u64, u64) {
         (self.field, self.seqs.start)
     }
 
-    pub(super) fn place(&self) -> u64 {
-        self.place
+    pub(super) fn cache_key(&self) -> u64 {
+        self.cache_key
     }
 
     /// The number of leaves.
@@ -127,29 +129,29 @@ impl ColumnFile {
 
     /// The range of the values, if the file was read before and has only numbers or times. With `needs_all`, each
     /// record must have one.
-    pub fn range(&self, needs_all: bool) -> Option<Numbers> {
-        self.checked.get().filter(|checked| !needs_all || !checked.has_nulls)?.range
+    pub fn range(&self, needs_all: bool) -> Option<NumberRange> {
+        self.summary.get().filter(|summary| !needs_all || !summary.has_nulls)?.range
     }
 
     /// Whether the file is known to omit some values, which a query must then read from the records.
-    pub fn has_others(&self) -> bool {
-        self.checked.get().is_some_and(|checked| checked.has_others)
+    pub fn has_omitted_values(&self) -> bool {
+        self.summary.get().is_some_and(|summary| summary.has_omitted_values)
     }
 
     /// Whether a new file may have more values. The first version has none from the objects of arrays.
     pub(super) fn is_outdated(&self) -> bool {
-        self.is_first_version && self.has_others()
+        self.is_first_version && self.has_omitted_values()
     }
 
     /// The length of the file. 0 if it has been deleted.
     pub(super) fn bytes(&self, collection: &OpenCollection) -> Result<u64> {
-        let unstored = self.unstored.as_ref().map(|bytes| bytes.len() as u64);
+        let unstored = self.in_memory.as_ref().map(|bytes| bytes.len() as u64);
         if let Some(bytes) = unstored.or(self.bytes.get().copied()) {
             return Ok(bytes);
         }
         let path = collection.column_path(self);
-        let file = collection.columns.work.pool.vfs().open(&path, Access::Read);
-        let bytes = found(file.and_then(|file| file.size())).during("read", &path)?;
+        let file = collection.columns.shared.pool.vfs().open(&path, FileAccess::Read);
+        let bytes = if_exists(file.and_then(|file| file.size())).during("read", &path)?;
         Ok(*self.bytes.get_or_init(|| bytes.unwrap_or(0)))
     }
 
@@ -158,7 +160,7 @@ impl ColumnFile {
     }
 
     /// The hash of the block with the last leaf, which depends on all leaves. `None` if the ledger ends earlier.
-    pub(super) fn head(&self, collection: &OpenCollection) -> Result<Option<Hash>> {
+    pub(super) fn last_block_hash(&self, collection: &OpenCollection) -> Result<Option<Hash>> {
         Ok(collection.ledger.header_of_seq(self.seqs.end - 1)?.map(|(_, hash)| hash))
     }
 
@@ -167,37 +169,43 @@ impl ColumnFile {
         &self,
         collection: &OpenCollection,
         field: &str,
-        head: Hash,
-        column: Builder,
+        block_hash: Hash,
+        column: ColumnBuilder,
     ) -> Vec<u8> {
         self.has_values.get_or_init(|| column.has_values());
         let mut body = Vec::new();
-        (Short(field.as_bytes().to_vec()), self.seqs.start, self.erased, head).put(&mut body);
+        (ShortVec(field.as_bytes().to_vec()), self.seqs.start, self.erased_count, block_hash)
+            .put(&mut body);
         column.finish(&mut body);
-        with_body(self.header(collection).encode(), &body)
+        encode_file(self.header(collection).encode(), &body)
     }
 
     /// Reads and checks the file. Returns `None` if it has been deleted, or if it was made from leaves that the ledger
     /// does not have. That is so after a power loss in a database that does not sync.
-    pub fn read(&self, collection: &OpenCollection) -> Result<Option<Content>> {
+    pub fn read(&self, collection: &OpenCollection) -> Result<Option<ColumnContent>> {
         let path = collection.column_path(self);
         let Some(bytes) = self.load(collection, &path)? else { return Ok(None) };
-        self.header(collection).check(header_of(&bytes, &path)?, &path)?;
+        self.header(collection).check(decode_header(&bytes, &path)?, &path)?;
         let body = bytes.slice_ref(body_of(&bytes, &path)?);
-        let (content, head) = self.decode(&body).ok_or_else(|| invalid(&path))?;
-        let sum = *bytes[HEADER_BYTES..].first_chunk().ok_or_else(|| invalid(&path))?;
-        if self.checked.get().is_none_or(|checked| checked.sum != sum) {
-            if !content.column.is_sound() {
+        let (content, block_hash) = self.decode(&body).ok_or_else(|| invalid(&path))?;
+        let checksum = *bytes[HEADER_BYTES..].first_chunk().ok_or_else(|| invalid(&path))?;
+        if self.summary.get().is_none_or(|summary| summary.checksum != checksum) {
+            if !content.column.is_valid() {
                 return Err(invalid(&path));
             }
-            if self.head(collection)? != Some(head) {
+            if self.last_block_hash(collection)? != Some(block_hash) {
                 return Ok(None);
             }
             let range = content.column.only_numbers();
-            let has_others = content.column.flat().has_others();
+            let has_omitted_values = content.column.flat_column().has_unstored();
             let (range, has_nulls) =
                 (range.copied(), range.is_some() && content.column.has_nulls());
-            self.checked.get_or_init(|| Checked { sum, range, has_nulls, has_others });
+            self.summary.get_or_init(|| ColumnSummary {
+                checksum,
+                range,
+                has_nulls,
+                has_omitted_values,
+            });
             self.has_values.get_or_init(|| content.column.has_values());
         }
         Ok(Some(content))
@@ -214,22 +222,24 @@ impl ColumnFile {
     }
 
     fn load(&self, collection: &OpenCollection, path: &Path) -> Result<Option<Bytes>> {
-        if self.unstored.is_some() {
-            return Ok(self.unstored.clone());
+        if self.in_memory.is_some() {
+            return Ok(self.in_memory.clone());
         }
-        let vfs = &**collection.columns.work.pool.vfs();
-        Ok(read_found(vfs, path, FILE_BYTES_MAX)?.map(Bytes::from))
+        let vfs = &**collection.columns.shared.pool.vfs();
+        Ok(read_if_exists(vfs, path, FILE_BYTES_MAX)?.map(Bytes::from))
     }
 
-    fn decode(&self, body: &Bytes) -> Option<(Content, Hash)> {
+    fn decode(&self, body: &Bytes) -> Option<(ColumnContent, Hash)> {
         let mut rest = &body[..];
-        let (Short(field), first_seq, erased, head): (_, u64, u64, Hash) = Field::take(&mut rest)?;
+        let (ShortVec(field), first_seq, erased, block_hash): (_, u64, u64, Hash) =
+            Field::take(&mut rest)?;
         let field = String::from_utf8(field).ok()?;
         let bytes = body.slice_ref(rest);
         let column = Column::parse(&bytes)?;
-        let stated = (field_id(&field), first_seq, column.rows() as u64, erased);
-        let is_this = stated == (self.field, self.seqs.start, self.rows(), self.erased);
-        is_this.then_some((Content { field, column, bytes }, head))
+        let declared = (field_id(&field), first_seq, column.rows() as u64, erased);
+        let matches_name =
+            declared == (self.field, self.seqs.start, self.rows(), self.erased_count);
+        matches_name.then_some((ColumnContent { field, column, bytes }, block_hash))
     }
 }
 

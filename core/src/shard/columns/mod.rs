@@ -17,15 +17,15 @@
 //! |---|---|
 //! | `file.rs` | names and contents of the files |
 //! | `demand.rs` | which fields are used, and which of them fit into the budget |
-//! | `offer.rs` | which fields get columns after an import |
-//! | `environment/column_queue.rs` | what all collections share |
-//! | `making.rs` | making the files |
+//! | `sampling.rs` | which fields get columns after an import |
+//! | `environment/context.rs` | what all collections share |
+//! | `build.rs` | making the files |
 //! | `derived/columns/check.rs` | comparing them with the ledger |
 
+mod build;
 mod demand;
 mod file;
-mod making;
-mod offer;
+mod sampling;
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
@@ -37,25 +37,25 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use self::demand::Demand;
-use crate::collection::Settings;
-use crate::collection::columns::ColumnChoice;
-use crate::disk::found::{found, list_found, remove_found};
+use self::demand::ColumnDemand;
+use crate::collection::CollectionSettings;
+use crate::collection::column_policy::ColumnPolicy;
+use crate::disk::if_exists::{if_exists, list_if_exists, remove_if_exists};
 use crate::error::{Code, Result, Storage};
 use crate::host::bugs::bug;
 use crate::host::parallel::Workers;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
-use crate::lsm::cache::Kind;
+use crate::lsm::cache::CacheKind;
 use crate::proof::Erasures;
 use crate::query::Target;
 use crate::query::column::Column;
-use crate::shard::environment::column_queue::ColumnWork;
+use crate::shard::environment::context::ColumnContext;
 use crate::shard::open_collection::OpenCollection;
 use crate::sorting::ColdSort;
 
-pub use file::{ColumnFile, Content, field_id};
-pub use making::replaced_distance;
+pub use build::replaced_distance;
+pub use file::{ColumnContent, ColumnFile, field_id};
 
 /// The folder of the files, in that of their collection.
 pub const FOLDER: &str = "columns";
@@ -63,62 +63,62 @@ pub const FOLDER: &str = "columns";
 pub const REPLACES: &str = "$replaces";
 
 /// The files of a collection, by the id of their field and by their first leaf.
-pub type Files = OrdMap<(u64, u64), Arc<ColumnFile>>;
+pub type ColumnFileMap = OrdMap<(u64, u64), Arc<ColumnFile>>;
 
 /// The columns of one collection.
 #[derive(Debug)]
-pub struct Columns {
+pub struct CollectionColumns {
     /// The queue, the cache and the workers that all collections of the shard share.
-    work: Arc<ColumnWork>,
+    shared: Arc<ColumnContext>,
     /// Identifies their pieces in the cache.
     cache_id: u64,
     /// `None` until the folder was listed.
-    files: Mutex<Option<Files>>,
+    files: Mutex<Option<ColumnFileMap>>,
     /// Held while files are made or deleted. So a file that was begun before an erasure cannot appear after its
     /// removal.
-    turn: Mutex<()>,
+    build_lock: Mutex<()>,
     /// Queries and imports record their fields here, and the worker chooses columns from them. It
-    /// is locked after `turn`.
-    demand: Mutex<Demand>,
+    /// is locked after `build_lock`.
+    demand: Mutex<ColumnDemand>,
     /// Whether the folder is known to exist. Otherwise an erasure does not queue the collection for
     /// new columns.
     has_folder: AtomicBool,
     /// Whether the folder may have files that `files` does not name.
-    has_strays: AtomicBool,
+    has_orphans: AtomicBool,
 }
 
-impl Columns {
+impl CollectionColumns {
     /// Accesses no files.
-    pub(super) fn new(work: &Arc<ColumnWork>) -> Self {
-        Columns {
-            work: work.clone(),
-            cache_id: work.cache.new_file_id(Kind::Columns),
+    pub(super) fn new(shared: &Arc<ColumnContext>) -> Self {
+        CollectionColumns {
+            shared: shared.clone(),
+            cache_id: shared.cache.new_file_id(CacheKind::Columns),
             files: Mutex::default(),
-            turn: Mutex::default(),
+            build_lock: Mutex::default(),
             demand: Mutex::default(),
             has_folder: AtomicBool::new(false),
-            has_strays: AtomicBool::new(true),
+            has_orphans: AtomicBool::new(true),
         }
     }
 
     /// The number of leaves in a stripe.
     pub fn stripe_rows(&self) -> u64 {
-        self.work.rows
+        self.shared.stripe_rows
     }
 
     /// The number of leaves below which a scan is so fast that columns are not worth a file.
     pub fn rows_min(&self) -> u64 {
-        self.work.rows / 16
+        self.shared.stripe_rows / 16
     }
 
     /// The threads that can share a query.
     pub fn workers(&self) -> &Workers {
-        &self.work.workers
+        &self.shared.workers
     }
 
     /// The memory for the groups of an aggregation in one pass.
     pub fn groups_bytes_max(&self) -> u64 {
-        self.work.groups_bytes_max
+        self.shared.groups_bytes_max
     }
 
     /// Whether an import has begun since the database was opened.
@@ -127,24 +127,24 @@ impl Columns {
     }
 
     /// Whether closing completes all columns, and not only the named ones.
-    pub(super) fn are_all_due(&self) -> bool {
+    pub(super) fn builds_all_at_close(&self) -> bool {
         let demand = self.demand.lock();
         demand.has_import || demand.has_lost_files
     }
 
     /// Records that the collection has a folder of columns.
-    pub(super) fn note_folder(&self) {
+    pub(super) fn mark_folder_exists(&self) {
         self.has_folder.store(true, Ordering::Relaxed);
     }
 
     /// Stops using a file. A worker deletes it.
     fn forget(&self, file: &Arc<ColumnFile>) {
         if let Some(files) = &mut *self.files.lock()
-            && files.get(&file.key()).is_some_and(|known| Arc::ptr_eq(known, file))
+            && files.get(&file.key()).is_some_and(|cached| Arc::ptr_eq(cached, file))
         {
             files.remove(&file.key());
         }
-        self.has_strays.store(true, Ordering::Release);
+        self.has_orphans.store(true, Ordering::Release);
     }
 }
 
@@ -164,44 +164,44 @@ impl OpenCollection {
     }
 
     /// Returns the column files. The first call lists their folder.
-    pub fn column_files(&self) -> Result<Files> {
-        let mut known = self.columns.files.lock();
-        if let Some(files) = &*known {
+    pub fn column_files(&self) -> Result<ColumnFileMap> {
+        let mut cached = self.columns.files.lock();
+        if let Some(files) = &*cached {
             return Ok(files.clone());
         }
-        let entries = list_found(&**self.columns.work.pool.vfs(), &self.columns_dir())?;
+        let entries = list_if_exists(&**self.columns.shared.pool.vfs(), &self.columns_dir())?;
         let rows = self.columns.stripe_rows();
         let mut named: Vec<_> =
-            entries.iter().filter_map(|it| ColumnFile::named(&it.name)).collect();
+            entries.iter().filter_map(|it| ColumnFile::from_name(&it.name)).collect();
         named.retain(|file| file.seqs.start % rows == 0 && file.rows() <= rows);
         // A crash can leave a file and the one that has replaced it.
-        named.cold_sort_by_key(|file| (file.erased, file.rows()));
-        let mut files = Files::new();
+        named.cold_sort_by_key(|file| (file.erased_count, file.rows()));
+        let mut files = ColumnFileMap::new();
         for file in named {
             files.insert(file.key(), Arc::new(file));
         }
-        Ok(known.insert(files).clone())
+        Ok(cached.insert(files).clone())
     }
 
     /// Returns the column of a file, from the cache if possible. Returns `None` if the file has been deleted, is
     /// damaged, or does not belong to this state of the ledger. Damage is recorded for health reports, and a worker
     /// makes the file again.
     pub fn column(&self, file: &Arc<ColumnFile>) -> Result<Option<Column>> {
-        if !self.knows_erasures_of(file) {
+        if !self.has_applied_erasures_of(file) {
             return Ok(None);
         }
-        let work = &self.columns.work;
-        let place = (self.columns.cache_id, file.place());
-        if let Some(column) = work.cache.get(place).and_then(|bytes| Column::parse(&bytes)) {
+        let shared = &self.columns.shared;
+        let cache_key = (self.columns.cache_id, file.cache_key());
+        if let Some(column) = shared.cache.get(cache_key).and_then(|bytes| Column::parse(&bytes)) {
             return Ok(Some(column));
         }
         match file.read(self) {
             Ok(Some(content)) => {
-                work.cache.insert(place, content.bytes);
+                shared.cache.insert(cache_key, content.bytes);
                 return Ok(Some(content.column));
             }
             Ok(None) => {}
-            Err(error) if error.code() == Code::Corrupt => work.pool.damages().note(&error),
+            Err(error) if error.code() == Code::Corrupt => shared.pool.damages().report(&error),
             Err(error) if error.code() == Code::Unsupported => {}
             Err(error) => return Err(error),
         }
@@ -210,44 +210,50 @@ impl OpenCollection {
     }
 
     /// Whether this node or this reader has applied the erasures that a file leaves out.
-    pub fn knows_erasures_of(&self, file: &ColumnFile) -> bool {
-        file.erased <= erased_in(&self.erasures.load(), &file.seqs)
+    pub fn has_applied_erasures_of(&self, file: &ColumnFile) -> bool {
+        file.erased_count <= erased_in(&self.erasures.load(), &file.seqs)
     }
 
     /// Stops using a file, and lets a worker replace it.
     pub fn discard_column(&self, file: &Arc<ColumnFile>) {
         self.columns.forget(file);
         self.columns.demand.lock().has_lost_files = true;
-        self.columns.work.queue.add(self.id, true);
+        self.columns.shared.queue.add(self.id, true);
     }
 
     /// Records that a query had to read `records` records or index entries, because columns for `targets` were
     /// missing.
-    pub(in crate::shard) fn ask_for_columns(&self, targets: &[Target], records: u64) {
-        let work = &self.columns.work;
-        let closed_seq = self.ledger.position().end_seq;
-        let now_us = work.clock.monotonic_us();
-        if self.columns.demand.lock().note(targets, records, work.rows, closed_seq, now_us) {
-            work.queue.add(self.id, true);
+    pub(in crate::shard) fn request_columns(&self, targets: &[Target], records: u64) {
+        let shared = &self.columns.shared;
+        let ledger_end_seq = self.ledger.position().end_seq;
+        let now_us = shared.clock.monotonic_us();
+        if self.columns.demand.lock().record_query(
+            targets,
+            records,
+            shared.stripe_rows,
+            ledger_end_seq,
+            now_us,
+        ) {
+            shared.queue.add(self.id, true);
         }
     }
 
     /// Records that an import begins. If it writes most of the collection, its usual fields get columns.
-    pub(crate) fn note_import(&self) {
+    pub(crate) fn on_import(&self) {
         let end_seq = self.ledger.position().end_seq;
-        self.columns.demand.lock().note_import(end_seq);
+        self.columns.demand.lock().on_import(end_seq);
     }
 
     /// The ids of the fields whose names may be on the disk: those that the `settings` name, and those for which a
     /// record has a value. Any other name may be erased data, such as an address that is a key in an object.
-    fn storable_fields(&self, settings: &Settings) -> Result<Vec<u64>> {
-        let choice = ColumnChoice::parse(settings.columns.as_deref())?;
-        let named = choice.named().iter().map(Target::as_str);
+    fn storable_fields(&self, settings: &CollectionSettings) -> Result<Vec<u64>> {
+        let choice = ColumnPolicy::parse(settings.columns.as_deref())?;
+        let named = choice.required().iter().map(Target::as_str);
         let named = named.chain(settings.ended_field.as_deref()).chain([REPLACES]);
         let mut storable: Vec<u64> = named.map(field_id).collect();
         let files = self.column_files()?;
         let erasures = self.erasures_for_table();
-        for file in files.values().filter(|it| it.erased == erased_in(&erasures, &it.seqs)) {
+        for file in files.values().filter(|it| it.erased_count == erased_in(&erasures, &it.seqs)) {
             if !storable.contains(&file.field) && file.has_values(self) {
                 storable.push(file.field);
             }
@@ -257,77 +263,81 @@ impl OpenCollection {
 
     /// Deletes the column files that may contain values or names of erased records. The deletion is durable when this
     /// returns.
-    pub(in crate::shard) fn remove_erased_columns(&self, settings: &Settings) -> Result<()> {
-        let _turn = self.columns.turn.lock();
-        self.columns.has_strays.store(true, Ordering::Release);
-        self.columns.demand.lock().note_erasure();
+    pub(in crate::shard) fn remove_erased_columns(
+        &self,
+        settings: &CollectionSettings,
+    ) -> Result<()> {
+        let _build_guard = self.columns.build_lock.lock();
+        self.columns.has_orphans.store(true, Ordering::Release);
+        self.columns.demand.lock().on_erasure();
         let storable = self.storable_fields(settings)?;
-        self.keep_columns(|file| storable.contains(&file.field))?;
+        self.retain_columns(|file| storable.contains(&file.field))?;
         if self.columns.has_folder.load(Ordering::Relaxed) {
-            self.columns.work.queue.add(self.id, false);
+            self.columns.shared.queue.add(self.id, false);
         }
         Ok(())
     }
 
     /// Deletes all column files. The deletion is durable when this returns.
     pub(in crate::shard) fn remove_columns(&self) -> Result<()> {
-        let _turn = self.columns.turn.lock();
-        self.columns.has_strays.store(true, Ordering::Release);
+        let _build_guard = self.columns.build_lock.lock();
+        self.columns.has_orphans.store(true, Ordering::Release);
         // After a repair, the columns of an import are made again.
         let files = self.column_files()?;
         let mut demand = self.columns.demand.lock();
         demand.lost_fields.extend(files.keys().map(|(field, _)| *field));
         demand.has_lost_files |= !files.is_empty();
         drop(demand);
-        self.keep_columns(|_| false)
+        self.retain_columns(|_| false)
     }
 
     /// Deletes everything in the folder, except for the files that `should_keep` accepts and that reflect all
     /// erasures. The caller holds `build_lock`.
-    fn keep_columns(&self, is_wanted: impl Fn(&ColumnFile) -> bool) -> Result<()> {
+    fn retain_columns(&self, should_keep: impl Fn(&ColumnFile) -> bool) -> Result<()> {
         let columns = &self.columns;
         let erasures = self.erasures_for_table();
         let mut lost = BTreeSet::new();
         for file in self.column_files()?.values() {
-            let is_outdated = file.erased != erased_in(&erasures, &file.seqs);
+            let is_outdated = file.erased_count != erased_in(&erasures, &file.seqs);
             lost.extend(is_outdated.then_some(file.field));
-            if !is_wanted(file) || (is_outdated && !bug!("column_keeps_erased")) {
+            if !should_keep(file) || (is_outdated && !bug!("column_keeps_erased")) {
                 columns.forget(file);
             }
         }
         if !lost.is_empty() {
-            let left = self.column_files()?;
+            let remaining = self.column_files()?;
             let mut demand = columns.demand.lock();
-            lost.retain(|lost| left.keys().all(|(field, _)| field != lost));
+            lost.retain(|lost| remaining.keys().all(|(field, _)| field != lost));
             demand.has_lost_files = true;
             demand.lost_fields.append(&mut lost);
         }
-        if !columns.has_strays.swap(false, Ordering::AcqRel) {
+        if !columns.has_orphans.swap(false, Ordering::AcqRel) {
             return Ok(());
         }
-        self.remove_strays().inspect_err(|_| columns.has_strays.store(true, Ordering::Release))
+        self.remove_orphan_columns()
+            .inspect_err(|_| columns.has_orphans.store(true, Ordering::Release))
     }
 
-    fn remove_strays(&self) -> Result<()> {
-        let work = &self.columns.work;
+    fn remove_orphan_columns(&self) -> Result<()> {
+        let shared = &self.columns.shared;
         let dir = self.columns_dir();
         let files = self.column_files()?;
-        let vfs = &**work.pool.vfs();
-        let Some(entries) = found(vfs.list(&dir)).during("list", &dir)? else {
+        let vfs = &**shared.pool.vfs();
+        let Some(entries) = if_exists(vfs.list(&dir)).during("list", &dir)? else {
             return Ok(());
         };
-        self.columns.note_folder();
+        self.columns.mark_folder_exists();
         let is_kept = |name: &str| {
-            let file = ColumnFile::named(name);
+            let file = ColumnFile::from_name(name);
             let kept = file.and_then(|file| files.get(&file.key()));
-            kept.is_some_and(|kept| kept.unstored.is_none() && kept.name() == name)
+            kept.is_some_and(|kept| kept.in_memory.is_none() && kept.name() == name)
         };
-        let strays = entries.iter().filter(|entry| !entry.is_dir && !is_kept(&entry.name));
-        let strays: Vec<PathBuf> = strays.map(|entry| dir.join(&entry.name)).collect();
-        strays.iter().try_for_each(|path| remove_found(vfs, path))?;
-        work.pool.damages().repaired(|file| strays.iter().any(|path| path == file));
-        if !strays.is_empty() {
-            work.cache.forget(&[self.columns.cache_id]);
+        let orphans = entries.iter().filter(|entry| !entry.is_dir && !is_kept(&entry.name));
+        let orphans: Vec<PathBuf> = orphans.map(|entry| dir.join(&entry.name)).collect();
+        orphans.iter().try_for_each(|path| remove_if_exists(vfs, path))?;
+        shared.pool.damages().mark_repaired(|file| orphans.iter().any(|path| path == file));
+        if !orphans.is_empty() {
+            shared.cache.evict_files(&[self.columns.cache_id]);
         }
         // Sync even without orphans, because a power loss could bring back a file that was deleted earlier.
         vfs.sync_dir(&dir).during("sync folder", &dir)

@@ -23,30 +23,30 @@ use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::sync::{Mutex, MutexGuard};
-use crate::host::{arrivals, supervision};
+use crate::host::{batch_delay, supervision};
 use crate::shard::Shard;
-use crate::shard::commit::logged;
-use crate::shard::commit::stage::Stage;
-use crate::shard::commit::state::{CommitState, Journal};
-use crate::shard::commit::ticket::{Outcome, Queue, Role, Ticket};
+use crate::shard::commit::commit_tracker;
+use crate::shard::commit::stage::StagedGroup;
+use crate::shard::commit::state::{CommitState, LogBackend};
+use crate::shard::commit::write_queue::{TicketMessage, WriteQueue, WriteTicket, WriterRole};
 use crate::shard::entry::Proposal;
-use crate::shard::entry::signed::Signed;
+use crate::shard::entry::signed::TreeHead;
 use crate::shard::environment::Durability;
-use crate::shard::epoch::{OwnEpoch, Permit};
-use crate::shard::member::Trail;
-use crate::shard::placement::carried::Carried;
+use crate::shard::epoch::{LocalEpoch, WritePermit};
+use crate::shard::member::MemberHistory;
+use crate::shard::placement::transfer::TransferBatch;
 use crate::shard::state::ShardState;
-use crate::shard::two_phase::Request;
-use crate::wal::LogWriter;
+use crate::shard::two_phase::TwoPhaseRequest;
+use crate::wal::WalWriter;
 
-pub use collector::Collector;
+pub use collector::WriteCollector;
 
 /// Maximum size of a group, so that writing it to the log does not take long.
 const GROUP_BYTES_MAX: usize = 4 << 20;
 
 /// Work for the committer.
 #[derive(Debug)]
-pub enum Work {
+pub enum CommitWork {
     /// Log and apply these records.
     Write(Proposal),
     /// End the current blocks of these collections with a single entry. Collections without pending records are
@@ -56,35 +56,35 @@ pub enum Work {
     /// End the current block of a collection and replace its memtable by an empty one.
     Rotate(CollectionId),
     /// A step of two-phase commit.
-    TwoPhase(Request),
+    TwoPhase(TwoPhaseRequest),
     /// Log these checkpoints before they are signed.
-    Sign(Vec<(CollectionId, Signed)>),
+    Sign(Vec<(CollectionId, TreeHead)>),
     /// Log these entries of a moving collection, with the times that they already have.
-    Carry(Carried),
+    Transfer(TransferBatch),
 }
 
-impl Work {
+impl CommitWork {
     /// Returns the permit of a write.
-    pub(in crate::shard) fn permit(&self) -> Option<Permit> {
-        if let Work::Write(proposal) = self { Some(proposal.permit()) } else { None }
+    pub(in crate::shard) fn permit(&self) -> Option<WritePermit> {
+        if let CommitWork::Write(proposal) = self { Some(proposal.permit()) } else { None }
     }
 
     /// Returns the approximate encoded size.
     pub(in crate::shard) fn bytes(&self) -> usize {
         match self {
-            Work::Write(proposal) => proposal.bytes(),
-            Work::Seal(ids) => 128 * ids.len(),
-            Work::Rotate(_) => 128,
-            Work::TwoPhase(request) => request.bytes(),
-            Work::Sign(all) => 64 * all.len(),
-            Work::Carry(carried) => carried.bytes(),
+            CommitWork::Write(proposal) => proposal.bytes(),
+            CommitWork::Seal(ids) => 128 * ids.len(),
+            CommitWork::Rotate(_) => 128,
+            CommitWork::TwoPhase(request) => request.bytes(),
+            CommitWork::Sign(checkpoints) => 64 * checkpoints.len(),
+            CommitWork::Transfer(transferred) => transferred.bytes(),
         }
     }
 }
 
 /// Result of committed work.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Committed {
+pub struct CommitOutcome {
     /// Commit time, in microseconds since the epoch.
     pub time_us: i64,
     /// First sequence number per collection, in the order of the request. For a write, that of its first record. For a
@@ -93,15 +93,15 @@ pub struct Committed {
 }
 
 /// A group that is committed or has failed. Its writers still wait.
-struct EndedGroup {
-    tickets: Vec<Arc<Ticket>>,
-    results: Vec<Result<Committed>>,
+struct FinishedGroup {
+    tickets: Vec<Arc<WriteTicket>>,
+    results: Vec<Result<CommitOutcome>>,
 }
 
-impl EndedGroup {
+impl FinishedGroup {
     fn deliver(self) {
         for (ticket, result) in self.tickets.iter().zip(self.results) {
-            ticket.deliver(Outcome::Done(result));
+            ticket.deliver(TicketMessage::Done(result));
         }
     }
 }
@@ -110,12 +110,12 @@ impl EndedGroup {
 pub(crate) struct Committer {
     /// The waiting writers, and the role of the committer. It is not held while a group is logged,
     /// so that the next group can form.
-    queue: Mutex<Queue>,
+    queue: Mutex<WriteQueue>,
     /// The log and the newest applied state. Entries are numbered, applied and published under this
     /// lock.
     commit_state: Mutex<CommitState>,
     /// The epoch in which this node evaluates writes.
-    pub(in crate::shard) epoch: OwnEpoch,
+    pub(in crate::shard) epoch: LocalEpoch,
     /// Size of the log after the last group or the last recycling, in bytes.
     log_bytes: AtomicU64,
     /// Called once, when the next group is applied but not published yet. Tests panic in it.
@@ -125,11 +125,11 @@ pub(crate) struct Committer {
 
 impl Committer {
     /// Creates the committer of a shard in this state. It has no log yet.
-    pub(in crate::shard) fn new(state: Arc<ShardState>, trail: Option<Trail>) -> Self {
+    pub(in crate::shard) fn new(state: Arc<ShardState>, trail: Option<MemberHistory>) -> Self {
         Committer {
             queue: Mutex::default(),
             commit_state: Mutex::new(CommitState::new(state, trail)),
-            epoch: OwnEpoch::default(),
+            epoch: LocalEpoch::default(),
             log_bytes: AtomicU64::new(0),
             #[cfg(test)]
             before_publish: Mutex::default(),
@@ -147,114 +147,118 @@ impl Committer {
     }
 
     /// Adds the size of an applied entry of the replicated log.
-    pub(in crate::shard) fn note_agreed_bytes(&self, bytes: u64) {
+    pub(in crate::shard) fn add_replicated_bytes(&self, bytes: u64) {
         self.log_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Sets the size of the log, in bytes.
-    pub(in crate::shard) fn note_log_bytes(&self, bytes: u64) {
+    pub(in crate::shard) fn set_log_bytes(&self, bytes: u64) {
         self.log_bytes.store(bytes, Ordering::Relaxed);
     }
 }
 
 impl Shard {
     /// Commits `work`. Returns when it is logged, applied and visible to readers. In mode `sync` it is also durable.
-    pub fn commit(&self, work: Work) -> Result<Committed> {
-        let ticket = Ticket::of(work);
-        let role = self.committer.queue.lock().add(std::slice::from_ref(&ticket), self.gathers());
+    pub fn commit(&self, work: CommitWork) -> Result<CommitOutcome> {
+        let ticket = WriteTicket::new(work);
+        let role = self
+            .committer
+            .queue
+            .lock()
+            .add(std::slice::from_ref(&ticket), self.waits_for_writers());
         // A server runs a limited number of calls. Those that wait for a permit would miss the next sync. Large writes
         // keep their permits, which limit their memory.
-        if matches!(role, Role::Follow) && ticket.is_small() {
-            supervision::rest();
+        if matches!(role, WriterRole::Follow) && ticket.is_small() {
+            supervision::release_cpu();
         }
-        self.outcome(&ticket, role)
+        self.wait_for_commit(&ticket, role)
     }
 
     /// Commits several independent work items. They become one group if they fit. Each has its own result, as from
     /// [`Shard::commit`]. The caller has collected the work of many clients, so this does not wait for more.
-    pub fn commit_each(&self, works: Vec<Work>) -> Vec<Result<Committed>> {
-        let tickets: Vec<Arc<Ticket>> = works.into_iter().map(Ticket::of).collect();
+    pub fn commit_each(&self, works: Vec<CommitWork>) -> Vec<Result<CommitOutcome>> {
+        let tickets: Vec<Arc<WriteTicket>> = works.into_iter().map(WriteTicket::new).collect();
         let role = self.committer.queue.lock().add(&tickets, false);
-        if matches!(role, Role::Lead) {
-            self.lead();
+        if matches!(role, WriterRole::Lead) {
+            self.lead_group_commit();
         }
-        tickets.iter().map(|ticket| self.outcome(ticket, Role::Follow)).collect()
+        tickets.iter().map(|ticket| self.wait_for_commit(ticket, WriterRole::Follow)).collect()
     }
 
     /// Waits for the result of a ticket. Commits groups meanwhile if the caller gets the role of the committer.
-    fn outcome(&self, ticket: &Ticket, mut role: Role) -> Result<Committed> {
+    fn wait_for_commit(&self, ticket: &WriteTicket, mut role: WriterRole) -> Result<CommitOutcome> {
         loop {
             let leads = match role {
-                Role::Follow => false,
-                Role::Gather(group) => self.gather(group),
-                Role::Lead => true,
+                WriterRole::Follow => false,
+                WriterRole::Gather(group) => self.gather_writers(group),
+                WriterRole::Lead => true,
             };
             if leads {
-                self.lead();
+                self.lead_group_commit();
             }
             match ticket.wait() {
-                Outcome::Done(result) => {
+                TicketMessage::Done(result) => {
                     let written = ticket.permit.filter(|_| result.is_ok());
-                    written.into_iter().for_each(logged::note);
+                    written.into_iter().for_each(commit_tracker::record_commit);
                     return result;
                 }
-                Outcome::Lead(group) => role = Role::Gather(group),
-                Outcome::Collect => unreachable!("the ticket of a collector has no work"),
+                TicketMessage::Lead(group) => role = WriterRole::Gather(group),
+                TicketMessage::Collect => unreachable!("the ticket of a collector has no work"),
             }
         }
     }
 
     /// Commits one group, passes the role of the committer on, and delivers the results.
-    fn lead(&self) {
+    fn lead_group_commit(&self) {
         let group = self.commit_next();
-        self.pass_role(&mut self.committer.queue.lock());
+        self.pass_committer_role(&mut self.committer.queue.lock());
         group.deliver();
     }
 
     /// Commits the next group. The caller has the role of the committer, and loses it only by a panic.
-    fn commit_next(&self) -> EndedGroup {
+    fn commit_next(&self) -> FinishedGroup {
         let tickets = self.take_group();
-        let works: Vec<Work> = tickets.iter().map(|ticket| ticket.take()).collect();
+        let works: Vec<CommitWork> = tickets.iter().map(|ticket| ticket.take_work()).collect();
         // A panic must not keep the role, because all later writers would wait forever.
         let committed = catch_unwind(AssertUnwindSafe(|| self.commit_group(works)));
         let results = committed.unwrap_or_else(|panic| {
-            self.refuse_waiting(&tickets);
+            self.fail_waiting_writers(&tickets);
             resume_unwind(panic)
         });
-        EndedGroup { tickets, results }
+        FinishedGroup { tickets, results }
     }
 
     /// Passes the role of the committer to a waiting collector, or else to the first waiting writer.
-    fn pass_role(&self, queue: &mut Queue) {
+    fn pass_committer_role(&self, queue: &mut WriteQueue) {
         if let Some(collector) = queue.collectors.pop_front() {
-            return collector.deliver(Outcome::Collect);
+            return collector.deliver(TicketMessage::Collect);
         }
         match queue.waiting.front().cloned() {
             Some(next) if !bug!("keep_the_role") => {
-                next.deliver(Outcome::Lead(queue.open_next(self.gathers())));
+                next.deliver(TicketMessage::Lead(queue.open_next_group(self.waits_for_writers())));
             }
-            _ => queue.led = false,
+            _ => queue.has_committer = false,
         }
     }
 
     /// Disables all writes after a panic of the committer, and releases its role. The writers of `group` and all
     /// waiting writers get the error. None of them gets the role, because the next ticket may belong to the thread
     /// that panicked, which does not wait for it any more.
-    fn refuse_waiting(&self, group: &[Arc<Ticket>]) {
+    fn fail_waiting_writers(&self, group: &[Arc<WriteTicket>]) {
         self.env.poison_after_panic();
-        let refusal = self.env.check_healthy().expect_err("writes were just disabled");
+        let error = self.env.check_healthy().expect_err("writes were just disabled");
         let waiting = {
             let mut queue = self.committer.queue.lock();
             let waiting = std::mem::take(&mut queue.waiting);
-            self.pass_role(&mut queue);
+            self.pass_committer_role(&mut queue);
             waiting
         };
         for ticket in group.iter().chain(&waiting) {
-            ticket.deliver(Outcome::Done(Err(refusal.again())));
+            ticket.deliver(TicketMessage::Done(Err(error.again())));
         }
     }
 
-    fn take_group(&self) -> Vec<Arc<Ticket>> {
+    fn take_group(&self) -> Vec<Arc<WriteTicket>> {
         let mut queue = self.committer.queue.lock();
         let mut bytes = 0;
         let mut count = 0;
@@ -265,37 +269,42 @@ impl Shard {
             }
             count += 1;
         }
-        queue.last_group = count;
+        queue.last_group_size = count;
         queue.waiting.drain(..count).collect()
     }
 
     /// Whether a group waits for more writers. Without a sync, this would take longer than it saves.
-    fn gathers(&self) -> bool {
+    fn waits_for_writers(&self) -> bool {
         self.env.durability == Durability::Sync && !self.env.is_in_memory
     }
 
     /// Lets other threads run until the expected writers wait, or until no more arrive. The writers of the last group
     /// have just been woken. Without this pause they would miss the next group, and on a busy processor all groups
     /// would stay half empty. Returns false if another writer has completed the group and commits it.
-    fn gather(&self, group: u64) -> bool {
+    fn gather_writers(&self, group: u64) -> bool {
         let queue = || self.committer.queue.lock();
-        let Some(expected) = queue().awaited(group) else { return false };
+        let Some(expected) = queue().expected_writers(group) else { return false };
         let waiting = || {
             let queue = queue();
-            queue.awaited(group).map_or(expected, |_| queue.waiting.len())
+            queue.expected_writers(group).map_or(expected, |_| queue.waiting.len())
         };
-        arrivals::gather(expected, expected, || self.env.host.clock.monotonic_us(), waiting);
-        queue().close(group)
+        batch_delay::wait_for_batch(
+            expected,
+            expected,
+            || self.env.host.clock.monotonic_us(),
+            waiting,
+        );
+        queue().close_group(group)
     }
 
-    fn commit_group(&self, works: Vec<Work>) -> Vec<Result<Committed>> {
+    fn commit_group(&self, works: Vec<CommitWork>) -> Vec<Result<CommitOutcome>> {
         let count = works.len();
         let mut commit_state = self.committer.lock_state();
-        let committed = match commit_state.agreement() {
-            None => self.try_group(&mut commit_state, works),
-            Some(agreement) => {
+        let committed = match commit_state.consensus() {
+            None => self.commit_locally(&mut commit_state, works),
+            Some(consensus) => {
                 drop(commit_state);
-                self.agree(&*agreement, works)
+                self.replicate(&*consensus, works)
             }
         };
         match committed {
@@ -305,15 +314,15 @@ impl Shard {
     }
 
     /// Logs and applies a group. Returns one result per work item. An error applies to all of them.
-    fn try_group(
+    fn commit_locally(
         &self,
         commit_state: &mut CommitState,
-        works: Vec<Work>,
-    ) -> Result<Vec<Result<Committed>>> {
+        works: Vec<CommitWork>,
+    ) -> Result<Vec<Result<CommitOutcome>>> {
         let (stage, committed) = self.stage_group(commit_state, works)?;
         if !stage.entries.is_empty() {
             self.write_log(commit_state, &stage)?;
-            commit_state.note_segment();
+            commit_state.track_current_segment();
         }
         self.apply_group(commit_state, stage.entries)
             .and_then(|()| self.rotate_group(commit_state, &stage.rotations))
@@ -326,19 +335,19 @@ impl Shard {
     pub(in crate::shard) fn stage_group(
         &self,
         commit_state: &mut CommitState,
-        works: Vec<Work>,
-    ) -> Result<(Stage, Vec<Result<Committed>>)> {
+        works: Vec<CommitWork>,
+    ) -> Result<(StagedGroup, Vec<Result<CommitOutcome>>)> {
         self.env.check_healthy()?;
-        if matches!(commit_state.journal, Journal::Closed) {
+        if matches!(commit_state.backend, LogBackend::Closed) {
             // The call arrived while the database was being closed.
-            return Err(no_log(self.env.read_only));
+            return Err(not_writable_error(self.env.read_only));
         }
         // The time must be later than that of every earlier group, because commit times order the entries of all
         // collections. It must not be earlier than a generated key, so that the next opening generates greater keys.
-        let clock_us = self.env.times.now_us();
+        let clock_us = self.env.commit_clock.now_us();
         let time_us =
-            clock_us.max(commit_state.state.last_time_us + 1).max(self.env.keys.newest_us());
-        let mut stage = Stage::new(commit_state, works.len(), time_us);
+            clock_us.max(commit_state.state.last_time_us + 1).max(self.env.key_source.newest_us());
+        let mut stage = StagedGroup::new(commit_state, works.len(), time_us);
         let mut committed = Vec::with_capacity(works.len());
         for work in works {
             // Staging fails only if the log is already unusable. The contents of its buffer must never be written
@@ -349,47 +358,47 @@ impl Shard {
         Ok((stage, committed))
     }
 
-    fn write_log(&self, commit_state: &mut CommitState, stage: &Stage) -> Result<()> {
-        let log = commit_state.log_mut().ok_or_else(|| no_log(self.env.read_only))?;
+    fn write_log(&self, commit_state: &mut CommitState, stage: &StagedGroup) -> Result<()> {
+        let log = commit_state.log_mut().ok_or_else(|| not_writable_error(self.env.read_only))?;
         let bytes_before = log.total_bytes();
-        let sync = |log: &mut LogWriter| {
-            let begun_us = self.env.host.clock.monotonic_us();
+        let sync = |log: &mut WalWriter| {
+            let started_us = self.env.host.clock.monotonic_us();
             let synced = log.sync();
-            self.env.efforts.log_syncs.end(begun_us, &*self.env.host.clock);
+            self.env.metrics.log_syncs.record_since(started_us, &*self.env.host.clock);
             synced
         };
         let result = log.write().and_then(|()| match self.env.durability {
             Durability::Sync if bug!("ack_before_sync") => Ok(()),
             Durability::Sync => sync(log),
-            _ if stage.erases => sync(log),
-            Durability::Interval(_) if stage.built_on => sync(log),
+            _ if stage.has_erasure => sync(log),
+            Durability::Interval(_) if stage.needs_sync => sync(log),
             Durability::Interval(_) => {
-                if !self.env.unsynced.swap(true, Ordering::AcqRel) {
-                    self.env.work.notify();
+                if !self.env.has_unsynced_wal.swap(true, Ordering::AcqRel) {
+                    self.env.work_signal.notify();
                 }
                 Ok(())
             }
             Durability::None => Ok(()),
         });
-        if result.is_ok() && (self.env.durability == Durability::Sync || stage.erases) {
+        if result.is_ok() && (self.env.durability == Durability::Sync || stage.has_erasure) {
             assert!(
                 log.synced_end() >= log.written_end() || bug!("ack_before_sync"),
                 "an erasure, and any entry in mode `sync`, is durable before it is applied"
             );
         }
-        self.committer.note_log_bytes(log.total_bytes());
-        self.env.efforts.log_syncs.wrote(log.total_bytes().saturating_sub(bytes_before));
+        self.committer.set_log_bytes(log.total_bytes());
+        self.env.metrics.log_syncs.add_bytes(log.total_bytes().saturating_sub(bytes_before));
         // If the disk was full before anything was written, the log is unchanged. Any other failure disables all
         // writes.
         result.inspect_err(|error| {
-            if error.code() != Code::StorageFull || log.poisoned() {
+            if error.code() != Code::StorageFull || log.is_poisoned() {
                 self.env.poison(error);
             }
         })
     }
 }
 
-pub(in crate::shard) fn no_log(read_only: bool) -> Error {
+pub(in crate::shard) fn not_writable_error(read_only: bool) -> Error {
     match read_only {
         true => Error::new(Code::ReadOnly, "the database was opened read-only"),
         false => Error::new(Code::Closed, "the database was closed"),

@@ -1,12 +1,12 @@
 //! The path of a write: callers queue their work, one of them numbers the entries and writes them to the log, and the
 //! entries are applied. Only applying changes the state of a shard.
 
-pub mod acts;
-pub(crate) mod checkpoints;
+pub mod admin_op;
+pub mod commit_tracker;
 pub mod committer;
 pub mod deduplication;
-pub mod logged;
+pub(crate) mod signing_entry;
 pub(super) mod stage;
 pub mod state;
 pub mod throttle;
-pub(super) mod ticket;
+pub(super) mod write_queue;

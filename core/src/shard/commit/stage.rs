@@ -9,70 +9,76 @@ use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::Ordering;
 use crate::shard::Shard;
-use crate::shard::commit::checkpoints::stage_signed;
-use crate::shard::commit::committer::{Committed, Work, no_log};
-use crate::shard::commit::state::{CommitState, Journal};
-use crate::shard::entry::requests::{Mark, Requests};
-use crate::shard::entry::signed::Signed;
-use crate::shard::entry::{Batch, Entry, Proposal, Seal, apply_version, encode_seals, is_erasing};
-use crate::shard::open_collection::{OpenCollection, Progress};
-use crate::shard::prepared::{Step, TwoPhase};
-use crate::shard::replica::agreed::AgreedEntry;
-use crate::shard::state::View;
-use crate::shard::two_phase::LockHolder;
-use crate::wal::{FrameKind, FrameMeta, Position};
+use crate::shard::commit::committer::{CommitOutcome, CommitWork, not_writable_error};
+use crate::shard::commit::signing_entry::stage_signing_entry;
+use crate::shard::commit::state::{CommitState, LogBackend};
+use crate::shard::entry::idempotency::{IdempotencyKey, RequestResults};
+use crate::shard::entry::signed::TreeHead;
+use crate::shard::entry::{
+    BlockSeal, LogEntry, Proposal, WriteBatch, encode_seals, is_erasing, required_version,
+};
+use crate::shard::open_collection::{ApplyProgress, OpenCollection};
+use crate::shard::prepared::{TwoPhaseState, TwoPhaseStep};
+use crate::shard::replica::raft_entry::ReplicatedEntry;
+use crate::shard::state::CollectionView;
+use crate::shard::two_phase::TxnLockHolder;
+use crate::wal::{FrameMeta, WalFrameKind, WalPosition};
 
 /// Maximum number of blocks that one entry ends. The entry stores this number in 16 bits.
-const SEALS_OF_ENTRY_MAX: usize = 10_000;
+const SEALS_PER_ENTRY_MAX: usize = 10_000;
 
 /// A staged entry. It is applied after it has been written to the log.
-pub(in crate::shard) enum Staged {
+pub(in crate::shard) enum StagedEntry {
     /// Records.
     Batch {
         /// The records.
-        batch: Batch,
+        batch: WriteBatch,
         /// Id of the request that wrote them.
-        request: Option<Mark>,
+        request: Option<IdempotencyKey>,
     },
     /// Ends of blocks.
     Seals {
         /// The seals of one entry.
-        seals: Vec<Seal>,
+        seals: Vec<BlockSeal>,
         /// End of the entry's frame in the log.
-        log_end: Position,
+        log_end: WalPosition,
     },
     /// A step of two-phase commit.
     TwoPhase {
         /// The step.
-        step: Step,
+        step: TwoPhaseStep,
         /// The owner of the locks, for a Prepare.
-        holder: Option<Box<dyn LockHolder>>,
+        holder: Option<Box<dyn TxnLockHolder>>,
     },
     /// Checkpoints that are about to be signed.
-    Signed(Vec<(CollectionId, Signed)>),
+    Checkpoints(Vec<(CollectionId, TreeHead)>),
     /// Stored results of requests that another group has executed.
-    Answers(Requests),
+    RequestResults(RequestResults),
 }
 
-impl Staged {
+impl StagedEntry {
     /// Converts an entry that was read from a log. `log_end` is the end of its frame.
-    pub fn of(entry: Entry, request: Option<Mark>, log_end: Position) -> Self {
+    pub fn from_entry(
+        entry: LogEntry,
+        request: Option<IdempotencyKey>,
+        log_end: WalPosition,
+    ) -> Self {
         match entry {
-            Entry::Batch(batch) => Staged::Batch { batch, request },
-            Entry::Seals(seals) => Staged::Seals { seals, log_end },
-            Entry::TwoPhase(step) => Staged::TwoPhase { step, holder: None },
-            Entry::Signed(all) => Staged::Signed(all),
-            Entry::Answers(answers) => Staged::Answers(answers),
+            LogEntry::Batch(batch) => StagedEntry::Batch { batch, request },
+            LogEntry::Seals(seals) => StagedEntry::Seals { seals, log_end },
+            LogEntry::TwoPhase(step) => StagedEntry::TwoPhase { step, holder: None },
+            LogEntry::Checkpoints(checkpoints) => StagedEntry::Checkpoints(checkpoints),
+            LogEntry::RequestResults(results) => StagedEntry::RequestResults(results),
         }
     }
 
     /// Returns the time of the entry, if it has one.
     pub fn time_us(&self) -> Option<i64> {
         match self {
-            Staged::Batch { batch, .. } => Some(batch.time_us),
-            Staged::Seals { seals, .. } => seals.iter().map(|seal| seal.timestamp_us).max(),
-            Staged::TwoPhase { step, .. } => Some(step.time_us()),
-            Staged::Signed(_) | Staged::Answers(_) => None,
+            StagedEntry::Batch { batch, .. } => Some(batch.time_us),
+            StagedEntry::Seals { seals, .. } => seals.iter().map(|seal| seal.timestamp_us).max(),
+            StagedEntry::TwoPhase { step, .. } => Some(step.time_us()),
+            StagedEntry::Checkpoints(_) | StagedEntry::RequestResults(_) => None,
         }
     }
 }
@@ -82,49 +88,49 @@ struct StagedCollection {
     id: CollectionId,
     /// `None` if the applied state has no such collection, as when the group creates it.
     collection: Option<Arc<OpenCollection>>,
-    progress: Progress,
+    progress: ApplyProgress,
 }
 
 /// The group that is being built, and the state of each collection after it.
-pub(in crate::shard) struct Stage {
-    pub entries: Vec<Staged>,
+pub(in crate::shard) struct StagedGroup {
+    pub entries: Vec<StagedEntry>,
     /// The same entries in the form proposed to replicas. Empty if the shard is not replicated.
-    pub agreed: Vec<AgreedEntry>,
+    pub replicated_entries: Vec<ReplicatedEntry>,
     collections: Vec<StagedCollection>,
     /// Collections whose memtables are to be replaced.
     pub rotations: Vec<CollectionId>,
     next_index: u64,
-    /// Commit time of new records and seals. Never less than `last_us`.
+    /// Commit time of new records and seals. Never less than `last_time_us`.
     pub time_us: i64,
     /// Time of the newest staged or applied entry.
-    pub last_us: i64,
+    pub last_time_us: i64,
     /// State of two-phase commit after the staged steps.
-    pub two_phase: Arc<TwoPhase>,
+    pub two_phase: Arc<TwoPhaseState>,
     /// Requests whose transactions over several shards the group commits.
-    claimed: Vec<Mark>,
+    claimed_requests: Vec<IdempotencyKey>,
     /// Whether something outside this shard depends on the group, such as a signed checkpoint. The group is then
     /// synced in mode `interval` too.
-    pub built_on: bool,
+    pub needs_sync: bool,
     /// Whether the group orders an erasure. Removing documents from files cannot be undone, so the group is synced in
     /// every mode. Otherwise a power loss could leave a record without a document, and no leaf that says why.
-    pub erases: bool,
+    pub has_erasure: bool,
 }
 
-impl Stage {
+impl StagedGroup {
     /// Creates an empty group that follows the applied state. Its records get the time `time_us`.
-    pub fn new(commit_state: &CommitState, works: usize, time_us: i64) -> Self {
-        Stage {
-            entries: Vec::with_capacity(works + 1),
-            agreed: Vec::new(),
+    pub fn new(commit_state: &CommitState, work_count: usize, time_us: i64) -> Self {
+        StagedGroup {
+            entries: Vec::with_capacity(work_count + 1),
+            replicated_entries: Vec::new(),
             collections: Vec::with_capacity(1),
             rotations: Vec::new(),
             next_index: commit_state.state.applied + 1,
             time_us,
-            last_us: commit_state.state.last_time_us,
+            last_time_us: commit_state.state.last_time_us,
             two_phase: commit_state.state.two_phase.clone(),
-            claimed: Vec::new(),
-            built_on: false,
-            erases: false,
+            claimed_requests: Vec::new(),
+            needs_sync: false,
+            has_erasure: false,
         }
     }
 
@@ -148,32 +154,35 @@ impl Stage {
     }
 
     /// Fails if another call has executed the request since it was looked up.
-    pub fn check_request(&self, commit_state: &CommitState, mark: &Mark) -> Result<()> {
-        let is_claimed = self.claimed.iter().any(|known| known.lane == mark.lane);
-        match is_claimed || commit_state.state.requests.find(mark)?.is_some() {
-            true => Err(executed()),
+    pub fn check_request(&self, commit_state: &CommitState, key: &IdempotencyKey) -> Result<()> {
+        let is_claimed =
+            self.claimed_requests.iter().any(|known| known.request_slot == key.request_slot);
+        match is_claimed || commit_state.state.request_results.find(key)?.is_some() {
+            true => Err(already_executed()),
             false => Ok(()),
         }
     }
 
     /// Records that the group commits the transaction of a request. Fails if another call has executed the request.
-    pub fn claim_request(&mut self, commit_state: &CommitState, mark: Mark) -> Result<()> {
-        self.check_request(commit_state, &mark)?;
+    pub fn claim_request(&mut self, commit_state: &CommitState, key: IdempotencyKey) -> Result<()> {
+        self.check_request(commit_state, &key)?;
         // Coordinators run on several nodes, so a write of the same request can be in this group.
-        let is_same = |entry: &Staged| match entry {
-            Staged::Batch { request, .. } => request.is_some_and(|known| known.lane == mark.lane),
+        let is_same = |entry: &StagedEntry| match entry {
+            StagedEntry::Batch { request, .. } => {
+                request.is_some_and(|known| known.request_slot == key.request_slot)
+            }
             _ => false,
         };
         if self.entries.iter().any(is_same) {
-            return Err(executed());
+            return Err(already_executed());
         }
-        self.claimed.push(mark);
+        self.claimed_requests.push(key);
         Ok(())
     }
 
     /// Records the time of a staged entry. Later entries get the same time or a later one.
-    pub fn note_time(&mut self, time_us: i64) {
-        self.last_us = self.last_us.max(time_us);
+    pub fn advance_time(&mut self, time_us: i64) {
+        self.last_time_us = self.last_time_us.max(time_us);
         self.time_us = self.time_us.max(time_us);
     }
 
@@ -183,42 +192,46 @@ impl Stage {
         shard: u32,
         txn: Option<[u8; 16]>,
         payload: &Bytes,
-    ) -> Result<Position> {
-        self.append_named(commit_state, shard, txn, None, payload)
+    ) -> Result<WalPosition> {
+        self.append_with_request(commit_state, shard, txn, None, payload)
     }
 
     /// Writes an entry to the buffer of the shard's own log, or adds it to the batch for the replicas. Returns the end
     /// of its frame in the shard's own log.
-    fn append_named(
+    fn append_with_request(
         &mut self,
         commit_state: &mut CommitState,
         shard: u32,
         txn: Option<[u8; 16]>,
-        request: Option<Mark>,
+        request: Option<IdempotencyKey>,
         payload: &Bytes,
-    ) -> Result<Position> {
-        let log = match &mut commit_state.journal {
-            Journal::Own(log) => log,
-            Journal::Agreed(_) => {
-                self.agreed.push(AgreedEntry { request, txn, payload: payload.clone() });
-                return Ok(Position::default());
+    ) -> Result<WalPosition> {
+        let log = match &mut commit_state.backend {
+            LogBackend::Wal(log) => log,
+            LogBackend::Replicated(_) => {
+                self.replicated_entries.push(ReplicatedEntry {
+                    request,
+                    txn,
+                    payload: payload.clone(),
+                });
+                return Ok(WalPosition::default());
             }
-            Journal::Closed => return Err(no_log(false)),
+            LogBackend::Closed => return Err(not_writable_error(false)),
         };
         debug_assert_eq!(
             self.next_index,
             commit_state.state.applied + 1 + self.entries.len() as u64,
             "entries are logged with the indexes at which they are applied"
         );
-        let name = request.as_ref().map(Mark::encode);
+        let request_id = request.as_ref().map(IdempotencyKey::encode);
         let meta = FrameMeta {
             shard,
-            kind: FrameKind::Entry,
+            kind: WalFrameKind::Entry,
             term: 0,
             index: self.next_index,
-            request_id: name.as_ref().map_or(&[], |name| &name[..]),
+            request_id: request_id.as_ref().map_or(&[], |request_id| &request_id[..]),
             txn: txn.unwrap_or_default(),
-            apply_version: apply_version(payload),
+            apply_version: required_version(payload),
         };
         let position = log.append(&meta, payload)?;
         self.next_index += 1;
@@ -226,7 +239,7 @@ impl Stage {
     }
 }
 
-fn executed() -> Error {
+fn already_executed() -> Error {
     Error::new(
         Code::Conflict,
         "another call has executed the same request; repeat it to get the result",
@@ -238,38 +251,42 @@ impl Shard {
     pub(in crate::shard) fn stage(
         &self,
         commit_state: &mut CommitState,
-        stage: &mut Stage,
-        work: Work,
-    ) -> Result<Result<Committed>> {
+        stage: &mut StagedGroup,
+        work: CommitWork,
+    ) -> Result<Result<CommitOutcome>> {
         match work {
-            Work::Write(proposal) => match self.check_proposal(commit_state, stage, &proposal) {
-                Ok(()) => self.stage_writes(commit_state, stage, proposal).map(Ok),
-                Err(refusal) => Ok(Err(refusal)),
-            },
-            Work::Seal(ids) => {
-                for ids in ids.chunks(SEALS_OF_ENTRY_MAX) {
+            CommitWork::Write(proposal) => {
+                match self.check_proposal(commit_state, stage, &proposal) {
+                    Ok(()) => self.stage_writes(commit_state, stage, proposal).map(Ok),
+                    Err(rejection) => Ok(Err(rejection)),
+                }
+            }
+            CommitWork::Seal(ids) => {
+                for ids in ids.chunks(SEALS_PER_ENTRY_MAX) {
                     self.stage_seals(commit_state, stage, ids)?;
                 }
                 let next_seq =
                     |id: &CollectionId| stage.collection(commit_state, *id).progress.next_seq;
                 let first_seqs = ids.iter().map(next_seq).collect();
-                Ok(Ok(Committed { time_us: stage.last_us, first_seqs }))
+                Ok(Ok(CommitOutcome { time_us: stage.last_time_us, first_seqs }))
             }
-            Work::Rotate(id) => {
+            CommitWork::Rotate(id) => {
                 // If there is something to seal, applying the seal replaces the memtable. Records that follow in the
                 // same group are in no block yet, so they belong to the next memtable.
                 if let Some(collection) = &stage.collection(commit_state, id).collection {
-                    collection.rotate_wanted.store(true, Ordering::Relaxed);
+                    collection.rotation_requested.store(true, Ordering::Relaxed);
                 }
                 self.stage_seals(commit_state, stage, &[id])?;
                 stage.rotations.push(id);
-                Ok(Ok(Committed::default()))
+                Ok(Ok(CommitOutcome::default()))
             }
-            Work::TwoPhase(request) => {
+            CommitWork::TwoPhase(request) => {
                 self.participant().stage_request(commit_state, stage, request)
             }
-            Work::Sign(all) => stage_signed(&self.env, commit_state, stage, all),
-            Work::Carry(carried) => carried.stage(self, commit_state, stage),
+            CommitWork::Sign(checkpoints) => {
+                stage_signing_entry(&self.env, commit_state, stage, checkpoints)
+            }
+            CommitWork::Transfer(transferred) => transferred.stage(self, commit_state, stage),
         }
     }
 
@@ -278,14 +295,14 @@ impl Shard {
     fn check_proposal(
         &self,
         commit_state: &CommitState,
-        stage: &mut Stage,
+        stage: &mut StagedGroup,
         proposal: &Proposal,
     ) -> Result<()> {
         self.committer.epoch.check(proposal.permit())?;
-        match proposal.request() {
+        match proposal.idempotency_key() {
             // Coordinators on two nodes can commit the same request at the same time.
-            Some(mark) if proposal.txn().is_some() => stage.claim_request(commit_state, mark),
-            Some(mark) => stage.check_request(commit_state, &mark),
+            Some(key) if proposal.txn().is_some() => stage.claim_request(commit_state, key),
+            Some(key) => stage.check_request(commit_state, &key),
             None => Ok(()),
         }
     }
@@ -294,9 +311,9 @@ impl Shard {
     fn stage_writes(
         &self,
         commit_state: &mut CommitState,
-        stage: &mut Stage,
+        stage: &mut StagedGroup,
         mut proposal: Proposal,
-    ) -> Result<Committed> {
+    ) -> Result<CommitOutcome> {
         let successors = proposal.take_successors();
         let mut committed = self.stage_write(commit_state, stage, proposal)?;
         for successor in successors {
@@ -309,11 +326,12 @@ impl Shard {
     fn stage_write(
         &self,
         commit_state: &mut CommitState,
-        stage: &mut Stage,
+        stage: &mut StagedGroup,
         proposal: Proposal,
-    ) -> Result<Committed> {
-        let (committed, full) = self.stage_batch(commit_state, stage, proposal, stage.time_us)?;
-        self.stage_seals(commit_state, stage, &full)?;
+    ) -> Result<CommitOutcome> {
+        let (committed, full_blocks) =
+            self.stage_batch(commit_state, stage, proposal, stage.time_us)?;
+        self.stage_seals(commit_state, stage, &full_blocks)?;
         Ok(committed)
     }
 
@@ -322,33 +340,40 @@ impl Shard {
     pub(in crate::shard) fn stage_batch(
         &self,
         commit_state: &mut CommitState,
-        stage: &mut Stage,
+        stage: &mut StagedGroup,
         proposal: Proposal,
         time_us: i64,
-    ) -> Result<(Committed, Vec<CollectionId>)> {
+    ) -> Result<(CommitOutcome, Vec<CollectionId>)> {
         let bytes = proposal.bytes() as u64;
-        let (first_seqs, full) = self.stage_parts(commit_state, stage, proposal.parts(), bytes);
+        let (first_seqs, full_blocks) =
+            self.stage_parts(commit_state, stage, proposal.parts(), bytes);
         let txn = proposal.txn();
-        let request = proposal.request();
-        let batch = proposal.number(time_us, &first_seqs);
-        stage.append_named(commit_state, self.env.shard_number, txn, request, &batch.payload)?;
-        stage.note_time(time_us);
-        stage.erases |= is_erasing(&batch.payload);
-        let committed = Committed { time_us, first_seqs };
-        stage.entries.push(Staged::Batch { batch, request });
-        Ok((committed, full))
+        let request = proposal.idempotency_key();
+        let batch = proposal.assign_seqs(time_us, &first_seqs);
+        stage.append_with_request(
+            commit_state,
+            self.env.shard_number,
+            txn,
+            request,
+            &batch.payload,
+        )?;
+        stage.advance_time(time_us);
+        stage.has_erasure |= is_erasing(&batch.payload);
+        let committed = CommitOutcome { time_us, first_seqs };
+        stage.entries.push(StagedEntry::Batch { batch, request });
+        Ok((committed, full_blocks))
     }
 
     /// Assigns sequence numbers. Returns the first one of each part, and the collections whose blocks are full.
     pub(in crate::shard) fn stage_parts(
         &self,
         commit_state: &CommitState,
-        stage: &mut Stage,
+        stage: &mut StagedGroup,
         parts: impl Iterator<Item = (CollectionId, usize)>,
         bytes: u64,
     ) -> (Vec<u64>, Vec<CollectionId>) {
         let mut first_seqs = Vec::with_capacity(1);
-        let mut full = Vec::new();
+        let mut full_blocks = Vec::new();
         for (id, count) in parts {
             let StagedCollection { collection, progress, .. } = stage.collection(commit_state, id);
             first_seqs.push(progress.next_seq);
@@ -356,14 +381,14 @@ impl Shard {
             progress.unsealed_bytes += bytes;
             let Some(collection) = collection else { continue };
             let view = commit_state.state.collections.get(&id);
-            let is_full = |view: &View| {
+            let is_full = |view: &CollectionView| {
                 collection.block_is_full(&self.env, &view.descriptor.settings, progress)
             };
             if view.is_some_and(is_full) {
-                full.push(id);
+                full_blocks.push(id);
             }
         }
-        (first_seqs, full)
+        (first_seqs, full_blocks)
     }
 
     /// Ends the current blocks of these collections. A block ends only between two entries, never within a
@@ -371,7 +396,7 @@ impl Shard {
     pub(in crate::shard) fn stage_seals(
         &self,
         commit_state: &mut CommitState,
-        stage: &mut Stage,
+        stage: &mut StagedGroup,
         ids: &[CollectionId],
     ) -> Result<()> {
         self.stage_seals_at(commit_state, stage, ids, stage.time_us)
@@ -381,24 +406,24 @@ impl Shard {
     pub(in crate::shard) fn stage_seals_at(
         &self,
         commit_state: &mut CommitState,
-        stage: &mut Stage,
+        stage: &mut StagedGroup,
         ids: &[CollectionId],
         time_us: i64,
     ) -> Result<()> {
         let mut seals = Vec::with_capacity(ids.len());
         for id in ids {
             let StagedCollection { collection, progress, .. } = stage.collection(commit_state, *id);
-            let count = progress.next_seq - progress.unsealed_first;
+            let count = progress.next_seq - progress.first_unsealed_seq;
             let Some(collection) = collection.as_ref().filter(|_| count > 0) else { continue };
-            seals.push(Seal {
+            seals.push(BlockSeal {
                 collection: *id,
-                first_seq: progress.unsealed_first,
+                first_seq: progress.first_unsealed_seq,
                 count,
                 timestamp_us: time_us,
-                head: *collection.head.lock(),
+                recent_header: *collection.last_header.lock(),
             });
             progress.next_seq += 1;
-            progress.unsealed_first = progress.next_seq;
+            progress.first_unsealed_seq = progress.next_seq;
             progress.unsealed_bytes = 0;
         }
         if seals.is_empty() {
@@ -410,8 +435,8 @@ impl Shard {
             None,
             &encode_seals(&seals).into(),
         )?;
-        stage.note_time(time_us);
-        stage.entries.push(Staged::Seals { seals, log_end });
+        stage.advance_time(time_us);
+        stage.entries.push(StagedEntry::Seals { seals, log_end });
         Ok(())
     }
 }

@@ -10,10 +10,10 @@ use std::time::Duration;
 use crate::collection::index::IndexState;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::atomic::Ordering;
-use crate::host::{Background, supervision};
-use crate::lsm::Pressure;
+use crate::host::{BackgroundMode, supervision};
+use crate::lsm::WriteStall;
 use crate::shard::Shard;
-use crate::shard::environment::Environment;
+use crate::shard::environment::ShardEnv;
 use crate::shard::open_collection::OpenCollection;
 
 /// Delays a write of `bytes` to `collections` until background work has caught up enough. Fails if one of them has a
@@ -23,44 +23,45 @@ pub fn throttle<'c>(
     collections: impl Iterator<Item = &'c OpenCollection> + Clone,
     bytes: impl Fn() -> u64,
 ) -> Result<()> {
-    collections.clone().try_for_each(OpenCollection::check_end)?;
+    collections.clone().try_for_each(OpenCollection::check_appendable)?;
     if shard.is_replica() {
         wait_for_unique_indexes(shard, collections.clone())?;
     }
     // The system collection has the tokens and the audit log, without which no operator could help.
-    let is_data = |collection: &OpenCollection| collection.id != shard.env.database_id;
-    if shard.env.archive.settings().moves_segments() && collections.clone().any(is_data) {
-        shard.archiver.room.take(&shard.env, bytes())?;
+    let is_user_collection = |collection: &OpenCollection| collection.id != shard.env.database_id;
+    if shard.env.archive.settings().moves_segments() && collections.clone().any(is_user_collection)
+    {
+        shard.archiver.free_space.reserve(&shard.env, bytes())?;
     }
     let pressure = shard.env.compaction_pressure(collections.clone());
-    if pressure == Pressure::Stop || over_budget(shard) {
-        let begun_us = shard.env.host.clock.monotonic_us();
+    if pressure == WriteStall::Stop || over_budget(shard) {
+        let started_us = shard.env.host.clock.monotonic_us();
         let caught_up = wait_for_background(shard, collections);
-        shard.env.efforts.stalls.end(begun_us, &*shard.env.host.clock);
+        shard.env.metrics.stalls.record_since(started_us, &*shard.env.host.clock);
         return caught_up;
     }
-    if pressure == Pressure::Slow && shard.env.host.background == Background::Threads {
-        let tables = most_unmerged_tables(collections.clone());
-        shard.env.slow_down(collections, shard.env.tuning.compaction.pause(tables, bytes()));
+    if pressure == WriteStall::Slow && shard.env.host.background == BackgroundMode::Threads {
+        let tables = max_unmerged_tables(collections.clone());
+        shard.env.slow_down(collections, shard.env.tuning.compaction.write_delay(tables, bytes()));
     }
     shard.env.check_healthy()
 }
 
 /// Like [`throttle`] for a collection of users, but fails instead of waiting.
-pub fn pass_at_once(
+pub fn throttle_non_blocking(
     shard: &Shard,
     collection: &OpenCollection,
     bytes: impl Fn() -> u64,
 ) -> Result<()> {
-    collection.check_end()?;
-    let is_delayed = shard.env.compaction_pressure(std::iter::once(collection)) != Pressure::None
+    collection.check_appendable()?;
+    let is_delayed = shard.env.compaction_pressure(std::iter::once(collection)) != WriteStall::None
         || over_budget(shard)
         || shard.is_replica() && lacks_unique_index(shard, collection);
     if is_delayed {
         return Err(Error::new(Code::Unavailable, "the write has to wait for background work"));
     }
     if shard.env.archive.settings().moves_segments() {
-        shard.archiver.room.take_at_once(&shard.env, bytes())?;
+        shard.archiver.free_space.try_reserve(&shard.env, bytes())?;
     }
     shard.env.check_healthy()
 }
@@ -75,8 +76,8 @@ fn wait_for_unique_indexes<'c>(
     if !collections.clone().any(lacks) {
         return Ok(());
     }
-    let look = || Ok((!collections.clone().any(lacks)).then_some(()));
-    shard.env.wait_for_workers("a unique index", look, || shard.run_background())
+    let poll = || Ok((!collections.clone().any(lacks)).then_some(()));
+    shard.env.wait_for_workers("a unique index", poll, || shard.run_background())
 }
 
 fn lacks_unique_index(shard: &Shard, collection: &OpenCollection) -> bool {
@@ -89,8 +90,8 @@ fn lacks_unique_index(shard: &Shard, collection: &OpenCollection) -> bool {
     let state = shard.current();
     let Some(view) = state.live(collection.id) else { return false };
     missing.any(|index| {
-        let known = view.descriptor.indexes.iter().find(|known| known.id == index.id);
-        known.is_some_and(|known| known.state == IndexState::Ready)
+        let declared = view.descriptor.indexes.iter().find(|declared| declared.id == index.id);
+        declared.is_some_and(|declared| declared.state == IndexState::Ready)
     })
 }
 
@@ -98,31 +99,33 @@ fn wait_for_background<'c>(
     shard: &Shard,
     collections: impl Iterator<Item = &'c OpenCollection> + Clone,
 ) -> Result<()> {
-    let is_late = || shard.env.compaction_pressure(collections.clone()) == Pressure::Stop;
-    if is_late() {
-        collections.clone().for_each(|collection| shard.tables.queue_compaction(collection.id));
+    let is_stalled = || shard.env.compaction_pressure(collections.clone()) == WriteStall::Stop;
+    if is_stalled() {
+        collections
+            .clone()
+            .for_each(|collection| shard.table_workers.queue_compaction(collection.id));
     }
     if let Some(resources) = &shard.env.resources
         && shard.env.memory_is_full()
     {
-        resources.note_shortage();
+        resources.report_shortage();
     }
-    let look = || {
+    let poll = || {
         // Only records in blocks leave memory. Writes that had passed the throttle may have added others since the
         // last check.
         if over_budget(shard) && shard.sealer.is_idle() {
             shard.seal_all()?;
         }
-        Ok((!over_budget(shard) && !is_late()).then_some(()))
+        Ok((!over_budget(shard) && !is_stalled()).then_some(()))
     };
-    shard.env.wait_for_workers("room for another write", look, || shard.run_background())
+    shard.env.wait_for_workers("room for another write", poll, || shard.run_background())
 }
 
 fn over_budget(shard: &Shard) -> bool {
     shard.sealer.log_is_full(shard.context()) || shard.env.memory_is_full()
 }
 
-impl Environment {
+impl ShardEnv {
     /// Pauses a writer. Returns earlier if compaction catches up.
     fn slow_down<'c>(
         &self,
@@ -130,53 +133,57 @@ impl Environment {
         pause: Duration,
     ) {
         let clock = &*self.host.clock;
-        let begun_us = clock.monotonic_us();
-        let end_us = begun_us + pause.as_micros() as u64;
-        supervision::rest();
+        let started_us = clock.monotonic_us();
+        let end_us = started_us + pause.as_micros() as u64;
+        supervision::release_cpu();
         loop {
-            let seen = self.progress.seen();
-            let left_us = end_us.saturating_sub(clock.monotonic_us());
-            if left_us == 0 || self.compaction_pressure(collections.clone()) == Pressure::None {
+            let seen = self.progress_signal.count();
+            let remaining_us = end_us.saturating_sub(clock.monotonic_us());
+            if remaining_us == 0
+                || self.compaction_pressure(collections.clone()) == WriteStall::None
+            {
                 break;
             }
-            self.progress.wait(seen, Some(Duration::from_micros(left_us)));
+            self.progress_signal.wait(seen, Some(Duration::from_micros(remaining_us)));
         }
-        self.efforts.slowdowns.end(begun_us, clock);
+        self.metrics.slowdowns.record_since(started_us, clock);
     }
 
     fn compaction_pressure<'c>(
         &self,
         collections: impl Iterator<Item = &'c OpenCollection>,
-    ) -> Pressure {
-        self.tuning.compaction.pressure(most_unmerged_tables(collections))
+    ) -> WriteStall {
+        self.tuning.compaction.write_stall(max_unmerged_tables(collections))
     }
 
     /// Whether building an index has to wait until the tables of the collection are merged.
-    pub(in crate::shard) fn building_is_ahead(&self, collection: &OpenCollection) -> bool {
-        self.compaction_pressure(std::iter::once(collection)) > Pressure::None
+    pub(in crate::shard) fn should_pause_index_build(&self, collection: &OpenCollection) -> bool {
+        self.compaction_pressure(std::iter::once(collection)) > WriteStall::None
     }
 
     fn memory_is_full(&self) -> bool {
-        self.pending.is_over(self.tuning.pending_bytes_max()) || self.memtables_are_over()
+        self.pending_memory.must_stall(self.tuning.pending_bytes_max())
+            || self.memtables_over_limit()
     }
 
     /// Whether writers have to wait until memtables are flushed.
-    fn memtables_are_over(&self) -> bool {
+    fn memtables_over_limit(&self) -> bool {
         let bytes_max = self.tuning.memtable_bytes_max();
-        self.memtables.is_over(bytes_max + bytes_max / 4)
+        self.memtable_memory.must_stall(bytes_max + bytes_max / 4)
     }
 
     /// Whether the largest memtable has to be flushed although it is not full.
     pub(in crate::shard) fn has_large_memtables(&self) -> bool {
         if let Some(resources) = &self.resources {
-            let used_bytes = self.memtables.total_bytes();
-            resources.note_level(used_bytes > self.tuning.memtable_bytes_max());
+            let used_bytes = self.memtable_memory.total_bytes();
+            resources.set_over_budget(used_bytes > self.tuning.memtable_bytes_max());
         }
-        self.memtables.is_large(self.tuning.memtable_bytes_max()) || self.memtables_are_over()
+        self.memtable_memory.must_flush(self.tuning.memtable_bytes_max())
+            || self.memtables_over_limit()
     }
 }
 
-fn most_unmerged_tables<'c>(collections: impl Iterator<Item = &'c OpenCollection>) -> usize {
+fn max_unmerged_tables<'c>(collections: impl Iterator<Item = &'c OpenCollection>) -> usize {
     collections
         .map(|collection| collection.unmerged_tables.load(Ordering::Relaxed))
         .max()

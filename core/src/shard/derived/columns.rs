@@ -6,32 +6,32 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use super::{Check, DerivedFiles};
-use crate::collection::{Descriptor, Status};
+use super::{DerivedCheck, DerivedFiles};
+use crate::collection::{CollectionStatus, Descriptor};
 use crate::error::Result;
 use crate::host::cancel::{Cancel, CancelFlag};
 use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::columns::FOLDER;
 use crate::shard::derived::columns::check::ColumnCheck;
-use crate::shard::environment::Environment;
-use crate::shard::environment::paced::PacedQueue;
+use crate::shard::environment::ShardEnv;
+use crate::shard::environment::paced_queue::PacedQueue;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
-pub(super) struct Columns;
+pub(super) struct DerivedColumns;
 
-impl DerivedFiles for Columns {
+impl DerivedFiles for DerivedColumns {
     fn folder(&self) -> &'static str {
         FOLDER
     }
 
-    fn queue<'e>(&self, env: &'e Environment) -> Option<&'e PacedQueue> {
+    fn queue<'e>(&self, env: &'e ShardEnv) -> Option<&'e PacedQueue> {
         Some(&env.columns.queue)
     }
 
     /// The block may complete a stripe, or make the collection large enough for columns.
-    fn note_block(&self, env: &Environment, view: &View, seqs: Range<u64>) {
+    fn on_block(&self, env: &ShardEnv, view: &CollectionView, seqs: Range<u64>) {
         let collection = &view.collection;
         let rows = view.collection.columns.stripe_rows();
         let is_due = seqs.start / rows != seqs.end / rows
@@ -41,9 +41,9 @@ impl DerivedFiles for Columns {
         }
     }
 
-    fn note_descriptor(
+    fn on_descriptor(
         &self,
-        env: &Environment,
+        env: &ShardEnv,
         collection: &OpenCollection,
         old: Option<&Descriptor>,
         new: &Descriptor,
@@ -57,18 +57,24 @@ impl DerivedFiles for Columns {
         }
     }
 
-    fn make(&self, shard: &Shard, view: &View, cancel: &dyn Cancel) -> Result<bool> {
-        Ok(view.descriptor.status == Status::Live
-            && view.make_columns(&shard.env, false, cancel)?)
+    fn build(&self, shard: &Shard, view: &CollectionView, cancel: &dyn Cancel) -> Result<bool> {
+        Ok(view.descriptor.status == CollectionStatus::Live
+            && view.build_columns(&shard.env, false, cancel)?)
     }
 
-    fn make_at_close(&self, env: &Environment, view: &View) -> Option<Result<bool>> {
-        let is_due =
-            view.descriptor.settings.columns.is_some() || view.collection.columns.are_all_due();
-        is_due.then(|| view.make_columns(env, true, &CancelFlag::default()))
+    fn build_at_close(&self, env: &ShardEnv, view: &CollectionView) -> Option<Result<bool>> {
+        let is_due = view.descriptor.settings.columns.is_some()
+            || view.collection.columns.builds_all_at_close();
+        is_due.then(|| view.build_columns(env, true, &CancelFlag::default()))
     }
 
-    fn erase(&self, _: &Shard, view: &View, _: &Positions, _: &dyn Cancel) -> Result<bool> {
+    fn erase(
+        &self,
+        _: &Shard,
+        view: &CollectionView,
+        _: &Positions,
+        _: &dyn Cancel,
+    ) -> Result<bool> {
         view.collection.remove_erased_columns(&view.descriptor.settings).map(|()| true)
     }
 
@@ -76,10 +82,10 @@ impl DerivedFiles for Columns {
         collection.remove_columns()
     }
 
-    fn discard(
+    fn repair(
         &self,
         _: &Shard,
-        view: &View,
+        view: &CollectionView,
         damaged: &BTreeSet<PathBuf>,
         _: &dyn Cancel,
     ) -> Result<bool> {
@@ -90,7 +96,7 @@ impl DerivedFiles for Columns {
         Ok(true)
     }
 
-    fn check<'v>(&self, view: &'v View) -> Result<Option<Box<dyn Check + 'v>>> {
+    fn check<'v>(&self, view: &'v CollectionView) -> Result<Option<Box<dyn DerivedCheck + 'v>>> {
         Ok(Some(Box::new(ColumnCheck::new(view)?)))
     }
 }

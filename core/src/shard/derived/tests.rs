@@ -1,13 +1,13 @@
-//! What holds for each kind in [`KINDS`]. A new kind must get files in [`filled`], or these tests fail.
+//! What holds for each kind in [`DERIVED_KINDS`]. A new kind must get files in [`open_filled`], or these tests fail.
 #![allow(clippy::unwrap_used, reason = "the tests share their steps")]
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::{DerivedFiles, KINDS};
+use super::{DERIVED_KINDS, DerivedFiles};
 use crate::disk::Vfs;
-use crate::disk::simulated::{Fault, Op, SimDisk};
+use crate::disk::simulated::{DiskFault, DiskOp, SimDisk};
 use crate::host::Host;
 use crate::host::simulated::SimClock;
 use crate::{Code, CollectionOptions, Db, EraseOptions, MasterKey, Options, Result, Tuning, doc};
@@ -21,7 +21,7 @@ fn options(disk: &SimDisk) -> Options {
 }
 
 /// Opens a database whose records will be in files of all kinds, without compression, after its background work.
-fn filled(options: &Options) -> Db {
+fn open_filled(options: &Options) -> Db {
     let db = options.open("/db").unwrap();
     let settings = CollectionOptions::new().set("compression", "none").set("columns", "name");
     let events = db.create_collection("events", settings).unwrap();
@@ -41,11 +41,11 @@ fn files(db: &Db, disk: &SimDisk, kind: &dyn DerivedFiles) -> Vec<PathBuf> {
 }
 
 /// The kinds with a file that has the text of the secret record.
-fn with_secret(db: &Db, disk: &SimDisk) -> Vec<&'static str> {
+fn kinds_with_secret(db: &Db, disk: &SimDisk) -> Vec<&'static str> {
     let has = |file: &PathBuf| {
         disk.read_file(file).windows(SECRET.len()).any(|it| it == SECRET.as_bytes())
     };
-    KINDS
+    DERIVED_KINDS
         .iter()
         .filter(|kind| files(db, disk, **kind).iter().any(has))
         .map(|kind| kind.folder())
@@ -58,19 +58,21 @@ fn erase(db: &Db) -> Result<()> {
 }
 
 #[track_caller]
-fn assert_sound(db: &Db, disk: &SimDisk) {
+fn assert_intact(db: &Db, disk: &SimDisk) {
     db.settle().unwrap();
     let faults = db.verify(&Default::default(), &|_, _| {}).unwrap().faults;
     assert!(faults.is_empty(), "{faults:?}");
-    KINDS.iter().for_each(|kind| assert!(!files(db, disk, *kind).is_empty(), "{}", kind.folder()));
+    DERIVED_KINDS
+        .iter()
+        .for_each(|kind| assert!(!files(db, disk, *kind).is_empty(), "{}", kind.folder()));
 }
 
 /// Lets `fault` begin after each operation in the folder of `kind`.
-fn fail_in(disk: &SimDisk, kind: &dyn DerivedFiles, fault: Fault) {
+fn inject_fault(disk: &SimDisk, kind: &dyn DerivedFiles, fault: DiskFault) {
     let folder = kind.folder();
-    disk.observe(Some(Arc::new(move |disk: &SimDisk, op: &Op| {
+    disk.set_observer(Some(Arc::new(move |disk: &SimDisk, op: &DiskOp| {
         if op.path.iter().any(|part| part == folder) {
-            disk.observe(None);
+            disk.set_observer(None);
             disk.fail_at(disk.ops(), fault);
         }
     })));
@@ -81,14 +83,15 @@ fn an_erasure_and_a_purge_leave_the_text_in_no_kind() {
     let purge = |db: &Db| db.database().drop_collection("events", true, &None).map(drop);
     for remove in [erase, purge] {
         let disk = SimDisk::new();
-        let db = filled(&options(&disk));
-        assert_sound(&db, &disk);
-        let others = KINDS.iter().map(|kind| kind.folder()).filter(|folder| *folder != "tiles");
-        assert_eq!(with_secret(&db, &disk), others.collect::<Vec<_>>());
+        let db = open_filled(&options(&disk));
+        assert_intact(&db, &disk);
+        let others =
+            DERIVED_KINDS.iter().map(|kind| kind.folder()).filter(|folder| *folder != "tiles");
+        assert_eq!(kinds_with_secret(&db, &disk), others.collect::<Vec<_>>());
         remove(&db).unwrap();
-        assert_eq!(with_secret(&db, &disk), [""; 0]);
+        assert_eq!(kinds_with_secret(&db, &disk), [""; 0]);
         db.settle().unwrap();
-        assert_eq!(with_secret(&db, &disk), [""; 0]);
+        assert_eq!(kinds_with_secret(&db, &disk), [""; 0]);
     }
 }
 
@@ -96,49 +99,49 @@ fn an_erasure_and_a_purge_leave_the_text_in_no_kind() {
 fn encryption_covers_each_kind() {
     let disk = SimDisk::new();
     let key = MasterKey::generate();
-    let db = filled(&options(&disk));
-    assert_sound(&db, &disk);
+    let db = open_filled(&options(&disk));
+    assert_intact(&db, &disk);
     db.close().unwrap();
     let db = options(&disk).master_key(MasterKey::new(&key)).open("/db").unwrap();
     assert_eq!(db.encrypt().unwrap().files_left, 0);
-    assert_sound(&db, &disk);
-    assert_eq!(with_secret(&db, &disk), [""; 0]);
+    assert_intact(&db, &disk);
+    assert_eq!(kinds_with_secret(&db, &disk), [""; 0]);
 }
 
 #[test]
 fn a_damaged_file_of_each_kind_is_found_and_replaced() {
-    for kind in KINDS {
+    for kind in DERIVED_KINDS {
         let disk = SimDisk::new();
-        let db = filled(&options(&disk));
-        assert_sound(&db, &disk);
+        let db = open_filled(&options(&disk));
+        assert_intact(&db, &disk);
         let file = files(&db, &disk, *kind)
             .into_iter()
             .max_by_key(|file| disk.read_file(file).len())
             .unwrap();
-        disk.flip(&file, disk.read_file(&file).len() as u64 / 2, 1);
+        disk.flip_bits(&file, disk.read_file(&file).len() as u64 / 2, 1);
         let report = db.verify(&Default::default(), &|_, _| {}).unwrap();
         assert!(
             report.faults.iter().any(|fault| fault.file == file),
             "{file:?}: {:?}",
             report.faults
         );
-        db.database().note_damages(&report);
+        db.database().record_damage(&report);
         db.collection("events").insert(doc! {}).unwrap();
-        assert_sound(&db, &disk);
+        assert_intact(&db, &disk);
     }
 }
 
 #[test]
 fn each_kind_is_made_when_a_full_disk_has_space_again() {
-    for kind in KINDS {
+    for kind in DERIVED_KINDS {
         let disk = SimDisk::new();
-        let db = filled(&options(&disk));
-        fail_in(&disk, *kind, Fault::NoSpace);
+        let db = open_filled(&options(&disk));
+        inject_fault(&disk, *kind, DiskFault::NoSpace);
         assert!(db.settle().err().is_none_or(|error| error.code() == Code::StorageFull));
         assert_eq!(disk.free_bytes("/db".as_ref()).unwrap(), Some(0), "{}", kind.folder());
         disk.clear_faults();
         db.collection("events").insert_many((0..300).map(|_| doc! {})).unwrap();
-        assert_sound(&db, &disk);
+        assert_intact(&db, &disk);
     }
 }
 
@@ -146,14 +149,15 @@ fn each_kind_is_made_when_a_full_disk_has_space_again() {
 fn each_kind_is_made_on_a_file_system_that_reports_no_free_space() {
     let disk = SimDisk::new();
     disk.set_free_bytes(Some(0));
-    assert_sound(&filled(&options(&disk)), &disk);
+    assert_intact(&open_filled(&options(&disk)), &disk);
 }
 
 #[test]
 fn a_fault_in_an_optional_file_is_reported_and_stops_no_write() {
-    for (kind, is_erasing) in KINDS.iter().flat_map(|kind| [(*kind, false), (*kind, true)]) {
+    for (kind, is_erasing) in DERIVED_KINDS.iter().flat_map(|kind| [(*kind, false), (*kind, true)])
+    {
         let disk = SimDisk::new();
-        let db = filled(&options(&disk));
+        let db = open_filled(&options(&disk));
         let env = &db.database().shard.env;
         if kind.queue(env).is_none() {
             continue;
@@ -161,7 +165,7 @@ fn a_fault_in_an_optional_file_is_reported_and_stops_no_write() {
         if is_erasing {
             db.settle().unwrap();
         }
-        fail_in(&disk, kind, Fault::Once(ErrorKind::Other));
+        inject_fault(&disk, kind, DiskFault::Once(ErrorKind::Other));
         let erased = if is_erasing { erase(&db) } else { Ok(()) };
         db.settle().unwrap();
         // A run that cannot be written again is deleted, which completes the erasure too.
@@ -172,7 +176,7 @@ fn a_fault_in_an_optional_file_is_reported_and_stops_no_write() {
         assert!(erased.err().is_none_or(|error| error.code() == Code::Corrupt));
         db.collection("events").insert_many((0..300).map(|_| doc! {})).unwrap();
         erase(&db).unwrap();
-        assert_sound(&db, &disk);
-        assert_eq!(with_secret(&db, &disk), [""; 0]);
+        assert_intact(&db, &disk);
+        assert_eq!(kinds_with_secret(&db, &disk), [""; 0]);
     }
 }

@@ -3,23 +3,23 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use super::{Check, DerivedFiles};
+use super::{DerivedCheck, DerivedFiles};
 use crate::error::{Code, Result};
 use crate::host::cancel::Cancel;
 use crate::host::sync::atomic::Ordering;
 use crate::proof::Positions;
 use crate::shard::Shard;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
-pub(in crate::shard) struct Tiles;
+pub(in crate::shard) struct DerivedTiles;
 
-impl DerivedFiles for Tiles {
+impl DerivedFiles for DerivedTiles {
     fn folder(&self) -> &'static str {
         "tiles"
     }
 
-    fn erase(&self, _: &Shard, _: &View, _: &Positions, _: &dyn Cancel) -> Result<bool> {
+    fn erase(&self, _: &Shard, _: &CollectionView, _: &Positions, _: &dyn Cancel) -> Result<bool> {
         Ok(true)
     }
 
@@ -28,10 +28,10 @@ impl DerivedFiles for Tiles {
         Ok(())
     }
 
-    fn discard(
+    fn repair(
         &self,
         shard: &Shard,
-        view: &View,
+        view: &CollectionView,
         _: &BTreeSet<PathBuf>,
         _: &dyn Cancel,
     ) -> Result<bool> {
@@ -45,11 +45,11 @@ impl DerivedFiles for Tiles {
             rebuilt => rebuilt?,
         }
         collection.are_tiles_rebuilt.store(true, Ordering::Release);
-        shard.sealer.note_unsigned(&shard.env, collection.id);
+        shard.sealer.mark_unsigned(&shard.env, collection.id);
         Ok(true)
     }
 
-    fn check<'v>(&self, _: &'v View) -> Result<Option<Box<dyn Check + 'v>>> {
+    fn check<'v>(&self, _: &'v CollectionView) -> Result<Option<Box<dyn DerivedCheck + 'v>>> {
         Ok(None)
     }
 }

@@ -5,66 +5,66 @@
 
 use bytes::Bytes;
 
-use super::batch_builder::BATCH_HEAD_BYTES;
-use super::reader::{Reader, malformed};
-use super::record::{Slot, decode_slot};
+use super::batch_builder::BATCH_HEADER_BYTES;
+use super::reader::{EntryReader, malformed};
+use super::record::{RecordSlot, decode_slot};
 use super::{TAG_BATCH, TAG_ERASING};
 use crate::collection::CollectionId;
 use crate::disk::fields::Field;
 use crate::error::Result;
-use crate::shard::index::RecordKeys;
+use crate::shard::secondary_index::RecordKeys;
 
 /// Records committed together.
 #[derive(Clone, Debug)]
-pub struct Batch {
+pub struct WriteBatch {
     /// Commit time of all records, in microseconds since the epoch.
     pub time_us: i64,
     /// Transaction id, if the caller opened a transaction.
     pub txn: Option<[u8; 16]>,
     /// The records, grouped by collection.
-    pub parts: Vec<Part>,
+    pub parts: Vec<BatchPart>,
     /// The encoded entry. The slots contain offsets into it.
     pub payload: Bytes,
 }
 
 /// The records of one collection in a batch, in sequence order.
 #[derive(Clone, Debug)]
-pub struct Part {
+pub struct BatchPart {
     /// The collection.
     pub collection: CollectionId,
     /// Sequence number of the first record.
     pub first_seq: u64,
     /// The records.
-    pub slots: Vec<Slot>,
+    pub slots: Vec<RecordSlot>,
     /// The keys of the records in the indexes of the collection, if they were computed already. They are not logged.
     /// The list can be shorter than `slots`.
     pub index_keys: Vec<Option<RecordKeys>>,
     /// Offset of this part's header in the payload.
-    pub(super) head_offset: usize,
+    pub(super) header_offset: usize,
 }
 
 /// Returns the collection of the first part of a batch without decoding the batch. Returns `None` for other entries.
 pub(in crate::shard) fn first_collection(payload: &[u8]) -> Option<CollectionId> {
-    let id = payload.get(BATCH_HEAD_BYTES..BATCH_HEAD_BYTES + 16)?;
+    let id = payload.get(BATCH_HEADER_BYTES..BATCH_HEADER_BYTES + 16)?;
     (payload[0] == TAG_BATCH).then(|| CollectionId(id.try_into().expect("sixteen bytes")))
 }
 
 /// Decodes a batch. It may be one that was staged by a Prepare.
-pub(in crate::shard) fn decode_batch(payload: Bytes, txn: Option<[u8; 16]>) -> Result<Batch> {
-    let mut reader = Reader { bytes: &payload, at: 0 };
+pub(in crate::shard) fn decode_batch(payload: Bytes, txn: Option<[u8; 16]>) -> Result<WriteBatch> {
+    let mut reader = EntryReader { bytes: &payload, offset: 0 };
     if !matches!(reader.get()?, TAG_BATCH | TAG_ERASING) {
         return Err(malformed("expected a batch"));
     }
     let (time_us, count): (_, u16) = reader.get()?;
     let parts = (0..count).map(|_| decode_part(&mut reader)).collect::<Result<Vec<_>>>()?;
-    reader.end()?;
-    Ok(Batch { time_us, txn, parts, payload: payload.clone() })
+    reader.expect_end()?;
+    Ok(WriteBatch { time_us, txn, parts, payload: payload.clone() })
 }
 
 /// Returns a batch with only the part of the collection `id`, which must have no erasures. Returns `None` without such
 /// a part.
-pub(super) fn only_part(payload: &Bytes, id: CollectionId) -> Result<Option<Bytes>> {
-    let mut reader = Reader { bytes: payload, at: 0 };
+pub(super) fn extract_part(payload: &Bytes, id: CollectionId) -> Result<Option<Bytes>> {
+    let mut reader = EntryReader { bytes: payload, offset: 0 };
     let (_tag, time_us, count): (u8, i64, u16) = reader.get()?;
     // Most batches have one part, and need not be decoded.
     if count == 1 {
@@ -72,16 +72,16 @@ pub(super) fn only_part(payload: &Bytes, id: CollectionId) -> Result<Option<Byte
     }
     let parts = decode_batch(payload.clone(), None)?.parts;
     let Some(at) = parts.iter().position(|part| part.collection == id) else { return Ok(None) };
-    let end = parts.get(at + 1).map_or(payload.len(), |next| next.head_offset);
+    let end = parts.get(at + 1).map_or(payload.len(), |next| next.header_offset);
     let mut out = Vec::new();
     (TAG_BATCH, time_us, 1_u16).put(&mut out);
-    out.extend_from_slice(&payload[parts[at].head_offset..end]);
+    out.extend_from_slice(&payload[parts[at].header_offset..end]);
     Ok(Some(out.into()))
 }
 
-fn decode_part(reader: &mut Reader<'_>) -> Result<Part> {
-    let head_offset = reader.at;
+fn decode_part(reader: &mut EntryReader<'_>) -> Result<BatchPart> {
+    let header_offset = reader.offset;
     let (collection, first_seq, count): (_, _, u32) = reader.get()?;
     let slots = (0..count).map(|_| decode_slot(reader)).collect::<Result<Vec<_>>>()?;
-    Ok(Part { collection, first_seq, slots, index_keys: Vec::new(), head_offset })
+    Ok(BatchPart { collection, first_seq, slots, index_keys: Vec::new(), header_offset })
 }

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use super::batch::Part;
+use super::batch::BatchPart;
 use super::proposal::Proposal;
-use super::record::{NewRecord, RECORD_HEAD_BYTES};
+use super::record::{NewRecord, RECORD_HEADER_BYTES};
 use super::{TAG_BATCH, TAG_ERASING};
 use crate::collection::CollectionId;
 use crate::proof::{Hash, LeafKind};
-use crate::shard::epoch::Permit;
-use crate::shard::index::RecordKeys;
+use crate::shard::epoch::WritePermit;
 use crate::shard::open_collection::OpenCollection;
+use crate::shard::secondary_index::RecordKeys;
 
 /// Bytes before the first part.
-pub(super) const BATCH_HEAD_BYTES: usize = 11;
+pub(super) const BATCH_HEADER_BYTES: usize = 11;
 
 /// The authenticated principal that writes. `None` if clients are not authenticated.
 pub type Actor = Option<Arc<str>>;
@@ -22,9 +22,9 @@ pub type Actor = Option<Arc<str>>;
 /// numbers and time.
 #[derive(Debug)]
 pub struct BatchBuilder {
-    permit: Permit,
+    permit: WritePermit,
     payload: Vec<u8>,
-    parts: Vec<Part>,
+    parts: Vec<BatchPart>,
     txn: Option<[u8; 16]>,
     actor: Actor,
     /// Whether the part begun last belongs to a collection with personal keys.
@@ -34,45 +34,45 @@ pub struct BatchBuilder {
 impl BatchBuilder {
     /// Creates an empty batch. The caller must have obtained `permit` before it read the state that the records depend
     /// on.
-    pub fn new(permit: Permit, txn: Option<[u8; 16]>) -> Self {
+    pub fn new(permit: WritePermit, txn: Option<[u8; 16]>) -> Self {
         let mut payload = Vec::with_capacity(512);
-        payload.resize(BATCH_HEAD_BYTES, 0);
+        payload.resize(BATCH_HEADER_BYTES, 0);
         payload[0] = TAG_BATCH;
         let parts = Vec::with_capacity(1);
         BatchBuilder { permit, payload, parts, txn, actor: None, has_personal_keys: false }
     }
 
     /// Sets the principal that the records name as their writer.
-    pub fn by(self, actor: Actor) -> Self {
+    pub fn with_actor(self, actor: Actor) -> Self {
         BatchBuilder { actor, ..self }
     }
 
     /// Begins the records of `collection`. Call this at most once per collection.
-    pub fn part_of(&mut self, collection: &OpenCollection) {
-        self.part(collection.id);
+    pub fn begin_part_for(&mut self, collection: &OpenCollection) {
+        self.begin_part(collection.id);
         self.has_personal_keys = collection.has_personal_keys;
     }
 
     /// Begins the leaves of `collection`. If it has personal keys, the leaves must not have one: use
-    /// [`BatchBuilder::part_of`] for records.
-    pub fn part(&mut self, collection: CollectionId) {
+    /// [`BatchBuilder::begin_part_for`] for records.
+    pub fn begin_part(&mut self, collection: CollectionId) {
         self.has_personal_keys = false;
-        let head_offset = self.payload.len();
+        let header_offset = self.payload.len();
         self.payload.extend_from_slice(&collection.0);
         self.payload.extend_from_slice(&[0; 12]);
         let slots = Vec::new();
         let index_keys = Vec::new();
-        self.parts.push(Part { collection, first_seq: 0, slots, index_keys, head_offset });
+        self.parts.push(BatchPart { collection, first_seq: 0, slots, index_keys, header_offset });
     }
 
     /// Reserves memory for `records` records with `bytes` bytes of keys and bodies, in the part begun last.
-    pub fn expect(&mut self, records: usize, bytes: usize) {
-        self.payload.reserve(bytes + records * RECORD_HEAD_BYTES);
+    pub fn reserve(&mut self, records: usize, bytes: usize) {
+        self.payload.reserve(bytes + records * RECORD_HEADER_BYTES);
         self.parts.last_mut().expect("a part was begun").slots.reserve_exact(records);
     }
 
     /// Adds a record to the part begun last.
-    pub fn record(&mut self, record: &NewRecord<'_>) {
+    pub fn add_record(&mut self, record: &NewRecord<'_>) {
         if record.kind == LeafKind::Erasure {
             self.payload[0] = TAG_ERASING;
         }
@@ -81,19 +81,23 @@ impl BatchBuilder {
     }
 
     /// Adds a record whose body contains its key, regardless of the setting of the part.
-    pub(in crate::shard) fn record_with_key_in_body(&mut self, record: &NewRecord<'_>) {
+    pub(in crate::shard) fn add_with_key_in_body(&mut self, record: &NewRecord<'_>) {
         let slot = record.encode(self.actor.as_deref(), true, &mut self.payload);
         self.parts.last_mut().expect("a part was begun").slots.push(slot);
     }
 
     /// Adds a record of which only the commitment is left. Its body must have the length of the erased one.
-    pub(in crate::shard) fn erased_record(&mut self, record: &NewRecord<'_>, commitment: &Hash) {
+    pub(in crate::shard) fn add_erased_record(
+        &mut self,
+        record: &NewRecord<'_>,
+        commitment: &Hash,
+    ) {
         let slot = record.encode_erased(commitment, &mut self.payload);
         self.parts.last_mut().expect("a part was begun").slots.push(slot);
     }
 
     /// Attaches the index keys of the record added last, so that they need not be computed again when it is applied.
-    pub fn index_keys(&mut self, keys: RecordKeys) {
+    pub fn set_index_keys(&mut self, keys: RecordKeys) {
         let part = self.parts.last_mut().expect("a part was begun");
         let before = part.slots.len().checked_sub(1).expect("a record was added");
         part.index_keys.resize(before, None);
@@ -101,7 +105,7 @@ impl BatchBuilder {
     }
 
     /// Sets the permit. The caller must have obtained it before it read the state that the records depend on.
-    pub fn permitted(self, permit: Permit) -> Self {
+    pub fn with_permit(self, permit: WritePermit) -> Self {
         BatchBuilder { permit, ..self }
     }
 

@@ -3,10 +3,10 @@
 
 use bytes::Bytes;
 
-use super::batch::{Batch, Part};
+use super::batch::{BatchPart, WriteBatch};
 use crate::collection::CollectionId;
-use crate::shard::entry::requests::Mark;
-use crate::shard::epoch::Permit;
+use crate::shard::entry::idempotency::IdempotencyKey;
+use crate::shard::epoch::WritePermit;
 
 /// Offset of the batch's time in the payload.
 const TIME_OFFSET: usize = 1;
@@ -16,11 +16,11 @@ const PARTS_OFFSET: usize = 9;
 /// An evaluated batch without sequence numbers and time. The committer fills them in.
 #[derive(Debug)]
 pub struct Proposal {
-    permit: Permit,
+    permit: WritePermit,
     payload: Vec<u8>,
-    parts: Vec<Part>,
+    parts: Vec<BatchPart>,
     txn: Option<[u8; 16]>,
-    request: Option<Mark>,
+    idempotency_key: Option<IdempotencyKey>,
     /// Batches that are committed directly after this one.
     successors: Vec<Proposal>,
 }
@@ -28,16 +28,16 @@ pub struct Proposal {
 impl Proposal {
     /// Creates a proposal without a request id and without successors.
     pub(super) fn new(
-        permit: Permit,
+        permit: WritePermit,
         payload: Vec<u8>,
-        parts: Vec<Part>,
+        parts: Vec<BatchPart>,
         txn: Option<[u8; 16]>,
     ) -> Self {
-        Proposal { permit, payload, parts, txn, request: None, successors: Vec::new() }
+        Proposal { permit, payload, parts, txn, idempotency_key: None, successors: Vec::new() }
     }
 
     /// Returns the permit under which the batch was evaluated.
-    pub fn permit(&self) -> Permit {
+    pub fn permit(&self) -> WritePermit {
         self.permit
     }
 
@@ -47,8 +47,8 @@ impl Proposal {
     }
 
     /// Returns the numbers of records of this batch and its successors, in the order of
-    /// [`Committed::first_seqs`](crate::shard::commit::committer::Committed::first_seqs).
-    pub fn counts(&self) -> Vec<u64> {
+    /// [`Committed::first_seqs`](crate::shard::commit::committer::CommitOutcome::first_seqs).
+    pub fn record_counts(&self) -> Vec<u64> {
         let all = std::iter::once(self).chain(&self.successors).flat_map(Proposal::parts);
         all.map(|(_, records)| records as u64).collect()
     }
@@ -63,9 +63,12 @@ impl Proposal {
     ///
     /// Only the permit and the request id of the first batch are checked. All must have the same permit, and the
     /// successors must have no request id.
-    pub fn then(mut self, next: Proposal) -> Self {
+    pub fn with_successor(mut self, next: Proposal) -> Self {
         assert_eq!(self.permit, next.permit, "batches of different epochs are committed together");
-        assert!(next.request.is_none(), "the request id of a successor would not be checked");
+        assert!(
+            next.idempotency_key.is_none(),
+            "the request id of a successor would not be checked"
+        );
         self.successors.push(next);
         self
     }
@@ -81,17 +84,17 @@ impl Proposal {
     }
 
     /// Attaches the request id, so that a repeated request gets this result.
-    pub fn named(self, request: Option<Mark>) -> Self {
-        Proposal { request, ..self }
+    pub fn with_idempotency_key(self, idempotency_key: Option<IdempotencyKey>) -> Self {
+        Proposal { idempotency_key, ..self }
     }
 
     /// Returns the request id.
-    pub fn request(&self) -> Option<Mark> {
-        self.request
+    pub fn idempotency_key(&self) -> Option<IdempotencyKey> {
+        self.idempotency_key
     }
 
     /// Fills in the time and the first sequence number of each part. `first_seqs` has the order of the parts.
-    pub fn number(mut self, time_us: i64, first_seqs: &[u64]) -> Batch {
+    pub fn assign_seqs(mut self, time_us: i64, first_seqs: &[u64]) -> WriteBatch {
         let payload = &mut self.payload;
         payload[TIME_OFFSET..TIME_OFFSET + 8].copy_from_slice(&time_us.to_le_bytes());
         let count = (self.parts.len() as u16).to_le_bytes();
@@ -99,22 +102,22 @@ impl Proposal {
         for (part, first_seq) in self.parts.iter_mut().zip(first_seqs) {
             part.first_seq = *first_seq;
             for slot in &part.slots {
-                slot.resolve_own_seq(payload, *first_seq);
+                slot.resolve_relative_seq(payload, *first_seq);
             }
-            let at = part.head_offset + 16;
+            let at = part.header_offset + 16;
             payload[at..at + 8].copy_from_slice(&first_seq.to_le_bytes());
             payload[at + 8..at + 12].copy_from_slice(&(part.slots.len() as u32).to_le_bytes());
         }
-        Batch { time_us, txn: self.txn, parts: self.parts, payload: Bytes::from(self.payload) }
+        WriteBatch { time_us, txn: self.txn, parts: self.parts, payload: Bytes::from(self.payload) }
     }
 
     /// Returns the batch for a Prepare. The record counts are filled in. Time and sequence numbers stay empty until
-    /// the transaction commits (see [`Proposal::of_staged`]).
-    pub fn stage(mut self) -> (Vec<u8>, Vec<Part>) {
+    /// the transaction commits (see [`Proposal::from_staged`]).
+    pub fn into_staged(mut self) -> (Vec<u8>, Vec<BatchPart>) {
         let count = (self.parts.len() as u16).to_le_bytes();
         self.payload[PARTS_OFFSET..PARTS_OFFSET + 2].copy_from_slice(&count);
         for part in &self.parts {
-            let at = part.head_offset + 16 + 8;
+            let at = part.header_offset + 16 + 8;
             let count = (part.slots.len() as u32).to_le_bytes();
             self.payload[at..at + 4].copy_from_slice(&count);
         }
@@ -122,8 +125,8 @@ impl Proposal {
     }
 
     /// Creates a proposal from staged records when their transaction commits.
-    pub fn of_staged(staged: &[u8], parts: &[Part], txn: [u8; 16]) -> Self {
+    pub fn from_staged(staged: &[u8], parts: &[BatchPart], txn: [u8; 16]) -> Self {
         // The write permit was checked when the records were prepared.
-        Proposal::new(Permit::to_read(), staged.to_vec(), parts.to_vec(), Some(txn))
+        Proposal::new(WritePermit::read_only(), staged.to_vec(), parts.to_vec(), Some(txn))
     }
 }

@@ -4,29 +4,29 @@ use crate::disk::fields::Field;
 use crate::error::{Code, Error, Result};
 
 /// Reads an encoded entry from front to back.
-pub(in crate::shard) struct Reader<'a> {
+pub(in crate::shard) struct EntryReader<'a> {
     pub bytes: &'a [u8],
-    pub at: usize,
+    pub offset: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> EntryReader<'a> {
     pub fn take(&mut self, count: usize) -> Result<&'a [u8]> {
-        let end = self.at.checked_add(count).filter(|end| *end <= self.bytes.len());
+        let end = self.offset.checked_add(count).filter(|end| *end <= self.bytes.len());
         let end = end.ok_or_else(|| malformed("unexpected end"))?;
-        let taken = &self.bytes[self.at..end];
-        self.at = end;
+        let taken = &self.bytes[self.offset..end];
+        self.offset = end;
         Ok(taken)
     }
 
     pub fn get<T: Field>(&mut self) -> Result<T> {
-        let mut rest = self.bytes.get(self.at..).unwrap_or_default();
+        let mut rest = self.bytes.get(self.offset..).unwrap_or_default();
         let value = T::take(&mut rest).ok_or_else(|| malformed("a field is incomplete or invalid"));
-        self.at = self.bytes.len() - rest.len();
+        self.offset = self.bytes.len() - rest.len();
         value
     }
 
-    pub fn end(&self) -> Result<()> {
-        match self.at == self.bytes.len() {
+    pub fn expect_end(&self) -> Result<()> {
+        match self.offset == self.bytes.len() {
             true => Ok(()),
             false => Err(malformed("unexpected bytes after the end")),
         }

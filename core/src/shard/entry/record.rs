@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::reader::{Reader, malformed};
+use super::reader::{EntryReader, malformed};
 use crate::document::Document;
 use crate::error::Result;
 use crate::ledger::PendingLeaf;
@@ -28,10 +28,11 @@ const FLAG_KEY_IN_BODY: u8 = 16;
 const FLAG_ERASED: u8 = 32;
 /// Flags and sizes of the optional fields that have a fixed size, in the order in which they are stored. The actor
 /// follows them.
-const FIELDS: [(u8, usize); 3] = [(FLAG_REVISION, 8), (FLAG_PREV_SEQ, 8), (FLAG_SCHEMA, 4)];
+const OPTIONAL_FIELDS: [(u8, usize); 3] =
+    [(FLAG_REVISION, 8), (FLAG_PREV_SEQ, 8), (FLAG_SCHEMA, 4)];
 const SALT_BYTES: usize = 16;
 /// Bytes before key and body, for a first revision with a schema.
-pub(super) const RECORD_HEAD_BYTES: usize = 12 + SALT_BYTES;
+pub(super) const RECORD_HEADER_BYTES: usize = 12 + SALT_BYTES;
 
 /// A record to be logged.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +43,7 @@ pub struct NewRecord<'a> {
     pub key: Option<&'a [u8]>,
     /// Revision number. A new key has revision 1.
     pub revision: u64,
-    /// Sequence number of the previous revision, or the result of [`own_seq`] if that revision is in the same batch.
+    /// Sequence number of the previous revision, or the result of [`relative_seq`] if that revision is in the same batch.
     pub prev_seq: Option<u64>,
     /// Version of the schema that the record was checked against, or 0.
     pub schema: u32,
@@ -76,7 +77,7 @@ impl<'a> NewRecord<'a> {
         actor: Option<&str>,
         is_key_in_body: bool,
         out: &mut Vec<u8>,
-    ) -> Slot {
+    ) -> RecordSlot {
         let key = self.key.unwrap_or_default();
         let actor = self.actor.or(actor);
         let flags = if self.revision > 1 { FLAG_REVISION } else { 0 }
@@ -109,7 +110,8 @@ impl<'a> NewRecord<'a> {
             let (head, head_bytes) = keyed_head(key_len);
             out.extend_from_slice(&head[..head_bytes]);
         }
-        let slot = Slot { kind: self.kind, flags, key_len, body_len, salt, key: out.len() as u32 };
+        let slot =
+            RecordSlot { kind: self.kind, flags, key_len, body_len, salt, key: out.len() as u32 };
         out.extend_from_slice(key);
         out.extend_from_slice(self.body);
         slot
@@ -118,27 +120,27 @@ impl<'a> NewRecord<'a> {
 
 impl NewRecord<'_> {
     /// Like [`NewRecord::encode`], for a record of which only the commitment is left.
-    pub(super) fn encode_erased(&self, commitment: &Hash, out: &mut Vec<u8>) -> Slot {
+    pub(super) fn encode_erased(&self, commitment: &Hash, out: &mut Vec<u8>) -> RecordSlot {
         let flags_at = out.len() + 1;
         let slot = self.encode(None, false, out);
         out[flags_at] |= FLAG_ERASED;
         out.extend_from_slice(commitment);
-        Slot { flags: slot.flags | FLAG_ERASED, ..slot }
+        RecordSlot { flags: slot.flags | FLAG_ERASED, ..slot }
     }
 }
 
 /// Flag for `prev_seq`: the previous revision is in the same batch. Real sequence numbers are smaller.
-const OWN_SEQ: u64 = 1 << 63;
+const RELATIVE_SEQ: u64 = 1 << 63;
 
 /// Returns a placeholder for the sequence number of record `index` of the same part, which is not assigned yet.
-pub fn own_seq(index: usize) -> u64 {
-    OWN_SEQ | index as u64
+pub fn relative_seq(index: usize) -> u64 {
+    RELATIVE_SEQ | index as u64
 }
 
 /// The position of a record in the payload of its batch. Each pending record needs one, so it contains only what is
 /// needed to find the fields.
 #[derive(Clone, Copy, Debug)]
-pub struct Slot {
+pub struct RecordSlot {
     /// Kind of leaf.
     pub kind: LeafKind,
     /// The optional fields that the record has.
@@ -151,7 +153,7 @@ pub struct Slot {
     key: u32,
 }
 
-impl Slot {
+impl RecordSlot {
     /// Returns the key, or `None` for a kind of leaf that has no key.
     pub fn key<'a>(&self, payload: &'a [u8]) -> Option<&'a [u8]> {
         (self.key_len > 0).then(|| &payload[self.key_range()])
@@ -206,7 +208,7 @@ impl Slot {
 
     /// Returns the number of bytes between the optional fields and the key.
     #[inline]
-    fn head_len(&self) -> usize {
+    fn key_prefix_len(&self) -> usize {
         if self.is_key_in_body() { keyed_head(self.key_len).1 } else { 0 }
     }
 
@@ -214,7 +216,7 @@ impl Slot {
     fn body_range(&self) -> Range<usize> {
         let document = self.document_range();
         match self.is_key_in_body() {
-            true => self.key as usize - self.head_len()..document.end,
+            true => self.key as usize - self.key_prefix_len()..document.end,
             false => document,
         }
     }
@@ -229,7 +231,8 @@ impl Slot {
         if self.flags & flag == 0 {
             return None;
         }
-        let before = FIELDS.iter().filter(|(other, _)| *other < flag && self.flags & other != 0);
+        let before =
+            OPTIONAL_FIELDS.iter().filter(|(other, _)| *other < flag && self.flags & other != 0);
         let before: usize = before.map(|(_, bytes)| bytes).sum();
         Some(self.salt as usize + SALT_BYTES + before)
     }
@@ -244,13 +247,13 @@ impl Slot {
         self.offset_of(FLAG_PREV_SEQ).map(|at| u64_at(payload, at))
     }
 
-    /// Replaces the placeholder of [`own_seq`], if the record has one. `first_seq` is the sequence number of the first
+    /// Replaces the placeholder of [`relative_seq`], if the record has one. `first_seq` is the sequence number of the first
     /// record of the part.
-    pub(super) fn resolve_own_seq(&self, payload: &mut [u8], first_seq: u64) {
+    pub(super) fn resolve_relative_seq(&self, payload: &mut [u8], first_seq: u64) {
         let Some(at) = self.offset_of(FLAG_PREV_SEQ) else { return };
         let prev_seq = u64_at(payload, at);
-        if prev_seq & OWN_SEQ != 0 {
-            let prev_seq = first_seq + (prev_seq & !OWN_SEQ);
+        if prev_seq & RELATIVE_SEQ != 0 {
+            let prev_seq = first_seq + (prev_seq & !RELATIVE_SEQ);
             payload[at..at + 8].copy_from_slice(&prev_seq.to_le_bytes());
         }
     }
@@ -277,7 +280,7 @@ impl Slot {
     /// Returns the principal that wrote the record. The key, with the bytes before it, follows its name.
     pub fn actor<'a>(&self, payload: &'a [u8]) -> Option<&'a str> {
         let start = self.offset_of(FLAG_ACTOR)? + 2;
-        std::str::from_utf8(&payload[start..self.key as usize - self.head_len()]).ok()
+        std::str::from_utf8(&payload[start..self.key as usize - self.key_prefix_len()]).ok()
     }
 
     /// Returns the record in the form in which the ledger seals it. `commitment` is the hash of salt and body.
@@ -310,13 +313,13 @@ fn u64_at(payload: &[u8], at: usize) -> u64 {
 }
 
 /// Checks the encoding of a record and returns its position in the payload.
-pub(super) fn decode_slot(reader: &mut Reader<'_>) -> Result<Slot> {
+pub(super) fn decode_slot(reader: &mut EntryReader<'_>) -> Result<RecordSlot> {
     let kind =
         LeafKind::from_number(reader.get()?).ok_or_else(|| malformed("unknown leaf kind"))?;
     let (flags, key_len, body_len): (u8, u16, u32) = reader.get()?;
-    let salt = reader.at as u32;
+    let salt = reader.offset as u32;
     reader.take(SALT_BYTES)?;
-    for (_, bytes) in FIELDS.iter().filter(|(flag, _)| flags & flag != 0) {
+    for (_, bytes) in OPTIONAL_FIELDS.iter().filter(|(flag, _)| flags & flag != 0) {
         reader.take(*bytes)?;
     }
     if flags & FLAG_ACTOR != 0 {
@@ -330,13 +333,13 @@ pub(super) fn decode_slot(reader: &mut Reader<'_>) -> Result<Slot> {
             return Err(malformed("the bytes before a key in a body are wrong"));
         }
     }
-    let key = reader.at as u32;
+    let key = reader.offset as u32;
     reader.take(key_len as usize)?;
     reader.take(body_len as usize)?;
     if flags & FLAG_ERASED != 0 {
         reader.take(size_of::<Hash>())?;
     }
-    Ok(Slot { kind, flags, key_len, body_len, salt, key })
+    Ok(RecordSlot { kind, flags, key_len, body_len, salt, key })
 }
 
 #[cfg(all(test, not(explored)))]

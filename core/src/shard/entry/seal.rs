@@ -9,15 +9,15 @@
 //! head_id u64, head_hash 32`.
 
 use super::TAG_SEAL;
-use super::reader::Reader;
+use super::reader::EntryReader;
 use crate::collection::CollectionId;
-use crate::disk::fields::{Field, Short};
+use crate::disk::fields::{Field, ShortVec};
 use crate::error::Result;
 use crate::proof::Hash;
 
 /// The end of a block, which contains the leaves from `first_seq` on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seal {
+pub struct BlockSeal {
     /// The collection that the block belongs to.
     pub collection: CollectionId,
     /// First leaf of the block.
@@ -28,34 +28,34 @@ pub struct Seal {
     pub timestamp_us: i64,
     /// Id and hash of the newest block header that was known when the seal was logged. A replica whose own header
     /// differs has diverged and stops.
-    pub head: Option<(u64, Hash)>,
+    pub recent_header: Option<(u64, Hash)>,
 }
 
-impl Field for Seal {
+impl Field for BlockSeal {
     fn put(&self, out: &mut Vec<u8>) {
-        let (id, hash) = self.head.unwrap_or_default();
+        let (id, hash) = self.recent_header.unwrap_or_default();
         (self.collection, self.first_seq, self.count, self.timestamp_us).put(out);
-        (self.head.is_some(), id, hash).put(out);
+        (self.recent_header.is_some(), id, hash).put(out);
     }
 
     fn take(from: &mut &[u8]) -> Option<Self> {
         let (collection, first_seq, count, timestamp_us) = Field::take(from)?;
         let (is_known, id, hash) = Field::take(from)?;
-        let head = Some((id, hash)).filter(|_| is_known);
-        Some(Seal { collection, first_seq, count, timestamp_us, head })
+        let recent_header = Some((id, hash)).filter(|_| is_known);
+        Some(BlockSeal { collection, first_seq, count, timestamp_us, recent_header })
     }
 }
 
 /// Encodes a seal entry.
-pub fn encode_seals(seals: &[Seal]) -> Vec<u8> {
+pub fn encode_seals(seals: &[BlockSeal]) -> Vec<u8> {
     let mut out = Vec::with_capacity(3 + seals.len() * 81);
-    (TAG_SEAL, Short(seals.to_vec())).put(&mut out);
+    (TAG_SEAL, ShortVec(seals.to_vec())).put(&mut out);
     out
 }
 
 /// Decodes a seal entry after its first byte.
-pub(super) fn decode_seals(reader: &mut Reader<'_>) -> Result<Vec<Seal>> {
-    let Short(seals) = reader.get()?;
-    reader.end()?;
+pub(super) fn decode_seals(reader: &mut EntryReader<'_>) -> Result<Vec<BlockSeal>> {
+    let ShortVec(seals) = reader.get()?;
+    reader.expect_end()?;
     Ok(seals)
 }

@@ -7,43 +7,43 @@
 use std::fmt::Debug;
 
 use crate::collection::CollectionId;
-use crate::disk::fields::{Field, Short, fields};
+use crate::disk::fields::{Field, ShortVec, fields};
 use crate::error::Result;
 use crate::proof::Hash;
-use crate::shard::entry::{Reader, TAG_SIGNED};
+use crate::shard::entry::{EntryReader, TAG_SIGNED};
 
 /// The size and the root of a Merkle log, which a checkpoint signs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Signed {
+pub struct TreeHead {
     /// Number of leaves.
     pub size: u64,
     /// Merkle root over these leaves.
     pub root: Hash,
 }
-fields!(Signed { size, root });
+fields!(TreeHead { size, root });
 
 /// Maximum number of checkpoints in one entry. The entry stores their number in 16 bits.
-pub const SIGNED_OF_ENTRY_MAX: usize = 10_000;
+pub const HEADS_PER_ENTRY_MAX: usize = 10_000;
 
 /// Encodes an entry.
-pub fn encode_signed(all: &[(CollectionId, Signed)]) -> Vec<u8> {
+pub fn encode_signing_entry(all: &[(CollectionId, TreeHead)]) -> Vec<u8> {
     let mut out = Vec::with_capacity(3 + all.len() * 56);
-    (TAG_SIGNED, Short(all.to_vec())).put(&mut out);
+    (TAG_SIGNED, ShortVec(all.to_vec())).put(&mut out);
     out
 }
 
 /// Decodes an entry after its first byte.
-pub(in crate::shard) fn decode_signed(
-    reader: &mut Reader<'_>,
-) -> Result<Vec<(CollectionId, Signed)>> {
-    let Short(all) = reader.get()?;
-    reader.end()?;
+pub(in crate::shard) fn decode_signing_entry(
+    reader: &mut EntryReader<'_>,
+) -> Result<Vec<(CollectionId, TreeHead)>> {
+    let ShortVec(all) = reader.get()?;
+    reader.expect_end()?;
     Ok(all)
 }
 
-impl Signed {
+impl TreeHead {
     /// Whether `next` may be signed after this checkpoint.
-    pub(in crate::shard) fn admits(&self, next: &Signed) -> bool {
+    pub(in crate::shard) fn may_precede(&self, next: &TreeHead) -> bool {
         next.size > self.size || next == self
     }
 }
@@ -52,7 +52,7 @@ impl Signed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedNote {
     /// Size and root of the tree.
-    pub signed: Signed,
+    pub tree_head: TreeHead,
     /// The signed note as text.
     pub text: String,
 }

@@ -1,6 +1,6 @@
 //! Which collections are repaired while the database is opened.
 
-use crate::collection::{Descriptor, Status};
+use crate::collection::{CollectionStatus, Descriptor};
 
 /// The collections that are repaired while the database is opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ impl RepairScope {
         match self {
             RepairScope::All | RepairScope::Restored => true,
             RepairScope::Named(name) => {
-                descriptor.name == *name && descriptor.status == Status::Live
+                descriptor.name == *name && descriptor.status == CollectionStatus::Live
             }
         }
     }

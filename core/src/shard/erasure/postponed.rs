@@ -14,24 +14,24 @@ use bytes::Bytes;
 use crate::collection::{CollectionId, Descriptor};
 use crate::document::{Document, Object, Value};
 use crate::error::Result;
-use crate::ledger::{Slot, StoredLeaf};
+use crate::ledger::{BodySlot, StoredLeaf};
 use crate::proof::{Erasure, LeafKind, Positions};
 use crate::shard::Shard;
-use crate::shard::commit::acts::{Act, add_own_leaf};
-use crate::shard::commit::committer::Work;
+use crate::shard::commit::admin_op::{AdminOp, add_admin_leaf};
+use crate::shard::commit::committer::CommitWork;
 use crate::shard::entry::{Actor, BatchBuilder};
-use crate::shard::erasure::retention::{Retention, days_us};
-use crate::shard::state::View;
-use crate::shard::trace::Destroyed;
+use crate::shard::erasure::retention::{RetentionChecker, days_us};
+use crate::shard::retention_stats::DeletionCounts;
+use crate::shard::state::CollectionView;
 use crate::sorting::ColdSort;
 
 /// The field of the leaf that contains the request.
-const REQUEST: &str = "postponed_erasure";
+const REQUEST_FIELD: &str = "postponed_erasure";
 /// The field with the position of the request before it.
-const PREVIOUS: &str = "previous";
+const PREVIOUS_FIELD: &str = "previous";
 
 /// A postponed erasure.
-struct Request {
+struct PostponedErasure {
     /// The position of its leaf.
     seq: u64,
     previous_seq: Option<u64>,
@@ -41,18 +41,18 @@ struct Request {
     actor: Actor,
 }
 
-impl Request {
+impl PostponedErasure {
     /// Returns `None` if the leaf is not a request.
-    fn of(leaf: &StoredLeaf) -> Result<Option<Request>> {
-        let (LeafKind::Settings, Slot::Live { body, .. }) = (leaf.kind, &leaf.slot) else {
+    fn from_leaf(leaf: &StoredLeaf) -> Result<Option<PostponedErasure>> {
+        let (LeafKind::Settings, BodySlot::Live { body, .. }) = (leaf.kind, &leaf.slot) else {
             return Ok(None);
         };
         let body = Document::from_trusted(body.clone()).try_to_object()?;
-        let Some(Value::Object(erasure)) = body.get(REQUEST) else { return Ok(None) };
+        let Some(Value::Object(erasure)) = body.get(REQUEST_FIELD) else { return Ok(None) };
         let Erasure { positions, reason, .. } =
             Erasure::from_document(&Document::from_value(erasure)?, leaf.seq)?;
-        let previous_seq = body.get(PREVIOUS).and_then(Value::as_i64).map(i64::unsigned_abs);
-        Ok(Some(Request {
+        let previous_seq = body.get(PREVIOUS_FIELD).and_then(Value::as_i64).map(i64::unsigned_abs);
+        Ok(Some(PostponedErasure {
             seq: leaf.seq,
             previous_seq: previous_seq.filter(|seq| *seq < leaf.seq),
             positions,
@@ -63,18 +63,22 @@ impl Request {
 }
 
 /// Returns the requests of a collection that name a record which is not erased yet, the oldest first.
-fn open_requests(view: &View) -> Result<Vec<Request>> {
+fn unfinished_requests(view: &CollectionView) -> Result<Vec<PostponedErasure>> {
     let mut requests = Vec::new();
-    let mut next_seq = view.descriptor.postponed_seq;
+    let mut next_seq = view.descriptor.postponed_erasure_seq;
     let mut reader = view.collection.ledger.reader();
     while let Some(seq) = next_seq {
-        let leaf =
-            if seq < view.end_seq { view.collection.look_with(&mut reader, seq)? } else { None };
-        let Some(request) = leaf.as_ref().map(Request::of).transpose()?.flatten() else {
+        let leaf = if seq < view.end_seq {
+            view.collection.try_read_with(&mut reader, seq)?
+        } else {
+            None
+        };
+        let Some(request) = leaf.as_ref().map(PostponedErasure::from_leaf).transpose()?.flatten()
+        else {
             // A restore up to an earlier block has removed the newest requests.
             requests.clear();
             for leaf in view.leaves(0) {
-                requests.extend(Request::of(&leaf?)?);
+                requests.extend(PostponedErasure::from_leaf(&leaf?)?);
             }
             break;
         };
@@ -88,20 +92,25 @@ fn open_requests(view: &View) -> Result<Vec<Request>> {
 }
 
 /// The records whose erasure was postponed, and which are not erased yet.
-pub fn postponed_positions(view: &View) -> Result<Positions> {
+pub fn postponed_positions(view: &CollectionView) -> Result<Positions> {
     let mut positions = Positions::default();
-    open_requests(view)?.iter().for_each(|request| positions.add(&request.positions));
+    unfinished_requests(view)?.iter().for_each(|request| positions.add(&request.positions));
     positions.remove(&view.collection.erasures.load().positions);
     Ok(positions)
 }
 
 /// Logs that the records at `positions` are to be erased as soon as no rule protects them. A repetition logs nothing.
-pub fn postpone(act: &Act<'_>, view: &View, mut positions: Positions, reason: &str) -> Result<()> {
-    let state = act.shard.snapshot();
+pub fn postpone(
+    admin_op: &AdminOp<'_>,
+    view: &CollectionView,
+    mut positions: Positions,
+    reason: &str,
+) -> Result<()> {
+    let state = admin_op.shard.snapshot();
     let view = state.view_of(&view.collection, &view.descriptor.name)?;
-    // Read the requests before taking the collection lock, because they can be archived. `act` excludes new ones.
-    let requests = open_requests(view)?;
-    let _gate = view.collection.gate.read();
+    // Read the requests before taking the collection lock, because they can be archived. `admin_op` excludes new ones.
+    let requests = unfinished_requests(view)?;
+    let _collection_guard = view.collection.collection_lock.read();
     for request in requests.iter().filter(|request| request.reason == reason) {
         positions.remove(&request.positions);
     }
@@ -111,86 +120,108 @@ pub fn postpone(act: &Act<'_>, view: &View, mut positions: Positions, reason: &s
     let records = positions.count();
     let erasure = Erasure { positions, records, keys: 0, reason: reason.to_owned() };
     let mut body = Object::new();
-    body.insert(REQUEST, Value::Object(erasure.to_document()?.try_to_object()?));
+    body.insert(REQUEST_FIELD, Value::Object(erasure.to_document()?.try_to_object()?));
     if let Some(previous) = requests.last() {
-        body.insert(PREVIOUS, Value::Int(previous.seq as i64));
+        body.insert(PREVIOUS_FIELD, Value::Int(previous.seq as i64));
     }
     // The position of the leaf is only known when it is committed. If the process ends before the descriptor names
     // it, the call has failed, and its repetition logs the request again.
-    view.collection.check_end()?;
-    let mut batch = BatchBuilder::new(act.permit, None).by(act.actor().clone());
-    batch.part(view.collection.id);
-    add_own_leaf(&act.shard.env, &mut batch, LeafKind::Settings, &Document::from_value(&body)?);
-    let committed = act.shard.commit(Work::Write(batch.finish()))?;
-    name_newest(act, view, committed.first_seqs.first().copied())
+    view.collection.check_appendable()?;
+    let mut batch = BatchBuilder::new(admin_op.permit, None).with_actor(admin_op.actor().clone());
+    batch.begin_part(view.collection.id);
+    add_admin_leaf(
+        &admin_op.shard.env,
+        &mut batch,
+        LeafKind::Settings,
+        &Document::from_value(&body)?,
+    );
+    let committed = admin_op.shard.commit(CommitWork::Write(batch.finish()))?;
+    set_postponed_seq(admin_op, view, committed.first_seqs.first().copied())
 }
 
-fn name_newest(act: &Act<'_>, view: &View, postponed_seq: Option<u64>) -> Result<()> {
-    act.record(&Descriptor { postponed_seq, ..Descriptor::clone(&view.descriptor) }, None)
+fn set_postponed_seq(
+    admin_op: &AdminOp<'_>,
+    view: &CollectionView,
+    postponed_erasure_seq: Option<u64>,
+) -> Result<()> {
+    admin_op.commit_descriptor(
+        &Descriptor { postponed_erasure_seq, ..Descriptor::clone(&view.descriptor) },
+        None,
+    )
 }
 
 /// Erases the records of a collection whose erasure was postponed, and which no rule protects any more.
-pub fn erase_due(act: &Act<'_>, id: CollectionId) -> Result<()> {
-    if act.shard.snapshot().live(id).is_none_or(|view| view.descriptor.postponed_seq.is_none()) {
+pub fn erase_due(admin_op: &AdminOp<'_>, id: CollectionId) -> Result<()> {
+    if admin_op
+        .shard
+        .snapshot()
+        .live(id)
+        .is_none_or(|view| view.descriptor.postponed_erasure_seq.is_none())
+    {
         return Ok(());
     }
-    let Some(times) = act.shard.clock().trusted_times() else { return Ok(()) };
-    let find = |view: &View| {
-        let retention = Retention::agreed(view, act.shard, times.minimum_us)?;
-        let end_seq = first_too_young(view, times.minimum_us)?;
-        let mut found = Vec::new();
-        for request in open_requests(view)? {
-            let due = due_of(view, &request.positions.within(0, end_seq), &retention)?;
+    let Some(times) = admin_op.shard.clock().trusted_times() else { return Ok(()) };
+    let find = |view: &CollectionView| {
+        let retention = RetentionChecker::at_time(view, admin_op.shard, times.for_min_age_us)?;
+        let end_seq = first_protected_seq(view, times.for_min_age_us)?;
+        let mut due_by_request = Vec::new();
+        for request in unfinished_requests(view)? {
+            let due = erasable_seqs(view, &request.positions.within(0, end_seq), &retention)?;
             let with_key = |seq| Ok((seq, view.collection.read_leaf(seq)?.key.unwrap_or_default()));
-            found.push((due.into_iter().map(with_key).collect::<Result<Vec<_>>>()?, request));
+            due_by_request
+                .push((due.into_iter().map(with_key).collect::<Result<Vec<_>>>()?, request));
         }
-        Ok(found)
+        Ok(due_by_request)
     };
-    // The rules stay as they are, because `act` excludes changes of settings and holds.
-    let Some((view, found)) = act.read_collection(id, find)? else { return Ok(()) };
+    // The rules stay as they are, because `admin_op` excludes changes of settings and holds.
+    let Some((view, due_by_request)) = admin_op.read_collection(id, find)? else { return Ok(()) };
     let view = &view;
     let mut newest_open_seq = None;
-    for (due, request) in found {
+    for (due, request) in due_by_request {
         if !due.is_empty() {
-            erase(act, view, &due, &request)?;
+            erase(admin_op, view, &due, &request)?;
         }
         if request.positions.iter().any(|seq| !view.collection.is_erased(seq)) {
             newest_open_seq = Some(request.seq);
         }
     }
-    match newest_open_seq == view.descriptor.postponed_seq {
+    match newest_open_seq == view.descriptor.postponed_erasure_seq {
         true => Ok(()),
-        false => name_newest(act, view, newest_open_seq),
+        false => set_postponed_seq(admin_op, view, newest_open_seq),
     }
 }
 
 /// The number of records whose erasure was postponed, and which no rule of `view` protects at the time `now_us`.
 /// Leaves out those that expire at this time anyway.
-pub fn count_due(view: &View, shard: &Shard, now_us: i64) -> Result<u64> {
+pub fn count_due(view: &CollectionView, shard: &Shard, now_us: i64) -> Result<u64> {
     let positions = postponed_positions(view)?;
     if positions.is_empty() {
         return Ok(0);
     }
-    let positions = positions.within(0, first_too_young(view, now_us)?);
-    let due = due_of(view, &positions, &Retention::agreed(view, shard, now_us)?)?;
+    let positions = positions.within(0, first_protected_seq(view, now_us)?);
+    let due = erasable_seqs(view, &positions, &RetentionChecker::at_time(view, shard, now_us)?)?;
     let first_seq = match view.descriptor.settings.retain_max_days {
         0 => 0,
-        days => view.seq_at(now_us.saturating_sub(days_us(days)))?,
+        days => view.seq_at_time(now_us.saturating_sub(days_us(days)))?,
     };
     Ok(due.range(first_seq..).count() as u64)
 }
 
 /// The position from which the minimum age protects all records, so that they need not be read.
-fn first_too_young(view: &View, now_us: i64) -> Result<u64> {
+fn first_protected_seq(view: &CollectionView, now_us: i64) -> Result<u64> {
     match view.descriptor.settings.retain_min_days {
         0 => Ok(view.end_seq),
-        days => view.seq_at(now_us.saturating_sub(days_us(days)).saturating_add(1)),
+        days => view.seq_at_time(now_us.saturating_sub(days_us(days)).saturating_add(1)),
     }
 }
 
 /// The records at `positions` that may be erased now. The earlier revisions of a personal key are erased with them
 /// (`read/keys.rs`).
-fn due_of(view: &View, positions: &Positions, retention: &Retention<'_>) -> Result<BTreeSet<u64>> {
+fn erasable_seqs(
+    view: &CollectionView,
+    positions: &Positions,
+    retention: &RetentionChecker<'_>,
+) -> Result<BTreeSet<u64>> {
     let collection = &view.collection;
     let mut due = BTreeSet::new();
     'records: for seq in positions.iter() {
@@ -200,7 +231,7 @@ fn due_of(view: &View, positions: &Positions, retention: &Retention<'_>) -> Resu
             next_seq.filter(|seq| !collection.is_erased(*seq) && !due.contains(seq))
         {
             let leaf = collection.read(seq)?;
-            if !retention.permits(&leaf)? {
+            if !retention.may_erase(&leaf)? {
                 continue 'records;
             }
             revisions.push(seq);
@@ -212,12 +243,17 @@ fn due_of(view: &View, positions: &Positions, retention: &Retention<'_>) -> Resu
 }
 
 /// Logs the erasure of the records `due`, given with their keys, with the reason and the user of the request.
-fn erase(act: &Act<'_>, view: &View, due: &[(u64, Bytes)], request: &Request) -> Result<()> {
-    let shard = act.shard;
+fn erase(
+    admin_op: &AdminOp<'_>,
+    view: &CollectionView,
+    due: &[(u64, Bytes)],
+    request: &PostponedErasure,
+) -> Result<()> {
+    let shard = admin_op.shard;
     let collection = &view.collection;
-    let _gate = collection.gate.write();
+    let _collection_guard = collection.collection_lock.write();
     let state = shard.snapshot();
-    let Some(now) = state.live(collection.id) else { return Ok(()) };
+    let Some(current) = state.live(collection.id) else { return Ok(()) };
     if state.two_phase.prepared_in(collection.id).is_some() {
         // Its records may become the newest revisions at any time. The next round tries again.
         return Ok(());
@@ -230,16 +266,16 @@ fn erase(act: &Act<'_>, view: &View, due: &[(u64, Bytes)], request: &Request) ->
     }
     let mut keys = 0;
     for (seq, key) in due.iter().filter(|(seq, _)| positions.contains(*seq)) {
-        keys += u64::from(collection.is_newest_of(key, *seq, now.end_seq)?);
+        keys += u64::from(collection.is_newest_of(key, *seq, current.end_seq)?);
     }
-    collection.check_end()?;
+    collection.check_appendable()?;
     let records = positions.count();
     let reason = request.reason.clone();
     let erasure = Erasure { positions, records, keys, reason };
-    let mut batch = BatchBuilder::new(act.permit, None).by(request.actor.clone());
-    batch.part(collection.id);
-    add_own_leaf(&shard.env, &mut batch, LeafKind::Erasure, &erasure.to_document()?);
-    shard.commit(Work::Write(batch.finish()))?;
-    shard.trace.note(&view.descriptor.name, Destroyed { records, collections: 0 });
+    let mut batch = BatchBuilder::new(admin_op.permit, None).with_actor(request.actor.clone());
+    batch.begin_part(collection.id);
+    add_admin_leaf(&shard.env, &mut batch, LeafKind::Erasure, &erasure.to_document()?);
+    shard.commit(CommitWork::Write(batch.finish()))?;
+    shard.retention_stats.record(&view.descriptor.name, DeletionCounts { records, collections: 0 });
     Ok(())
 }

@@ -2,19 +2,19 @@
 //! log of its collection. Every node then removes the documents on its own.
 //!
 //! ```text
-//!   leaf applied ──▶ readers find no document ──▶ tables of indexes ──▶ columns, maps ──▶ ledger ──▶ archive ──▶ log (`log.rs`)
+//!   leaf applied ──▶ readers find no document ──▶ tables of indexes ──▶ columns, maps ──▶ ledger ──▶ archive ──▶ log (`log_cleaner.rs`)
 //! ```
 //!
 //! The order matters. The entries of a record in indexes follow from its document, so the ledger keeps the document
 //! until they are removed. Each step finds out itself what is left to do. So after a crash all of them run again: the
 //! restart point names the first erasure leaf whose documents may still be in files.
 //!
-//! A new table of an index never gets entries of erased records (`background/flusher.rs`). So only tables that are
+//! A new table of an index never gets entries of erased records (`background/flush_and_compaction.rs`). So only tables that are
 //! older than the erasure have to be written again. If keys are personal, the same is true of the tables that map keys
 //! to records.
 //!
 //! The files are rewritten a few seconds after an erasure, because others may follow: a ledger segment is written
-//! again for one document as for a thousand. Opening and closing do not wait for this time (`unremoved.rs`).
+//! again for one document as for a thousand. Opening and closing do not wait for this time (`pending_removals.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,69 +25,69 @@ use crate::host::bugs::bug;
 use crate::host::cancel::{Cancel, CancelFlag};
 use crate::host::sync::Mutex;
 use crate::proof::Positions;
-use crate::shard::background::scope::Scope;
-use crate::shard::environment::Environment;
+use crate::shard::background::scope::JobScope;
+use crate::shard::environment::ShardEnv;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::state::{ShardState, View};
+use crate::shard::state::{CollectionView, ShardState};
 use crate::shard::{Shard, derived};
 
 /// Time between an erasure and the removal of the documents from the files.
-const GATHER_US: u64 = 5_000_000;
+const BATCH_DELAY_US: u64 = 5_000_000;
 /// Delay before the next attempt if other work on the same collection has to end first.
-const LOOK_AGAIN_US: u64 = 200_000;
+const RETRY_US: u64 = 200_000;
 
 /// Collections with erased documents in their files.
 #[derive(Default)]
-pub(crate) struct Removals {
+pub(crate) struct RemovalQueue {
     /// The collections that are not due yet, each with the time from which its files can be rewritten, in monotonic
     /// microseconds.
-    later: Mutex<BTreeMap<CollectionId, u64>>,
+    scheduled: Mutex<BTreeMap<CollectionId, u64>>,
     /// The collections that a table worker has to process now.
     ready: Mutex<BTreeSet<CollectionId>>,
     /// When each collection began to wait, in monotonic microseconds. This includes those that wait for the repair of
     /// a file.
-    since_us: Mutex<BTreeMap<CollectionId, u64>>,
+    pending_since_us: Mutex<BTreeMap<CollectionId, u64>>,
 }
 
-impl Removals {
-    fn add(&self, id: CollectionId, at_us: u64) {
-        self.later.lock().entry(id).or_insert(at_us);
+impl RemovalQueue {
+    fn schedule_at(&self, id: CollectionId, at_us: u64) {
+        self.scheduled.lock().entry(id).or_insert(at_us);
     }
 
     /// Makes all collections due now.
-    pub fn hurry(&self) {
-        let later = std::mem::take(&mut *self.later.lock());
-        self.ready.lock().extend(later.into_keys());
+    pub fn expedite(&self) {
+        let scheduled = std::mem::take(&mut *self.scheduled.lock());
+        self.ready.lock().extend(scheduled.into_keys());
     }
 
     /// Whether no collection waits.
     pub fn is_idle(&self) -> bool {
-        self.later.lock().is_empty() && self.ready.lock().is_empty()
+        self.scheduled.lock().is_empty() && self.ready.lock().is_empty()
     }
 
     /// Records that files of a collection contain documents of erased records.
-    pub fn note(&self, env: &Environment, id: CollectionId) {
+    pub fn schedule(&self, env: &ShardEnv, id: CollectionId) {
         if !env.read_only {
             let now_us = env.host.clock.monotonic_us();
-            self.since_us.lock().entry(id).or_insert(now_us);
-            self.add(id, now_us + GATHER_US);
-            env.work.notify();
+            self.pending_since_us.lock().entry(id).or_insert(now_us);
+            self.schedule_at(id, now_us + BATCH_DELAY_US);
+            env.work_signal.notify();
         }
     }
 
     /// Returns the collections whose files may contain erased documents.
-    pub(in crate::shard) fn waiting(&self) -> Vec<CollectionId> {
-        self.since_us.lock().keys().copied().collect()
+    pub(in crate::shard) fn pending_collections(&self) -> Vec<CollectionId> {
+        self.pending_since_us.lock().keys().copied().collect()
     }
 
     /// Returns for each of them since when it waits, in monotonic microseconds.
     pub(in crate::shard) fn waiting_since_us(&self) -> Vec<u64> {
-        self.since_us.lock().values().copied().collect()
+        self.pending_since_us.lock().values().copied().collect()
     }
 
     /// Records that the erasures which a removal has found at its beginning are complete. Later ones wait from now on.
-    fn note_done(&self, env: &Environment, collection: &OpenCollection) {
-        let mut since_us = self.since_us.lock();
+    fn mark_done(&self, env: &ShardEnv, collection: &OpenCollection) {
+        let mut since_us = self.pending_since_us.lock();
         match collection.removals.lock().is_empty() {
             true => since_us.remove(&collection.id),
             false => since_us.insert(collection.id, env.host.clock.monotonic_us()),
@@ -96,67 +96,69 @@ impl Removals {
 
     /// Hands collections to the table workers whose files have to be rewritten now. Returns when to call this again,
     /// in monotonic microseconds.
-    pub fn queue_due(&self, env: &Environment) -> Option<u64> {
+    pub fn queue_due(&self, env: &ShardEnv) -> Option<u64> {
         let now_us = env.host.clock.monotonic_us();
-        let mut later = self.later.lock();
+        let mut scheduled = self.scheduled.lock();
         let due: Vec<CollectionId> =
-            later.iter().filter(|(_, at_us)| **at_us <= now_us).map(|(id, _)| *id).collect();
+            scheduled.iter().filter(|(_, at_us)| **at_us <= now_us).map(|(id, _)| *id).collect();
         if !due.is_empty() {
-            later.retain(|_, at_us| *at_us > now_us);
+            scheduled.retain(|_, at_us| *at_us > now_us);
             self.ready.lock().extend(due);
-            env.work.notify();
+            env.work_signal.notify();
         }
-        later.values().min().copied()
+        scheduled.values().min().copied()
     }
 
     /// Removes the erased documents of one collection from its files. Returns false if no collection is due.
-    pub fn remove_one(&self, shard: &Shard, scope: Scope, cancel: &dyn Cancel) -> Result<bool> {
-        let takes = |id: &CollectionId| scope.takes_if(|| may_have_objects(shard, *id));
-        let Some(id) = self.ready.lock().extract_if(.., takes).next() else { return Ok(false) };
-        let again = || self.add(id, shard.env.host.clock.monotonic_us() + LOOK_AGAIN_US);
+    pub fn remove_one(&self, shard: &Shard, scope: JobScope, cancel: &dyn Cancel) -> Result<bool> {
+        let is_in_scope = |id: &CollectionId| scope.includes_if(|| may_have_objects(shard, *id));
+        let Some(id) = self.ready.lock().extract_if(.., is_in_scope).next() else {
+            return Ok(false);
+        };
+        let reschedule = || self.schedule_at(id, shard.env.host.clock.monotonic_us() + RETRY_US);
         match remove_documents(shard, id, cancel) {
-            Ok(Removed::Nothing | Removed::All) => {}
-            Ok(Removed::Later | Removed::Awaited) => again(),
-            Err(error) if is_of_archive(shard, &error) => {
-                self.add(id, shard.env.host.clock.monotonic_us() + GATHER_US);
+            Ok(RemovalOutcome::NothingToDo | RemovalOutcome::Complete) => {}
+            Ok(RemovalOutcome::Retry | RemovalOutcome::AwaitingLeader) => reschedule(),
+            Err(error) if is_archive_error(shard, &error) => {
+                self.schedule_at(id, shard.env.host.clock.monotonic_us() + BATCH_DELAY_US);
             }
             // The damaged file keeps its documents. The next opening tries again.
-            Err(error) if error.code() == Code::Corrupt => shard.env.pool.damages().note(&error),
+            Err(error) if error.code() == Code::Corrupt => shard.env.pool.damages().report(&error),
             Err(error) => {
-                again();
-                shard.env.work.notify();
-                let is_later = matches!(error.code(), Code::Unavailable | Code::Closed)
+                reschedule();
+                shard.env.work_signal.notify();
+                let is_transient = matches!(error.code(), Code::Unavailable | Code::Closed)
                     || shard.is_replica()
                         && matches!(error.code(), Code::NotLeader | Code::Timeout);
-                return if is_later { Ok(false) } else { Err(error) };
+                return if is_transient { Ok(false) } else { Err(error) };
             }
         }
-        shard.env.work.notify();
-        shard.env.progress.notify();
+        shard.env.work_signal.notify();
+        shard.env.progress_signal.notify();
         Ok(true)
     }
 }
 
 /// Whether a removal has to access the archive. A move that was interrupted can leave objects of a local segment.
 fn may_have_objects(shard: &Shard, id: CollectionId) -> bool {
-    let has_place = shard.env.archive.has_places();
+    let has_object_store = shard.env.archive.has_used_stores();
     let has_objects = |collection: &OpenCollection| {
-        has_place && collection.ledger.position().segment > 1 || collection.has_archived()
+        has_object_store && collection.ledger.position().segment > 1 || collection.has_archived()
     };
     shard.snapshot().collections.get(&id).is_some_and(|view| has_objects(&view.collection))
 }
 
 /// The result of an attempt to remove documents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::shard) enum Removed {
+pub(in crate::shard) enum RemovalOutcome {
     /// There was nothing to do.
-    Nothing,
+    NothingToDo,
     /// No table and no segment has them any more.
-    All,
+    Complete,
     /// Other work on the collection has to end first.
-    Later,
+    Retry,
     /// Only objects in the archive have them, and the leader has to replace these.
-    Awaited,
+    AwaitingLeader,
 }
 
 /// Removes the documents of all records of a collection that are erased by now from all files of this node. Returns
@@ -165,19 +167,19 @@ pub(in crate::shard) enum Removed {
 /// Returns `corrupt` if damaged files keep some documents.
 pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
     let cancel = CancelFlag::default();
-    let look = || match remove_documents(shard, id, &cancel) {
-        Ok(Removed::Later) => Ok(None),
+    let poll = || match remove_documents(shard, id, &cancel) {
+        Ok(RemovalOutcome::Retry) => Ok(None),
         Ok(_) => Ok(Some(Ok(()))),
-        Err(error) if is_obstacle(shard, &error) => Ok(Some(Err(error))),
+        Err(error) if blocks_removal(shard, &error) => Ok(Some(Err(error))),
         Err(error) => Err(error),
     };
     let removed = shard
         .env
-        .wait_for_workers("erased documents to be removed", look, || shard.run_background())?;
+        .wait_for_workers("erased documents to be removed", poll, || shard.run_background())?;
     let is_erased = match shard.is_replica() {
         // If a repeated call began a new removal from the log, no call could find it complete.
-        true => shard.erasure.erase_if_due(shard).map(|()| false)?,
-        false => shard.erasure.erase_log(shard)?,
+        true => shard.log_cleaner.erase_if_due(shard).map(|()| false)?,
+        false => shard.log_cleaner.erase_log(shard)?,
     };
     removed.map(|()| is_erased).map_err(|error| {
         let remark = match error.code() {
@@ -195,13 +197,13 @@ pub fn finish_erasures(shard: &Shard, id: CollectionId) -> Result<bool> {
 }
 
 /// Whether `error` says that a damaged file or the archive keeps documents.
-fn is_obstacle(shard: &Shard, error: &Error) -> bool {
-    error.code() == Code::Corrupt || is_of_archive(shard, error)
+fn blocks_removal(shard: &Shard, error: &Error) -> bool {
+    error.code() == Code::Corrupt || is_archive_error(shard, error)
 }
 
 /// Whether `error` of a removal means that the archive is unreachable, or that this database does not own it.
-pub(super) fn is_of_archive(shard: &Shard, error: &Error) -> bool {
-    shard.env.archive.has_caused(error) || error.code() == Code::PreconditionFailed
+pub(super) fn is_archive_error(shard: &Shard, error: &Error) -> bool {
+    shard.env.archive.is_cause_of(error) || error.code() == Code::PreconditionFailed
 }
 
 /// Removes erased documents from tables and ledger, and notes that the log is next.
@@ -209,104 +211,117 @@ pub(in crate::shard) fn remove_documents(
     shard: &Shard,
     id: CollectionId,
     cancel: &dyn Cancel,
-) -> Result<Removed> {
+) -> Result<RemovalOutcome> {
     let removed = remove_from_files(shard, id, cancel);
     // Damaged files and an unreachable archive keep their documents, but the log must not.
-    if removed.as_ref().is_err_and(|error| is_obstacle(shard, error)) {
-        shard.erasure.note_due();
+    if removed.as_ref().is_err_and(|error| blocks_removal(shard, error)) {
+        shard.log_cleaner.request_cleaning();
     }
     removed
 }
 
-fn remove_from_files(shard: &Shard, id: CollectionId, cancel: &dyn Cancel) -> Result<Removed> {
+fn remove_from_files(
+    shard: &Shard,
+    id: CollectionId,
+    cancel: &dyn Cancel,
+) -> Result<RemovalOutcome> {
     let state = shard.snapshot();
     let view = state.collections.get(&id);
-    let Some(view) = view.filter(|view| !view.descriptor.status.is_emptied()) else {
-        shard.removals.since_us.lock().remove(&id);
-        return Ok(Removed::Nothing);
+    let Some(view) = view.filter(|view| !view.descriptor.status.is_data_deleted()) else {
+        shard.removals.pending_since_us.lock().remove(&id);
+        return Ok(RemovalOutcome::NothingToDo);
     };
     let collection = &view.collection;
-    let Some(_turn) = collection.removal_turn.try_lock() else { return Ok(Removed::Later) };
-    let mut waiting = Vec::from(collection.removals.lock().clone());
-    let awaited = shard.archiver.awaited_removal(id);
-    waiting.truncate(awaited.map_or(usize::MAX, |awaited| awaited.erasures));
-    let runs = waiting.iter().flat_map(|(_, positions)| positions.runs().iter().copied());
+    let Some(_guard) = collection.removal_lock.try_lock() else { return Ok(RemovalOutcome::Retry) };
+    let mut erasures = Vec::from(collection.removals.lock().clone());
+    let archive_removal = shard.archiver.pending_removal(id);
+    erasures
+        .truncate(archive_removal.map_or(usize::MAX, |archive_removal| archive_removal.erasures));
+    let runs = erasures.iter().flat_map(|(_, positions)| positions.runs().iter().copied());
     let due = Positions::from_runs(runs);
-    let Some(last) = due.last() else {
-        shard.removals.note_done(&shard.env, collection);
-        return Ok(Removed::Nothing);
+    let Some(last_seq) = due.last() else {
+        shard.removals.mark_done(&shard.env, collection);
+        return Ok(RemovalOutcome::NothingToDo);
     };
     // Clean the derived files before the ledger, because their entries are found through the documents.
-    let local = match awaited {
+    let local_result = match archive_removal {
         Some(_) => Ok(()),
-        None if clean_derived(shard, view, &due, last, cancel)? => clean_ledger(shard, view, &due),
-        None => return Ok(Removed::Later),
+        None if clean_derived(shard, view, &due, last_seq, cancel)? => {
+            clean_ledger(shard, view, &due)
+        }
+        None => return Ok(RemovalOutcome::Retry),
     };
     // If a damaged file keeps some documents, they stay hidden. The archive is cleaned nevertheless.
-    let archived = match &local {
+    let archive_result = match &local_result {
         Err(error) if error.code() != Code::Corrupt => Ok(false),
-        _ => shard.archiver.erase(shard, view, &waiting, &due),
+        _ => shard.archiver.erase(shard, view, &erasures, &due),
     };
-    if local.is_err() || matches!(archived, Ok(true)) {
-        shard.archiver.forget_awaited_removal(id);
+    if local_result.is_err() || matches!(archive_result, Ok(true)) {
+        shard.archiver.clear_pending_removal(id);
     }
-    if !local.and(archived)? {
-        return Ok(Removed::Awaited);
+    if !local_result.and(archive_result)? {
+        return Ok(RemovalOutcome::AwaitingLeader);
     }
-    collection.ledger.show(&due);
+    collection.ledger.unhide(&due);
     // A restart point that is being made has the state from before, with the hashes of requests. So it must not name
     // this removal as complete.
     drop(shard.sealer.lock());
     // Request this first, so that the removal never looks complete before the log is clean.
-    shard.erasure.note_due();
-    let done: Vec<_> = collection.removals.lock().drain(..waiting.len()).collect();
-    debug_assert_eq!(done, waiting, "only the holder of the turn removes erasures from the list");
-    shard.removals.note_done(&shard.env, collection);
+    shard.log_cleaner.request_cleaning();
+    let done: Vec<_> = collection.removals.lock().drain(..erasures.len()).collect();
+    debug_assert_eq!(done, erasures, "only the holder of the turn removes erasures from the list");
+    shard.removals.mark_done(&shard.env, collection);
     // Erasures that came during the wait were not part of it.
-    let has_more = awaited.is_some() && !collection.removals.lock().is_empty();
-    Ok(if has_more && !bug!("later_erasures_forgotten") { Removed::Later } else { Removed::All })
+    let has_more = archive_removal.is_some() && !collection.removals.lock().is_empty();
+    Ok(if has_more && !bug!("later_erasures_forgotten") {
+        RemovalOutcome::Retry
+    } else {
+        RemovalOutcome::Complete
+    })
 }
 
 /// Removes the entries of the records `due`, which end at `last_seq`, from the derived files. Returns false if this
 /// has to wait for other work.
 fn clean_derived(
     shard: &Shard,
-    view: &View,
+    view: &CollectionView,
     due: &Positions,
-    last: u64,
+    last_seq: u64,
     cancel: &dyn Cancel,
 ) -> Result<bool> {
     let collection = &view.collection;
     // Blocks that end from now on have no documents of erased records.
-    if !collection.pending.is_below_floor(last) && shard.leads() {
+    if !collection.pending.is_in_ledger(last_seq) && shard.is_leader() {
         shard.seal(collection.id)?;
         shard.write_blocks()?;
     }
-    if !collection.pending.is_below_floor(last) || !derived::erase(shard, view, due, cancel)? {
+    if !collection.pending.is_in_ledger(last_seq) || !derived::erase(shard, view, due, cancel)? {
         return Ok(false);
     }
     // Records after the watermark are in memtables. A new one has no erased keys.
-    if collection.has_personal_keys && last >= collection.table_work.lock().manifest.watermark_seq {
-        shard.rotate(collection.id)?;
+    if collection.has_personal_keys
+        && last_seq >= collection.lsm_state.lock().manifest.watermark_seq
+    {
+        shard.rotate_memtable(collection.id)?;
     }
     Ok(true)
 }
 
 /// Removes the documents `due` from the local segments.
-fn clean_ledger(shard: &Shard, view: &View, due: &Positions) -> Result<()> {
-    let erased = view.collection.ledger.erase(due, &|| shard.env.workers.advance());
+fn clean_ledger(shard: &Shard, view: &CollectionView, due: &Positions) -> Result<()> {
+    let erased = view.collection.ledger.erase(due, &|| shard.env.workers.record_progress());
     // The restart point names the end of the ledger in its new file.
-    shard.sealer.note_dirty([view.collection.id]);
-    forget_requests(shard, view.collection.id, due);
+    shard.sealer.mark_dirty([view.collection.id]);
+    erase_request_digests(shard, view.collection.id, due);
     erased
 }
 
 /// Removes the hashes of requests that wrote the records `due`. Such a hash could confirm a guess of a document.
-fn forget_requests(shard: &Shard, id: CollectionId, due: &Positions) {
+fn erase_request_digests(shard: &Shard, id: CollectionId, due: &Positions) {
     let mut commit_state = shard.committer.lock_state();
-    let mut requests = commit_state.state.requests.clone();
-    if requests.forget(id, due) {
-        let state = ShardState { requests, ..ShardState::clone(&commit_state.state) };
+    let mut request_results = commit_state.state.request_results.clone();
+    if request_results.erase_digests(id, due) {
+        let state = ShardState { request_results, ..ShardState::clone(&commit_state.state) };
         shard.publish(&mut commit_state, state);
     }
 }

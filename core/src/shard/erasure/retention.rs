@@ -1,46 +1,46 @@
 //! How long the records of a collection are kept. A minimum and legal holds protect records from everybody, also from
 //! administrators. After a maximum, records are erased by themselves (`expiry.rs`).
 //!
-//! The age of a record counts from its commit time to the trusted time (`host/trusted.rs`).
+//! The age of a record counts from its commit time to the trusted time (`host/trusted_clock.rs`).
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::collection::descriptor::Hold;
+use crate::collection::descriptor::LegalHold;
 use crate::disk::damage::unless_corrupt;
 use crate::document::{Document, Timestamp};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
-use crate::ledger::{Slot, StoredLeaf};
+use crate::ledger::{BodySlot, StoredLeaf};
 use crate::proof::LeafKind;
 use crate::query::Filter;
 use crate::shard::Shard;
-use crate::shard::environment::level::Level;
-use crate::shard::read::find::encoded;
-use crate::shard::state::View;
+use crate::shard::environment::feature_level::FeatureLevel;
+use crate::shard::read::find::query_record;
+use crate::shard::state::CollectionView;
 
 const DAY_US: i64 = 86_400_000_000;
 
-const OWN_CLOCK: &str = "the clock shows a later time, but the database has not seen this time pass. If the clock is \
+const LOCAL_CLOCK_HINT: &str = "the clock shows a later time, but the database has not seen this time pass. If the clock is \
                          right, `blockdb expire` shows what is due by it, and `blockdb expire --yes` confirms it";
-const OTHER_CLOCKS: &str = "the clock of this node shows a later time, but most nodes have not confirmed it. See \
+const CLUSTER_CLOCK_HINT: &str = "the clock of this node shows a later time, but most nodes have not confirmed it. See \
                             `blockdb cluster status`, and try again";
 
 /// The rules that protect the records of a collection at one moment.
-pub struct Retention<'v> {
-    view: &'v View,
+pub struct RetentionChecker<'v> {
+    view: &'v CollectionView,
     now_us: i64,
     /// The machine's wall time and a hint for error messages, if the trusted `now_us` can be earlier than the wall
     /// time.
-    doubt: Option<(i64, &'static str)>,
-    min_us: i64,
+    clock_hint: Option<(i64, &'static str)>,
+    min_age_us: i64,
     holds: Vec<ActiveHold<'v>>,
 }
 
 /// A legal hold, ready to be compared with records.
 struct ActiveHold<'v> {
-    hold: &'v Hold,
+    hold: &'v LegalHold,
     keys: Vec<String>,
     filter: Option<Filter>,
     covers_all: bool,
@@ -52,14 +52,14 @@ impl ActiveHold<'_> {
             return Ok(true);
         }
         let Some(filter) = &self.filter else { return Ok(false) };
-        filter.check(&encoded(leaf, &Document::from_trusted(body.clone()))?)
+        filter.check(&query_record(leaf, &Document::from_trusted(body.clone()))?)
     }
 }
 
-impl View {
+impl CollectionView {
     /// Returns the keys that a legal hold covers. `None` if some of them are unknown. This is possible if keys are
     /// personal, and a record that the hold names is damaged, or a restore up to an earlier block has removed it.
-    pub fn held_keys(&self, hold: &Hold) -> Result<Option<Vec<String>>> {
+    pub fn held_keys(&self, hold: &LegalHold) -> Result<Option<Vec<String>>> {
         let mut keys = hold.keys.clone();
         for seq in &hold.seqs {
             if *seq >= self.end_seq {
@@ -75,45 +75,50 @@ impl View {
     }
 }
 
-impl<'v> Retention<'v> {
+impl<'v> RetentionChecker<'v> {
     /// The rules by which `shard` destroys records at the time `now_us`. While a node runs an earlier version, holds
     /// cover what they cover there, so that the result does not depend on the leader.
-    pub fn agreed(view: &'v View, shard: &Shard, now_us: i64) -> Result<Self> {
+    pub fn at_time(view: &'v CollectionView, shard: &Shard, now_us: i64) -> Result<Self> {
         let time = view.descriptor.settings.event_time()?;
-        let meaning = |filter: Filter| match shard.env.levels.all_read(Level::Queries) {
-            true => filter.or_with_earlier_words().or_undecided(time.as_ref()),
-            false => filter.with_earlier_words(),
-        };
-        let active = |hold: &'v Hold| {
-            let filter = hold.filter.as_ref().map(Filter::parse).transpose()?.map(meaning);
+        let make_compatible =
+            |filter: Filter| match shard.env.feature_levels.all_support(FeatureLevel::Queries) {
+                true => filter.or_with_earlier_words().or_undecided(time.as_ref()),
+                false => filter.with_earlier_words(),
+            };
+        let active = |hold: &'v LegalHold| {
+            let filter = hold.filter.as_ref().map(Filter::parse).transpose()?.map(make_compatible);
             let keys = view.held_keys(hold)?;
             // If it is unknown what the hold protects, it protects everything.
             let covers_all = hold.covers_all() || keys.is_none();
             Ok(ActiveHold { hold, keys: keys.unwrap_or_default(), filter, covers_all })
         };
         let holds = view.descriptor.holds.iter().map(active).collect::<Result<_>>()?;
-        let min_us = days_us(view.descriptor.settings.retain_min_days);
-        Ok(Retention { view, now_us, doubt: None, min_us, holds })
+        let min_age_us = days_us(view.descriptor.settings.retain_min_days);
+        Ok(RetentionChecker { view, now_us, clock_hint: None, min_age_us, holds })
     }
 
     /// The rules at the trusted time of `shard`. Every decision to destroy records must use this time.
-    pub fn now(view: &'v View, shard: &Shard) -> Result<Self> {
-        let now_us = shard.clock().trusted_times().map_or(i64::MIN, |times| times.minimum_us);
-        let advice = if shard.env.trusted.has_voters() { OTHER_CLOCKS } else { OWN_CLOCK };
-        let doubt = Some((shard.env.host.clock.wall_us(), advice));
-        Ok(Retention { doubt, ..Retention::agreed(view, shard, now_us)? })
+    pub fn at_trusted_time(view: &'v CollectionView, shard: &Shard) -> Result<Self> {
+        let now_us = shard.clock().trusted_times().map_or(i64::MIN, |times| times.for_min_age_us);
+        let advice = if shard.env.trusted_clock.has_voters() {
+            CLUSTER_CLOCK_HINT
+        } else {
+            LOCAL_CLOCK_HINT
+        };
+        let clock_hint = Some((shard.env.host.clock.wall_us(), advice));
+        Ok(RetentionChecker { clock_hint, ..RetentionChecker::at_time(view, shard, now_us)? })
     }
 
     /// Whether the record at `seq` may be erased. Otherwise returns `retained`, with the rule.
     pub fn check(&self, seq: u64) -> Result<()> {
-        match self.min_us == 0 && self.holds.is_empty() {
+        match self.min_age_us == 0 && self.holds.is_empty() {
             true => Ok(()),
             false => self.check_leaf(&self.view.collection.read(seq)?),
         }
     }
 
     /// Whether this record may be erased. If its document is damaged, a hold may cover it, so it is kept.
-    pub(in crate::shard) fn permits(&self, leaf: &StoredLeaf) -> Result<bool> {
+    pub(in crate::shard) fn may_erase(&self, leaf: &StoredLeaf) -> Result<bool> {
         if bug!("expiry_ignores_holds") {
             return Ok(self.check_age(leaf).is_ok());
         }
@@ -125,7 +130,7 @@ impl<'v> Retention<'v> {
 
     fn check_leaf(&self, leaf: &StoredLeaf) -> Result<()> {
         self.check_age(leaf)?;
-        match self.hold_of(leaf)? {
+        match self.covering_hold(leaf)? {
             None => Ok(()),
             Some(hold) => Err(retained(format!(
                 "the record at seq {} is under the legal hold {:?}; release the hold first",
@@ -135,8 +140,8 @@ impl<'v> Retention<'v> {
     }
 
     fn check_age(&self, leaf: &StoredLeaf) -> Result<()> {
-        let end_us = leaf.time_us.saturating_add(self.min_us);
-        if end_us <= self.now_us || self.min_us == 0 {
+        let end_us = leaf.time_us.saturating_add(self.min_age_us);
+        if end_us <= self.now_us || self.min_age_us == 0 {
             return Ok(());
         }
         let error = retained(format!(
@@ -147,15 +152,17 @@ impl<'v> Retention<'v> {
             self.view.descriptor.name,
             self.view.descriptor.settings.retain_min_days
         ));
-        Err(match self.doubt {
+        Err(match self.clock_hint {
             Some((clock_us, advice)) if end_us <= clock_us => error.note(advice),
             _ => error,
         })
     }
 
     /// The first legal hold that covers a record.
-    fn hold_of(&self, leaf: &StoredLeaf) -> Result<Option<&'v Hold>> {
-        let (Some(key), Slot::Live { body, .. }) = (&leaf.key, &leaf.slot) else { return Ok(None) };
+    fn covering_hold(&self, leaf: &StoredLeaf) -> Result<Option<&'v LegalHold>> {
+        let (Some(key), BodySlot::Live { body, .. }) = (&leaf.key, &leaf.slot) else {
+            return Ok(None);
+        };
         for active in &self.holds {
             if active.covers(leaf, key, body)? {
                 return Ok(Some(active.hold));
@@ -180,8 +187,9 @@ impl<'v> Retention<'v> {
         }
         for (active, count) in self.holds.iter().zip(&mut counts) {
             for key in active.keys.iter().collect::<BTreeSet<_>>() {
-                let mut next =
-                    collection.newest(key.as_bytes(), self.view.end_seq)?.map(|hit| hit.seq);
+                let mut next = collection
+                    .newest_revision(key.as_bytes(), self.view.end_seq)?
+                    .map(|hit| hit.seq);
                 while let Some(seq) = next {
                     *count += u64::from(!collection.is_erased(seq));
                     next = collection.read_leaf(seq)?.prev_seq;
@@ -196,8 +204,8 @@ impl<'v> Retention<'v> {
         let mut count = 0;
         if !self.holds.is_empty() {
             self.visit_records(|leaf, key, body| {
-                let is_counted = self.hold_of(leaf)?.is_some()
-                    && filter.check(&encoded(leaf, &Document::from_trusted(body.clone()))?)?
+                let is_counted = self.covering_hold(leaf)?.is_some()
+                    && filter.check(&query_record(leaf, &Document::from_trusted(body.clone()))?)?
                     && self.view.collection.is_newest_of(key, leaf.seq, self.view.end_seq)?;
                 count += u64::from(is_counted);
                 Ok(())
@@ -214,8 +222,8 @@ impl<'v> Retention<'v> {
         let collection = &self.view.collection;
         let mut reader = collection.ledger.reader();
         for seq in (0..self.view.end_seq).filter(|seq| !collection.is_erased(*seq)) {
-            let Some(leaf) = collection.look_with(&mut reader, seq)? else { continue };
-            if let (LeafKind::Record, Some(key), Slot::Live { body, .. }) =
+            let Some(leaf) = collection.try_read_with(&mut reader, seq)? else { continue };
+            if let (LeafKind::Record, Some(key), BodySlot::Live { body, .. }) =
                 (leaf.kind, &leaf.key, &leaf.slot)
             {
                 visit(&leaf, key, body)?;
@@ -225,15 +233,15 @@ impl<'v> Retention<'v> {
     }
 
     /// Counts the records that expire within the next `days` days.
-    pub fn due(&self, days: u64) -> Result<Due> {
+    pub fn expiry_forecast(&self, days: u64) -> Result<ExpiryForecast> {
         let max_days = self.view.descriptor.settings.retain_max_days;
-        let mut due = Due::default();
+        let mut forecast = ExpiryForecast::default();
         if max_days == 0 {
-            return Ok(due);
+            return Ok(forecast);
         }
         let max_us = days_us(max_days);
         let until_us = self.now_us.saturating_add(days_us(days)).saturating_sub(max_us);
-        for seq in 0..self.view.seq_at(until_us)? {
+        for seq in 0..self.view.seq_at_time(until_us)? {
             if self.view.collection.is_erased(seq) {
                 continue;
             }
@@ -245,23 +253,23 @@ impl<'v> Retention<'v> {
             if leaf.kind != LeafKind::Record {
                 continue;
             }
-            match self.hold_of(&leaf)? {
-                Some(_) => due.held += 1,
-                None => due.records += 1,
+            match self.covering_hold(&leaf)? {
+                Some(_) => forecast.held += 1,
+                None => forecast.records += 1,
             }
-            due.first_us.get_or_insert(leaf.time_us.saturating_add(max_us));
+            forecast.first_us.get_or_insert(leaf.time_us.saturating_add(max_us));
         }
-        Ok(due)
+        Ok(forecast)
     }
 
     /// Whether the whole collection may be dropped.
-    pub fn check_all(&self) -> Result<()> {
+    pub fn check_drop(&self) -> Result<()> {
         let name = &self.view.descriptor.name;
         if let Some(active) = self.holds.first() {
             let hold = &active.hold.name;
             return Err(retained(format!("collection {name:?} has the legal hold {hold:?}")));
         }
-        if self.min_us == 0 || bug!("drop_ignores_minimum") {
+        if self.min_age_us == 0 || bug!("drop_ignores_minimum") {
             return Ok(());
         }
         // Times never decrease, so the newest record is kept longest.
@@ -278,7 +286,7 @@ impl<'v> Retention<'v> {
 
 /// The records that the retention rules of a collection will erase automatically within a period.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Due {
+pub struct ExpiryForecast {
     /// The number of records that expire in the period.
     pub records: u64,
     /// The number of records that would expire too, but that a legal hold protects.

@@ -6,26 +6,26 @@ use crate::proof::Erasure;
 use crate::proof::answer::LogFacts;
 use crate::proof::answer::followed::Coverage;
 use crate::shard::Shard;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
 /// The facts of one collection, as far as its descriptors and erasures were read.
 #[derive(Debug, Default)]
-pub(in crate::shard) struct Gathered {
-    revisions: u64,
+pub(in crate::shard) struct FactsCollector {
+    descriptors_read: u64,
     /// Each field that has ever marked soft-deleted records.
-    ended: Vec<String>,
+    soft_delete_fields: Vec<String>,
     has_had_expiry: bool,
-    erasures: usize,
+    erasures_read: usize,
     /// The number of expired records, and the commit time of the newest one.
     expired: Option<(u64, Timestamp)>,
 }
 
-impl Gathered {
+impl FactsCollector {
     /// Reads the new descriptors and erasures, and returns the facts.
     pub fn update(
         &mut self,
         shard: &Shard,
-        view: &View,
+        view: &CollectionView,
         coverage: Option<Coverage>,
     ) -> Result<LogFacts> {
         let settings = &view.descriptor.settings;
@@ -35,53 +35,55 @@ impl Gathered {
         for read in [self.read_descriptors(shard, view), self.read_erasures(view)] {
             match read {
                 Err(error) if error.code() == Code::Corrupt => {
-                    shard.env.pool.damages().note(&error)
+                    shard.env.pool.damages().report(&error)
                 }
-                Err(error) if shard.env.archive.has_caused(&error) => {}
+                Err(error) if shard.env.archive.is_cause_of(&error) => {}
                 read => read?,
             }
         }
-        let before = self.ended.iter().filter(|it| Some(*it) != settings.ended_field.as_ref());
+        let former_fields =
+            self.soft_delete_fields.iter().filter(|it| Some(*it) != settings.ended_field.as_ref());
         Ok(LogFacts {
             ended_field: settings.ended_field.clone(),
-            ended_before: before.cloned().collect(),
+            ended_before: former_fields.cloned().collect(),
             expired: self.expired,
             ..LogFacts::covering(coverage)
         })
     }
 
-    fn read_descriptors(&mut self, shard: &Shard, view: &View) -> Result<()> {
+    fn read_descriptors(&mut self, shard: &Shard, view: &CollectionView) -> Result<()> {
         let state = shard.snapshot();
         let key = view.descriptor.key();
-        let system = &state.collections[&state.system];
-        while let Some(leaf) = system.get(key.as_bytes(), Some(self.revisions + 1))? {
+        let system = &state.collections[&state.system_id];
+        while let Some(leaf) = system.get(key.as_bytes(), Some(self.descriptors_read + 1))? {
             let settings = leaf.body().map(|body| Document::from_trusted(body).get("settings"));
             if let Some(Value::Object(settings)) = settings.transpose()?.flatten() {
                 let field = settings.get("ended_field").and_then(Value::as_str).map(str::to_owned);
-                self.ended.extend(field.filter(|field| !self.ended.contains(field)));
+                self.soft_delete_fields
+                    .extend(field.filter(|field| !self.soft_delete_fields.contains(field)));
                 self.has_had_expiry |=
                     settings.get("retain_max_days").and_then(Value::as_i64) > Some(0);
             }
-            self.revisions += 1;
+            self.descriptors_read += 1;
         }
         Ok(())
     }
 
-    fn read_erasures(&mut self, view: &View) -> Result<()> {
+    fn read_erasures(&mut self, view: &CollectionView) -> Result<()> {
         let collection = &view.collection;
         let erasures = view.collection.erasures_for_table();
-        let new = erasures.leaves.iter().skip(self.erasures);
+        let new = erasures.leaves.iter().skip(self.erasures_read);
         let end_seq = if self.has_had_expiry { view.end_seq } else { 0 };
-        for named in new.take_while(|it| it.seq < end_seq) {
-            let leaf = collection.read(named.seq)?;
+        for erasure_leaf in new.take_while(|it| it.seq < end_seq) {
+            let leaf = collection.read(erasure_leaf.seq)?;
             let body = Document::from_trusted(leaf.body().unwrap_or_default());
-            let erasure = Erasure::from_document(&body, named.seq)?;
+            let erasure = Erasure::from_document(&body, erasure_leaf.seq)?;
             if LogFacts::is_expiry(&erasure, leaf.actor.as_deref()) {
-                let time = Timestamp::from_micros(collection.read_leaf(named.last)?.time_us);
+                let time = Timestamp::from_micros(collection.read_leaf(erasure_leaf.last)?.time_us);
                 let (records, until) = self.expired.unwrap_or((0, time));
                 self.expired = Some((records + erasure.records, until.max(time)));
             }
-            self.erasures += 1;
+            self.erasures_read += 1;
         }
         Ok(())
     }

@@ -10,73 +10,74 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::disk::Access;
+use crate::disk::FileAccess;
 use crate::disk::damage::unless_corrupt;
-use crate::disk::found::{found, read_found};
-use crate::disk::replace::{Replacement, Synced};
+use crate::disk::if_exists::{if_exists, read_if_exists};
+use crate::disk::replace::{FileReplacement, ReplaceSync};
 use crate::error::{Error, Result, Storage};
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::limits::NOTE_BYTES_MAX;
 use crate::proof::{Checkpoint, Note};
-use crate::shard::entry::signed::{Signed, SignedNote};
-use crate::shard::environment::Environment;
+use crate::shard::entry::signed::{SignedNote, TreeHead};
+use crate::shard::environment::ShardEnv;
 
 /// The name of the file in the collection's folder.
-const NAME: &str = "cosigned";
+const FILE_NAME: &str = "cosigned";
 /// The first line begins with this.
-const MARK: &str = "blockdb-cosigned 1 ";
+const MAGIC: &str = "blockdb-cosigned 1 ";
 /// The length of the first line with its newline.
-const HEAD_BYTES: usize = MARK.len() + 9;
+const HEADER_BYTES: usize = MAGIC.len() + 9;
 
 /// The last cosigned checkpoint of a collection.
 #[derive(Debug, Default)]
-pub struct Cosigned {
+pub struct CosignedFile {
     /// Caches the file. The lock is held while the file is read or replaced.
-    known: Mutex<Known>,
+    cache: Mutex<CachedNote>,
     /// Whether a power loss can bring the earlier file back.
     is_unsynced: AtomicBool,
 }
 
 /// The content of the file, as far as it was read.
 #[derive(Debug, Default)]
-enum Known {
+enum CachedNote {
     #[default]
     Unread,
     Read(Option<Arc<SignedNote>>),
 }
 
-impl Cosigned {
+impl CosignedFile {
     /// Returns the checkpoint in the folder `dir` of the collection, if there is one.
-    pub fn note(&self, env: &Environment, dir: &Path) -> Result<Option<Arc<SignedNote>>> {
-        current(&mut self.known.lock(), env, dir)
+    pub fn signed_note(&self, env: &ShardEnv, dir: &Path) -> Result<Option<Arc<SignedNote>>> {
+        read_cached(&mut self.cache.lock(), env, dir)
     }
 
     /// Replaces the checkpoint by the result of `choose`, unless that is `None`. `choose` gets the current one.
     /// Returns whether it was replaced; then the next restart point has to sync the file.
     pub fn replace(
         &self,
-        env: &Environment,
+        env: &ShardEnv,
         dir: &Path,
         choose: impl FnOnce(Option<&SignedNote>) -> Result<Option<SignedNote>>,
     ) -> Result<bool> {
-        let mut known = self.known.lock();
-        let before = current(&mut known, env, dir)?;
+        let mut cache = self.cache.lock();
+        let before = read_cached(&mut cache, env, dir)?;
         let Some(next) = choose(before.as_deref())? else { return Ok(false) };
         write(env, &path(dir), &next.text)?;
         self.is_unsynced.store(true, Ordering::Release);
-        *known = Known::Read(Some(Arc::new(next)));
+        *cache = CachedNote::Read(Some(Arc::new(next)));
         Ok(true)
     }
 
     /// Makes the file durable, if it is not yet.
-    pub(in crate::shard) fn sync(&self, env: &Environment, dir: &Path) -> Result<()> {
+    pub(in crate::shard) fn sync(&self, env: &ShardEnv, dir: &Path) -> Result<()> {
         if !self.is_unsynced.swap(false, Ordering::AcqRel) {
             return Ok(());
         }
         let path = path(dir);
         let vfs = &*env.host.vfs;
-        let Some(file) = found(vfs.open(&path, Access::ReadWrite)).during("open", &path)? else {
+        let Some(file) = if_exists(vfs.open(&path, FileAccess::ReadWrite)).during("open", &path)?
+        else {
             return Ok(());
         };
         file.sync_data().and_then(|()| vfs.sync_dir(dir)).during("sync", &path)
@@ -85,43 +86,47 @@ impl Cosigned {
 
 /// The path of the file in the folder `dir` of a collection.
 pub fn path(dir: &Path) -> PathBuf {
-    dir.join(NAME)
+    dir.join(FILE_NAME)
 }
 
 /// Reads and checks the file. Returns `None` if it does not exist, and `corrupt` if it is damaged.
-pub fn read(env: &Environment, dir: &Path) -> Result<Option<SignedNote>> {
+pub fn read(env: &ShardEnv, dir: &Path) -> Result<Option<SignedNote>> {
     let path = path(dir);
-    let bytes = read_found(&*env.host.vfs, &path, HEAD_BYTES + NOTE_BYTES_MAX + 1)?;
+    let bytes = read_if_exists(&*env.host.vfs, &path, HEADER_BYTES + NOTE_BYTES_MAX + 1)?;
     let Some(bytes) = bytes else { return Ok(None) };
     let damaged = |what: &str| Error::corrupt(&path, 0, what);
     let text = String::from_utf8(bytes).map_err(|_| damaged("it is not text"))?;
-    let note = text.get(HEAD_BYTES..).filter(|note| text.starts_with(&head(note)));
+    let note = text.get(HEADER_BYTES..).filter(|note| text.starts_with(&header_line(note)));
     let note = note.ok_or_else(|| damaged("the checksum of the cosigned checkpoint is wrong"))?;
     let checkpoint = Note::parse(note).and_then(|note| Checkpoint::parse_text(note.text()));
     let checkpoint = checkpoint.map_err(|error| damaged(error.detail()))?;
-    let signed = Signed { size: checkpoint.size, root: checkpoint.root };
-    Ok(Some(SignedNote { signed, text: note.to_owned() }))
+    let tree_head = TreeHead { size: checkpoint.size, root: checkpoint.root };
+    Ok(Some(SignedNote { tree_head, text: note.to_owned() }))
 }
 
 /// The first line of a file with this note.
-fn head(note: &str) -> String {
-    format!("{MARK}{:08x}\n", crc32c::crc32c(note.as_bytes()))
+fn header_line(note: &str) -> String {
+    format!("{MAGIC}{:08x}\n", crc32c::crc32c(note.as_bytes()))
 }
 
 /// Returns the content of the file. It is read once, unless another process writes it.
-fn current(known: &mut Known, env: &Environment, dir: &Path) -> Result<Option<Arc<SignedNote>>> {
-    if let Known::Read(note) = known
+fn read_cached(
+    cache: &mut CachedNote,
+    env: &ShardEnv,
+    dir: &Path,
+) -> Result<Option<Arc<SignedNote>>> {
+    if let CachedNote::Read(note) = cache
         && !env.read_only
     {
         return Ok(note.clone());
     }
     let note = unless_corrupt(read(env, dir))?.flatten().map(Arc::new);
-    *known = Known::Read(note.clone());
+    *cache = CachedNote::Read(note.clone());
     Ok(note)
 }
 
 /// Replaces the file atomically. The content is synced first, because `verify` would take a torn file for damage.
-fn write(env: &Environment, path: &Path, note: &str) -> Result<()> {
-    let text = head(note) + note;
-    Replacement::of(path).synced(Synced::Content).write(&*env.host.vfs, text.as_bytes())
+fn write(env: &ShardEnv, path: &Path, note: &str) -> Result<()> {
+    let text = header_line(note) + note;
+    FileReplacement::new(path).sync(ReplaceSync::Content).write(&*env.host.vfs, text.as_bytes())
 }

@@ -11,12 +11,12 @@ impl OpenCollection {
     pub fn read(&self, seq: u64) -> Result<StoredLeaf> {
         if bug!("ledger_before_memory") {
             let leaf = self.ledger.read(seq)?.or_else(|| self.pending.get(seq));
-            return leaf.ok_or_else(|| self.missing(seq));
+            return leaf.ok_or_else(|| self.missing_leaf(seq));
         }
         // A block is removed from memory only after the ledger returns it, so this order always finds the leaf.
         match self.pending(seq) {
             Some(leaf) => Ok(leaf),
-            None => self.ledger.read(seq)?.ok_or_else(|| self.missing(seq)),
+            None => self.ledger.read(seq)?.ok_or_else(|| self.missing_leaf(seq)),
         }
     }
 
@@ -24,28 +24,28 @@ impl OpenCollection {
     #[inline]
     fn pending(&self, seq: u64) -> Option<StoredLeaf> {
         // Most reads end here.
-        if self.pending.is_below_floor(seq) {
+        if self.pending.is_in_ledger(seq) {
             return None;
         }
         // Check this before the lookup. When the document is in no file any more, the leaf is not pending either.
-        let is_hidden = self.ledger.hides(seq);
+        let is_hidden = self.ledger.is_hidden(seq);
         let leaf = self.pending.get(seq)?;
-        Some(if is_hidden { leaf.erased() } else { leaf })
+        Some(if is_hidden { leaf.into_erased() } else { leaf })
     }
 
     /// Returns the leaf at `seq`. If it comes from the ledger, its body is not read.
     pub fn read_leaf(&self, seq: u64) -> Result<StoredLeaf> {
-        self.look_at_leaf(seq)?.ok_or_else(|| self.missing(seq))
+        self.try_read_leaf(seq)?.ok_or_else(|| self.missing_leaf(seq))
     }
 
     /// Like [`OpenCollection::read_leaf`], but returns `None` for the header of a block that is not in the ledger yet.
-    pub fn look_at_leaf(&self, seq: u64) -> Result<Option<StoredLeaf>> {
+    pub fn try_read_leaf(&self, seq: u64) -> Result<Option<StoredLeaf>> {
         self.pending.get(seq).map_or_else(|| self.ledger.read_leaf(seq), |leaf| Ok(Some(leaf)))
     }
 
     /// Returns the leaf at any `seq` below the end. `reader` keeps its position between calls, which makes
     /// neighbouring reads cheap. Returns `None` for the header of a block that is not in the ledger yet.
-    pub fn look_with(&self, reader: &mut LedgerReader, seq: u64) -> Result<Option<StoredLeaf>> {
+    pub fn try_read_with(&self, reader: &mut LedgerReader, seq: u64) -> Result<Option<StoredLeaf>> {
         if let Some(leaf) = self.pending(seq) {
             return Ok(Some(leaf));
         }
@@ -60,28 +60,28 @@ impl OpenCollection {
     }
 
     /// Passes the leaf at `seq` to `convert`. Like [`OpenCollection::read_with`], but borrows the strings of the leaf.
-    pub fn convert_with<T>(
+    pub fn map_leaf<T>(
         &self,
         reader: &mut LedgerReader,
         seq: u64,
-        make: impl FnOnce(&BorrowedLeaf<'_>) -> Result<T>,
+        convert: impl FnOnce(&BorrowedLeaf<'_>) -> Result<T>,
     ) -> Result<T> {
         if let Some(leaf) = self.pending(seq) {
-            return make(&leaf.borrowed());
+            return convert(&leaf.as_borrowed());
         }
         if !reader.seek(seq)? {
             // The block was pending when the reader was created, and has moved to the ledger since.
             *reader = self.ledger.reader();
             if !reader.seek(seq)? {
-                return Err(self.missing(seq));
+                return Err(self.missing_leaf(seq));
             }
         }
-        make(&reader.borrowed(seq)?)
+        convert(&reader.borrowed_leaf(seq)?)
     }
 
-    /// Returns the leaf at `seq`. Like [`OpenCollection::look_with`], but a missing leaf is an error.
+    /// Returns the leaf at `seq`. Like [`OpenCollection::try_read_with`], but a missing leaf is an error.
     pub fn read_with(&self, reader: &mut LedgerReader, seq: u64) -> Result<StoredLeaf> {
-        self.look_with(reader, seq)?.ok_or_else(|| self.missing(seq))
+        self.try_read_with(reader, seq)?.ok_or_else(|| self.missing_leaf(seq))
     }
 
     /// Returns the leaves at `seqs` that `keep` accepts, in the order of `seqs`. They are read in ascending order, so
@@ -104,7 +104,7 @@ impl OpenCollection {
         Ok(leaves.into_iter().flatten())
     }
 
-    fn missing(&self, seq: u64) -> Error {
+    fn missing_leaf(&self, seq: u64) -> Error {
         Error::new(
             Code::Corrupt,
             format!("collection {}: leaf {seq} is in no block and not pending", self.id),

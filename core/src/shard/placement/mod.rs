@@ -1,6 +1,6 @@
 //! Which group has each collection, and the log entries that move a collection to another group. `sharding/` decides and
 //! orders the moves.
 
-pub mod carried;
-pub mod moving;
+pub mod move_steps;
 pub mod registration;
+pub mod transfer;

@@ -10,61 +10,61 @@ use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::limits::{TOMBSTONE_MS, TOMBSTONES_MAX};
-use crate::shard::prepared::step::{Prepared, Resolve, Step};
-use crate::shard::prepared::terms::{Decision, TxnId, Verdict};
+use crate::shard::prepared::step::{PreparedTxn, ResolveStep, TwoPhaseStep};
+use crate::shard::prepared::types::{TxnDecision, TxnId, TxnVerdict};
 use crate::sorting::ColdSort;
 
 const TOMBSTONE_US: i64 = TOMBSTONE_MS as i64 * 1000;
 
 /// Outcome of a transaction in this shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tombstone {
+pub struct TxnTombstone {
     /// The outcome.
-    pub verdict: Verdict,
+    pub verdict: TxnVerdict,
     /// Time of its records, or of the decision, in microseconds since the epoch.
     pub time_us: i64,
     /// First sequence number of each part, if the records became visible in this shard.
     pub first_seqs: Vec<u64>,
     /// Time of the entry that created the tombstone, in microseconds since the epoch.
-    pub since_us: i64,
+    pub created_us: i64,
 }
 
 /// All transactions that this shard knows.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct TwoPhase {
+pub struct TwoPhaseState {
     /// The transactions that wait for their decision.
-    prepared: OrdMap<TxnId, Arc<Prepared>>,
+    prepared: OrdMap<TxnId, Arc<PreparedTxn>>,
     /// The transaction that has prepared a write to each key. There is at most one, because it holds the key's lock
     /// exclusively.
-    keys: OrdMap<(CollectionId, Bytes), TxnId>,
+    writers_by_key: OrdMap<(CollectionId, Bytes), TxnId>,
     /// The encoded size of all prepared transactions.
     prepared_bytes: u64,
     /// The decisions that some participant has not resolved yet.
-    decisions: OrdMap<TxnId, Arc<Decision>>,
+    decisions: OrdMap<TxnId, Arc<TxnDecision>>,
     /// The outcomes of ended transactions.
-    tombstones: OrdMap<TxnId, Arc<Tombstone>>,
+    tombstones: OrdMap<TxnId, Arc<TxnTombstone>>,
     /// The creation time and the id of each tombstone.
-    by_age: OrdSet<(i64, TxnId)>,
+    tombstones_by_age: OrdSet<(i64, TxnId)>,
     /// The latest start time of a transaction whose tombstone has expired.
-    floor_ms: u64,
+    forgotten_until_ms: u64,
 }
 
-/// The stored part of the state. The other fields of [`TwoPhase`] are computed from it.
+/// The stored part of the state. The other fields of [`TwoPhaseState`] are computed from it.
 #[derive(Debug, Default)]
-pub(in crate::shard) struct Contents {
+pub(in crate::shard) struct StoredTwoPhase {
     /// Transactions that started at or before this time are forgotten, unless they are listed below.
-    pub floor_ms: u64,
+    pub forgotten_until_ms: u64,
     /// Prepared transactions, which wait for a decision.
-    pub prepared: OrdMap<TxnId, Arc<Prepared>>,
+    pub prepared: OrdMap<TxnId, Arc<PreparedTxn>>,
     /// Decisions that some participant has not resolved yet.
-    pub decisions: OrdMap<TxnId, Arc<Decision>>,
+    pub decisions: OrdMap<TxnId, Arc<TxnDecision>>,
     /// Outcomes of ended transactions.
-    pub tombstones: OrdMap<TxnId, Arc<Tombstone>>,
+    pub tombstones: OrdMap<TxnId, Arc<TxnTombstone>>,
 }
 
 /// The sizes of the state that have limits.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct TwoPhaseSizes {
+pub(in crate::shard) struct TwoPhaseSizes {
     /// The number of prepared transactions.
     pub prepared: usize,
     /// Their encoded size.
@@ -75,54 +75,61 @@ pub(super) struct TwoPhaseSizes {
 
 /// Status of a transaction in this shard.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Standing<'a> {
+pub enum TxnStatus<'a> {
     /// The transaction is unknown.
     Unknown,
     /// It is prepared, and its records wait for the decision.
-    Prepared(&'a Arc<Prepared>),
+    Prepared(&'a Arc<PreparedTxn>),
     /// It has ended.
-    Ended(&'a Tombstone),
+    Ended(&'a TxnTombstone),
     /// It started so long ago that its outcome, if there was one, is forgotten. It is not prepared.
     Forgotten,
 }
 
 /// Effect of a step outside the state of two-phase commit.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Effect {
+pub enum StepEffect {
     /// No effect.
     Nothing,
     /// The transaction keeps its locks from now on.
     Prepared,
     /// The primary has decided to commit these records. They are not visible yet.
-    Committing(Arc<Prepared>),
+    Committing(Arc<PreparedTxn>),
     /// The transaction has ended. If it is committed, its records have to be applied with these sequence numbers.
-    Ended(Arc<Prepared>, Resolve),
+    Ended(Arc<PreparedTxn>, ResolveStep),
 }
 
-impl TwoPhase {
+impl TwoPhaseState {
     /// Whether the state contains nothing.
     pub fn is_empty(&self) -> bool {
-        self.floor_ms == 0
+        self.forgotten_until_ms == 0
             && self.prepared.is_empty()
             && self.decisions.is_empty()
             && self.tombstones.is_empty()
     }
 
     /// Returns the part of the state that is stored.
-    pub(in crate::shard) fn contents(&self) -> Contents {
-        Contents {
-            floor_ms: self.floor_ms,
+    pub(in crate::shard) fn to_stored(&self) -> StoredTwoPhase {
+        StoredTwoPhase {
+            forgotten_until_ms: self.forgotten_until_ms,
             prepared: self.prepared.clone(),
             decisions: self.decisions.clone(),
             tombstones: self.tombstones.clone(),
         }
     }
 
-    pub(in crate::shard) fn restore(contents: Contents) -> Self {
-        let Contents { floor_ms, prepared, decisions, tombstones } = contents;
-        let by_age = tombstones.iter().map(|(txn, tombstone)| (tombstone.since_us, *txn)).collect();
-        let mut state = TwoPhase { decisions, tombstones, by_age, floor_ms, ..TwoPhase::default() };
-        prepared.values().for_each(|prepared| state.hold(prepared.clone()));
+    pub(in crate::shard) fn from_stored(contents: StoredTwoPhase) -> Self {
+        let StoredTwoPhase { forgotten_until_ms, prepared, decisions, tombstones } = contents;
+        let tombstones_by_age =
+            tombstones.iter().map(|(txn, tombstone)| (tombstone.created_us, *txn)).collect();
+        let mut state = TwoPhaseState {
+            decisions,
+            tombstones,
+            tombstones_by_age,
+            forgotten_until_ms,
+            ..TwoPhaseState::default()
+        };
+        prepared.values().for_each(|prepared| state.insert_prepared(prepared.clone()));
         state
     }
 
@@ -132,9 +139,9 @@ impl TwoPhase {
     }
 
     /// Returns the prepared transactions in the order in which they were prepared.
-    pub fn prepared(&self) -> Vec<&Arc<Prepared>> {
-        let mut prepared: Vec<&Arc<Prepared>> = self.prepared.values().collect();
-        prepared.cold_sort_by_key(|prepared| (prepared.time_us, prepared.terms.txn));
+    pub fn prepared(&self) -> Vec<&Arc<PreparedTxn>> {
+        let mut prepared: Vec<&Arc<PreparedTxn>> = self.prepared.values().collect();
+        prepared.cold_sort_by_key(|prepared| (prepared.time_us, prepared.params.txn));
         prepared
     }
 
@@ -148,41 +155,41 @@ impl TwoPhase {
     }
 
     /// Returns the status of `txn` in this shard.
-    pub fn standing(&self, txn: TxnId) -> Standing<'_> {
+    pub fn status(&self, txn: TxnId) -> TxnStatus<'_> {
         if let Some(prepared) = self.prepared.get(&txn) {
-            return Standing::Prepared(prepared);
+            return TxnStatus::Prepared(prepared);
         }
         match self.tombstones.get(&txn) {
-            Some(tombstone) => Standing::Ended(tombstone),
-            None if self.is_forgotten(txn) => Standing::Forgotten,
-            None => Standing::Unknown,
+            Some(tombstone) => TxnStatus::Ended(tombstone),
+            None if self.is_forgotten(txn) => TxnStatus::Forgotten,
+            None => TxnStatus::Unknown,
         }
     }
 
     /// Returns outcome and time of `txn`, if this shard knows them.
-    pub fn verdict(&self, txn: TxnId) -> Option<(Verdict, i64)> {
+    pub fn verdict(&self, txn: TxnId) -> Option<(TxnVerdict, i64)> {
         let decided = self.decisions.get(&txn).map(|decision| (decision.verdict, decision.time_us));
         let ended = || self.tombstones.get(&txn).map(|ended| (ended.verdict, ended.time_us));
         decided.or_else(ended)
     }
 
     /// Returns the decision of `txn`, if it is still stored.
-    pub fn decision(&self, txn: TxnId) -> Option<&Arc<Decision>> {
+    pub fn decision(&self, txn: TxnId) -> Option<&Arc<TxnDecision>> {
         self.decisions.get(&txn)
     }
 
     /// Returns the stored decisions. Some participant has not resolved them yet.
-    pub fn decisions(&self) -> impl Iterator<Item = (TxnId, &Arc<Decision>)> {
+    pub fn decisions(&self) -> impl Iterator<Item = (TxnId, &Arc<TxnDecision>)> {
         self.decisions.iter().map(|(txn, decision)| (*txn, decision))
     }
 
     fn is_forgotten(&self, txn: TxnId) -> bool {
-        txn.begun_ms() <= self.floor_ms
+        txn.begun_ms() <= self.forgotten_until_ms
     }
 
     /// Returns the transaction that has prepared a write to `key`.
     pub(in crate::shard) fn writer_of(&self, id: CollectionId, key: &[u8]) -> Option<TxnId> {
-        self.keys.get(&(id, Bytes::copy_from_slice(key))).copied()
+        self.writers_by_key.get(&(id, Bytes::copy_from_slice(key))).copied()
     }
 
     /// Returns the prepared writes at or after `from` in a collection, each as key and transaction, sorted by key.
@@ -191,8 +198,9 @@ impl TwoPhase {
         id: CollectionId,
         from: Bytes,
     ) -> impl Iterator<Item = (&Bytes, TxnId)> {
-        let own = self.keys.range((id, from)..).take_while(move |((found, _), _)| *found == id);
-        own.map(|((_, key), txn)| (key, *txn))
+        let writes =
+            self.writers_by_key.range((id, from)..).take_while(move |((found, _), _)| *found == id);
+        writes.map(|((_, key), txn)| (key, *txn))
     }
 
     /// Returns a transaction that is prepared in a collection, if there is one.
@@ -201,89 +209,92 @@ impl TwoPhase {
     }
 
     /// Returns the prepared transaction `txn`.
-    pub fn get(&self, txn: TxnId) -> Option<&Arc<Prepared>> {
+    pub fn get(&self, txn: TxnId) -> Option<&Arc<PreparedTxn>> {
         self.prepared.get(&txn)
     }
 
     /// Applies a step. An error means that the log is inconsistent.
-    pub fn apply(&mut self, step: &Step) -> Result<Effect> {
+    pub fn apply(&mut self, step: &TwoPhaseStep) -> Result<StepEffect> {
         match step {
-            Step::Prepare(prepared) => Ok(self.prepare(prepared)),
-            Step::Decide(txn, decision) => {
-                let known = self.verdict(*txn).is_some() && !bug!("last_decision_counts");
-                let prepared = self.prepared.get(txn).filter(|_| !known).cloned();
+            TwoPhaseStep::Prepare(prepared) => Ok(self.prepare(prepared)),
+            TwoPhaseStep::Decide(txn, decision) => {
+                let is_decided = self.verdict(*txn).is_some() && !bug!("last_decision_counts");
+                let prepared = self.prepared.get(txn).filter(|_| !is_decided).cloned();
                 // If the transaction may be forgotten, accept a decision only while it is still prepared.
-                if !known && (prepared.is_some() || !self.is_forgotten(*txn)) {
+                if !is_decided && (prepared.is_some() || !self.is_forgotten(*txn)) {
                     self.decisions.insert(*txn, decision.clone());
                 }
-                self.forget(decision.time_us);
-                let committing = prepared.filter(|_| decision.verdict == Verdict::Commit);
-                Ok(committing.map_or(Effect::Nothing, Effect::Committing))
+                self.expire_tombstones(decision.time_us);
+                let committing = prepared.filter(|_| decision.verdict == TxnVerdict::Commit);
+                Ok(committing.map_or(StepEffect::Nothing, StepEffect::Committing))
             }
-            Step::Resolve(resolve) => self.resolve(resolve),
-            Step::Acknowledge { txn, time_us } => {
+            TwoPhaseStep::Resolve(resolve) => self.resolve(resolve),
+            TwoPhaseStep::Acknowledge { txn, time_us } => {
                 self.acknowledge(*txn, *time_us);
-                Ok(Effect::Nothing)
+                Ok(StepEffect::Nothing)
             }
         }
     }
 
-    fn prepare(&mut self, prepared: &Arc<Prepared>) -> Effect {
-        let txn = prepared.terms.txn;
-        let over = self.verdict(txn).is_some() || self.is_forgotten(txn);
-        let over = over && !bug!("late_prepare_revives");
-        if over || self.prepared.contains_key(&txn) {
-            return Effect::Nothing;
+    fn prepare(&mut self, prepared: &Arc<PreparedTxn>) -> StepEffect {
+        let txn = prepared.params.txn;
+        let has_ended = self.verdict(txn).is_some() || self.is_forgotten(txn);
+        let has_ended = has_ended && !bug!("late_prepare_revives");
+        if has_ended || self.prepared.contains_key(&txn) {
+            return StepEffect::Nothing;
         }
-        self.hold(prepared.clone());
-        Effect::Prepared
+        self.insert_prepared(prepared.clone());
+        StepEffect::Prepared
     }
 
-    fn hold(&mut self, prepared: Arc<Prepared>) {
-        let txn = prepared.terms.txn;
+    fn insert_prepared(&mut self, prepared: Arc<PreparedTxn>) {
+        let txn = prepared.params.txn;
         for key in prepared.keys() {
-            self.keys.insert(key, txn);
+            self.writers_by_key.insert(key, txn);
         }
         self.prepared_bytes += prepared.payload.len() as u64;
         self.prepared.insert(txn, prepared);
     }
 
-    fn resolve(&mut self, resolve: &Resolve) -> Result<Effect> {
+    fn resolve(&mut self, resolve: &ResolveStep) -> Result<StepEffect> {
         let txn = resolve.txn;
         let Some(prepared) = self.prepared.remove(&txn) else {
-            return match (resolve.verdict, self.standing(txn)) {
-                (_, Standing::Ended(_) | Standing::Forgotten) => Ok(Effect::Nothing),
-                (Verdict::Commit, _) => {
-                    Err(contradiction(txn, "is committed but was not prepared"))
+            return match (resolve.verdict, self.status(txn)) {
+                (_, TxnStatus::Ended(_) | TxnStatus::Forgotten) => Ok(StepEffect::Nothing),
+                (TxnVerdict::Commit, _) => {
+                    Err(inconsistent_log(txn, "is committed but was not prepared"))
                 }
-                (Verdict::Abort, _) => {
-                    self.bury(resolve);
-                    Ok(Effect::Nothing)
+                (TxnVerdict::Abort, _) => {
+                    self.record_outcome(resolve);
+                    Ok(StepEffect::Nothing)
                 }
             };
         };
         let parts = match resolve.verdict {
-            Verdict::Commit => prepared.parts().count(),
-            Verdict::Abort => 0,
+            TxnVerdict::Commit => prepared.parts().count(),
+            TxnVerdict::Abort => 0,
         };
         if parts != resolve.first_seqs.len() {
-            return Err(contradiction(
+            return Err(inconsistent_log(
                 txn,
                 "is resolved with a different number of parts than it was prepared with",
             ));
         }
         for key in prepared.keys() {
-            self.keys.remove(&key);
+            self.writers_by_key.remove(&key);
         }
         self.prepared_bytes -= prepared.payload.len() as u64;
-        self.bury(resolve);
-        Ok(Effect::Ended(prepared, resolve.clone()))
+        self.record_outcome(resolve);
+        Ok(StepEffect::Ended(prepared, resolve.clone()))
     }
 
-    fn bury(&mut self, resolve: &Resolve) {
-        let Resolve { txn, verdict, time_us, first_seqs } = resolve.clone();
-        self.remember(txn, Tombstone { verdict, time_us, first_seqs, since_us: time_us });
-        self.forget(time_us);
+    fn record_outcome(&mut self, resolve: &ResolveStep) {
+        let ResolveStep { txn, verdict, time_us, first_seqs } = resolve.clone();
+        self.insert_tombstone(
+            txn,
+            TxnTombstone { verdict, time_us, first_seqs, created_us: time_us },
+        );
+        self.expire_tombstones(time_us);
     }
 
     fn acknowledge(&mut self, txn: TxnId, time_us: i64) {
@@ -291,42 +302,42 @@ impl TwoPhase {
             return;
         }
         if let Some(decision) = self.decisions.remove(&txn) {
-            let ended = self.tombstones.get(&txn).map(|ended| Tombstone::clone(ended));
-            let mut tombstone = ended.unwrap_or(Tombstone {
+            let ended = self.tombstones.get(&txn).map(|ended| TxnTombstone::clone(ended));
+            let mut tombstone = ended.unwrap_or(TxnTombstone {
                 verdict: decision.verdict,
                 time_us: decision.time_us,
                 first_seqs: Vec::new(),
-                since_us: time_us,
+                created_us: time_us,
             });
-            tombstone.since_us = time_us;
-            self.remember(txn, tombstone);
+            tombstone.created_us = time_us;
+            self.insert_tombstone(txn, tombstone);
         }
-        self.forget(time_us);
+        self.expire_tombstones(time_us);
     }
 
-    fn remember(&mut self, txn: TxnId, tombstone: Tombstone) {
-        let since_us = tombstone.since_us;
+    fn insert_tombstone(&mut self, txn: TxnId, tombstone: TxnTombstone) {
+        let created_us = tombstone.created_us;
         if let Some(before) = self.tombstones.insert(txn, Arc::new(tombstone)) {
-            self.by_age.remove(&(before.since_us, txn));
+            self.tombstones_by_age.remove(&(before.created_us, txn));
         }
-        self.by_age.insert((since_us, txn));
+        self.tombstones_by_age.insert((created_us, txn));
     }
 
     /// Removes tombstones that are too old at `now_us`, or too many. Transactions that started no later than a removed
     /// one are rejected from then on.
-    fn forget(&mut self, now_us: i64) {
-        while let Some((since_us, txn)) = self.by_age.get_min().copied() {
-            let kept = now_us.saturating_sub(since_us) <= TOMBSTONE_US;
-            if kept && self.by_age.len() <= TOMBSTONES_MAX {
+    fn expire_tombstones(&mut self, now_us: i64) {
+        while let Some((created_us, txn)) = self.tombstones_by_age.get_min().copied() {
+            let is_recent = now_us.saturating_sub(created_us) <= TOMBSTONE_US;
+            if is_recent && self.tombstones_by_age.len() <= TOMBSTONES_MAX {
                 return;
             }
-            self.by_age.remove(&(since_us, txn));
+            self.tombstones_by_age.remove(&(created_us, txn));
             self.tombstones.remove(&txn);
-            self.floor_ms = self.floor_ms.max(txn.begun_ms());
+            self.forgotten_until_ms = self.forgotten_until_ms.max(txn.begun_ms());
         }
     }
 }
 
-fn contradiction(txn: TxnId, what: &str) -> Error {
+fn inconsistent_log(txn: TxnId, what: &str) -> Error {
     Error::new(Code::Corrupt, format!("inconsistent log: transaction {txn} {what}"))
 }

@@ -14,13 +14,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::collection::CollectionId;
-use crate::disk::fields::{Field, Short};
+use crate::disk::fields::{Field, ShortVec};
 use crate::error::Result;
 use crate::proof::Hash;
-use crate::shard::entry::requests::Mark;
-use crate::shard::entry::{Batch, Part, Proposal, Reader, decode_batch, malformed};
-use crate::shard::prepared::terms::{
-    Decision, PrepareTerms, PreparedInfo, TxnId, Verdict, staged_digest,
+use crate::shard::entry::idempotency::IdempotencyKey;
+use crate::shard::entry::{BatchPart, EntryReader, Proposal, WriteBatch, decode_batch, malformed};
+use crate::shard::prepared::types::{
+    PrepareParams, PreparedInfo, TxnDecision, TxnId, TxnVerdict, staged_digest,
 };
 
 const TAG_PREPARE: u8 = 3;
@@ -37,13 +37,13 @@ pub fn is_tag(tag: u8) -> bool {
 
 /// A step of a transaction in this shard's log.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Step {
+pub enum TwoPhaseStep {
     /// The records are prepared and wait for the decision.
-    Prepare(Arc<Prepared>),
+    Prepare(Arc<PreparedTxn>),
     /// The decision. Logged only by the primary shard.
-    Decide(TxnId, Arc<Decision>),
+    Decide(TxnId, Arc<TxnDecision>),
     /// The records become visible or are dropped.
-    Resolve(Resolve),
+    Resolve(ResolveStep),
     /// Every participant has resolved the transaction. The decision is replaced by a tombstone.
     Acknowledge {
         /// The transaction.
@@ -55,11 +55,11 @@ pub enum Step {
 
 /// The end of a transaction in one participant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Resolve {
+pub struct ResolveStep {
     /// The transaction.
     pub txn: TxnId,
     /// The decision of the primary shard.
-    pub verdict: Verdict,
+    pub verdict: TxnVerdict,
     /// Commit time of the records, in microseconds since the epoch.
     pub time_us: i64,
     /// First sequence number of each part. Empty if the transaction is aborted.
@@ -68,50 +68,51 @@ pub struct Resolve {
 
 /// A prepared transaction: the records it will write and the locks it holds. It refers to the bytes of its log entry.
 #[derive(Debug)]
-pub struct Prepared {
+pub struct PreparedTxn {
     /// The transaction and its participants.
-    pub terms: PrepareTerms,
+    pub params: PrepareParams,
     /// When it was prepared, in microseconds since the epoch.
     pub time_us: i64,
     /// Its exclusive locks.
     pub locks: Vec<u64>,
     /// Id of the client's request. Each participant stores its own part of the result.
-    pub request: Option<Mark>,
+    pub request: Option<IdempotencyKey>,
     /// Digest of its records, see [`staged_digest`].
     pub digest: Hash,
     /// The complete log entry.
     pub payload: Bytes,
-    parts: Vec<Part>,
+    parts: Vec<BatchPart>,
     /// Offset of the batch in the log entry.
-    staged_at: usize,
+    batch_offset: usize,
 }
 
-impl PartialEq for Prepared {
+impl PartialEq for PreparedTxn {
     fn eq(&self, other: &Self) -> bool {
         self.payload == other.payload
     }
 }
 
-impl Prepared {
+impl PreparedTxn {
     /// Encodes the log entry. Its time is filled in later.
     pub(in crate::shard) fn draft(
-        terms: PrepareTerms,
+        params: PrepareParams,
         locks: Vec<u64>,
         proposal: Proposal,
-    ) -> Draft {
-        let request = proposal.request();
-        let (staged, parts) = proposal.stage();
-        let digest = staged_digest(terms.txn, &staged);
-        let head_bytes = 128 + terms.participants.len() * 4 + locks.len() * 8;
+    ) -> PrepareDraft {
+        let request = proposal.idempotency_key();
+        let (staged, parts) = proposal.into_staged();
+        let digest = staged_digest(params.txn, &staged);
+        let head_bytes = 128 + params.participants.len() * 4 + locks.len() * 8;
         let mut payload = Vec::with_capacity(head_bytes + staged.len());
         let time_us = 0i64;
-        (TAG_PREPARE, terms.txn, terms.attempt, terms.home, terms.own, time_us).put(&mut payload);
-        Short(terms.participants.clone()).put(&mut payload);
+        (TAG_PREPARE, params.txn, params.attempt, params.primary, params.local_shard, time_us)
+            .put(&mut payload);
+        ShortVec(params.participants.clone()).put(&mut payload);
         locks.put(&mut payload);
         request.put(&mut payload);
-        let staged_at = payload.len();
+        let batch_offset = payload.len();
         payload.extend_from_slice(&staged);
-        Draft { terms, locks, request, digest, payload, parts, staged_at }
+        PrepareDraft { params, locks, request, digest, payload, parts, batch_offset }
     }
 
     /// Returns the collections written to, with the number of records in each.
@@ -129,68 +130,73 @@ impl Prepared {
     }
 
     fn staged(&self) -> &[u8] {
-        &self.payload[self.staged_at..]
+        &self.payload[self.batch_offset..]
     }
 
     /// Returns the encoded size of the records, in bytes.
     pub fn staged_bytes(&self) -> usize {
-        self.payload.len() - self.staged_at
+        self.payload.len() - self.batch_offset
     }
 
     /// Returns the records as a batch with this time and these sequence numbers.
-    pub fn land(&self, time_us: i64, first_seqs: &[u64]) -> Batch {
-        let txn = self.terms.txn.0;
-        Proposal::of_staged(self.staged(), &self.parts, txn).number(time_us, first_seqs)
+    pub fn to_batch(&self, time_us: i64, first_seqs: &[u64]) -> WriteBatch {
+        let txn = self.params.txn.0;
+        Proposal::from_staged(self.staged(), &self.parts, txn).assign_seqs(time_us, first_seqs)
     }
 
     /// Returns what is needed to find out the decision and to end the transaction.
     pub fn info(&self) -> PreparedInfo {
-        PreparedInfo { terms: self.terms.clone(), since_us: self.time_us, digest: self.digest }
+        PreparedInfo {
+            params: self.params.clone(),
+            prepared_at_us: self.time_us,
+            digest: self.digest,
+        }
     }
 
     pub(in crate::shard) fn decode(payload: Bytes) -> Result<Self> {
-        let mut reader = Reader { bytes: &payload, at: 1 };
-        let (txn, attempt, home, own, time_us): (TxnId, _, _, _, _) = reader.get()?;
-        let (Short(participants), locks, request) = reader.get()?;
-        let staged_at = reader.at;
-        let batch = decode_batch(payload.slice(staged_at..), Some(txn.0))?;
-        let terms = PrepareTerms { txn, attempt, home, own, participants };
+        let mut reader = EntryReader { bytes: &payload, offset: 1 };
+        let (txn, attempt, primary, local_shard, time_us): (TxnId, _, _, _, _) = reader.get()?;
+        let (ShortVec(participants), locks, request) = reader.get()?;
+        let batch_offset = reader.offset;
+        let batch = decode_batch(payload.slice(batch_offset..), Some(txn.0))?;
+        let params = PrepareParams { txn, attempt, primary, local_shard, participants };
         let digest = staged_digest(txn, &batch.payload);
         let parts = batch.parts;
-        Ok(Prepared { terms, time_us, locks, request, digest, parts, staged_at, payload })
+        Ok(PreparedTxn { params, time_us, locks, request, digest, parts, batch_offset, payload })
     }
 }
 
 /// A Prepare without its time.
 #[derive(Debug)]
-pub(in crate::shard) struct Draft {
-    pub terms: PrepareTerms,
+pub(in crate::shard) struct PrepareDraft {
+    pub params: PrepareParams,
     pub locks: Vec<u64>,
-    pub request: Option<Mark>,
+    pub request: Option<IdempotencyKey>,
     pub digest: Hash,
     pub payload: Vec<u8>,
-    pub parts: Vec<Part>,
-    pub staged_at: usize,
+    pub parts: Vec<BatchPart>,
+    pub batch_offset: usize,
 }
 
-impl Draft {
+impl PrepareDraft {
     /// Sets the time and completes the entry.
-    pub fn at(self, time_us: i64) -> Prepared {
-        let Draft { terms, locks, request, digest, mut payload, parts, staged_at } = self;
-        let place = PREPARE_TIME_OFFSET..PREPARE_TIME_OFFSET + 8;
-        payload[place].copy_from_slice(&time_us.to_le_bytes());
+    pub fn with_time(self, time_us: i64) -> PreparedTxn {
+        let PrepareDraft { params, locks, request, digest, mut payload, parts, batch_offset } =
+            self;
+        let time_field = PREPARE_TIME_OFFSET..PREPARE_TIME_OFFSET + 8;
+        payload[time_field].copy_from_slice(&time_us.to_le_bytes());
         let payload = Bytes::from(payload);
-        Prepared { terms, time_us, locks, request, digest, payload, parts, staged_at }
+        PreparedTxn { params, time_us, locks, request, digest, payload, parts, batch_offset }
     }
 }
 
-impl Step {
+impl TwoPhaseStep {
     /// The transaction.
     pub fn txn(&self) -> TxnId {
         match self {
-            Step::Prepare(prepared) => prepared.terms.txn,
-            Step::Decide(txn, _) | Step::Acknowledge { txn, .. } => *txn,
-            Step::Resolve(resolve) => resolve.txn,
+            TwoPhaseStep::Prepare(prepared) => prepared.params.txn,
+            TwoPhaseStep::Decide(txn, _) | TwoPhaseStep::Acknowledge { txn, .. } => *txn,
+            TwoPhaseStep::Resolve(resolve) => resolve.txn,
         }
     }
 
@@ -198,10 +204,10 @@ impl Step {
     /// epoch.
     pub fn time_us(&self) -> i64 {
         match self {
-            Step::Prepare(prepared) => prepared.time_us,
-            Step::Decide(_, decision) => decision.time_us,
-            Step::Resolve(resolve) => resolve.time_us,
-            Step::Acknowledge { time_us, .. } => *time_us,
+            TwoPhaseStep::Prepare(prepared) => prepared.time_us,
+            TwoPhaseStep::Decide(_, decision) => decision.time_us,
+            TwoPhaseStep::Resolve(resolve) => resolve.time_us,
+            TwoPhaseStep::Acknowledge { time_us, .. } => *time_us,
         }
     }
 
@@ -209,41 +215,46 @@ impl Step {
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(64);
         match self {
-            Step::Prepare(prepared) => return prepared.payload.clone(),
-            Step::Decide(txn, decision) => {
-                let Decision { verdict, attempt, time_us, shares } = Decision::clone(decision);
-                (TAG_DECIDE, *txn, verdict, attempt, time_us, Short(shares)).put(&mut out);
+            TwoPhaseStep::Prepare(prepared) => return prepared.payload.clone(),
+            TwoPhaseStep::Decide(txn, decision) => {
+                let TxnDecision { verdict, attempt, time_us, votes } = TxnDecision::clone(decision);
+                (TAG_DECIDE, *txn, verdict, attempt, time_us, ShortVec(votes)).put(&mut out);
             }
-            Step::Resolve(Resolve { txn, verdict, time_us, first_seqs }) => {
-                let first_seqs = Short(first_seqs.clone());
+            TwoPhaseStep::Resolve(ResolveStep { txn, verdict, time_us, first_seqs }) => {
+                let first_seqs = ShortVec(first_seqs.clone());
                 (TAG_RESOLVE, *txn, *verdict, *time_us, first_seqs).put(&mut out);
             }
-            Step::Acknowledge { txn, time_us } => (TAG_ACKNOWLEDGE, *txn, *time_us).put(&mut out),
+            TwoPhaseStep::Acknowledge { txn, time_us } => {
+                (TAG_ACKNOWLEDGE, *txn, *time_us).put(&mut out)
+            }
         }
         out.into()
     }
 
     /// Decodes a log entry.
     pub fn decode(payload: Bytes) -> Result<Self> {
-        let mut reader = Reader { bytes: &payload, at: 0 };
+        let mut reader = EntryReader { bytes: &payload, offset: 0 };
         let tag: u8 = reader.get()?;
         if tag == TAG_PREPARE {
-            return Ok(Step::Prepare(Arc::new(Prepared::decode(payload)?)));
+            return Ok(TwoPhaseStep::Prepare(Arc::new(PreparedTxn::decode(payload)?)));
         }
         let txn = reader.get()?;
         let step = match tag {
             TAG_DECIDE => {
-                let (verdict, attempt, time_us, Short(shares)) = reader.get()?;
-                Step::Decide(txn, Arc::new(Decision { verdict, attempt, time_us, shares }))
+                let (verdict, attempt, time_us, ShortVec(votes)) = reader.get()?;
+                TwoPhaseStep::Decide(
+                    txn,
+                    Arc::new(TxnDecision { verdict, attempt, time_us, votes }),
+                )
             }
             TAG_RESOLVE => {
-                let (verdict, time_us, Short(first_seqs)) = reader.get()?;
-                Step::Resolve(Resolve { txn, verdict, time_us, first_seqs })
+                let (verdict, time_us, ShortVec(first_seqs)) = reader.get()?;
+                TwoPhaseStep::Resolve(ResolveStep { txn, verdict, time_us, first_seqs })
             }
-            TAG_ACKNOWLEDGE => Step::Acknowledge { txn, time_us: reader.get()? },
+            TAG_ACKNOWLEDGE => TwoPhaseStep::Acknowledge { txn, time_us: reader.get()? },
             tag => return Err(malformed(&format!("unknown two-phase step {tag}"))),
         };
-        reader.end()?;
+        reader.expect_end()?;
         Ok(step)
     }
 }

@@ -3,63 +3,63 @@
 use crate::error::Result;
 use crate::ledger::{LedgerReader, StoredLeaf};
 use crate::query::plan::LedgerRange;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
 /// Number of leaves that are read together.
 const CHUNK_LEAVES: u64 = 256;
 
 /// An iterator over a range of leaves, in descending order.
-pub struct Backward {
-    view: View,
+pub struct ReverseLeaves {
+    view: CollectionView,
     reader: LedgerReader,
     from_seq: u64,
     end_seq: u64,
-    ready: Vec<StoredLeaf>,
+    buffer: Vec<StoredLeaf>,
 }
 
-impl Backward {
+impl ReverseLeaves {
     /// Iterates over the leaves `from_seq..end_seq`.
-    pub fn new(view: &View, from_seq: u64, end_seq: u64) -> Self {
+    pub fn new(view: &CollectionView, from_seq: u64, end_seq: u64) -> Self {
         let reader = view.collection.ledger.reader();
-        Backward { view: view.clone(), reader, from_seq, end_seq, ready: Vec::new() }
+        ReverseLeaves { view: view.clone(), reader, from_seq, end_seq, buffer: Vec::new() }
     }
 
     fn fill(&mut self) -> Result<()> {
         let first = self.end_seq.saturating_sub(CHUNK_LEAVES).max(self.from_seq);
         for seq in first..self.end_seq {
-            self.ready.extend(self.view.collection.look_with(&mut self.reader, seq)?);
+            self.buffer.extend(self.view.collection.try_read_with(&mut self.reader, seq)?);
         }
         self.end_seq = first;
         Ok(())
     }
 }
 
-impl Iterator for Backward {
+impl Iterator for ReverseLeaves {
     type Item = Result<StoredLeaf>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        while self.ready.is_empty() && self.from_seq < self.end_seq {
+        while self.buffer.is_empty() && self.from_seq < self.end_seq {
             if let Err(error) = self.fill() {
                 self.end_seq = self.from_seq;
-                self.ready.clear();
+                self.buffer.clear();
                 return Some(Err(error));
             }
         }
-        self.ready.pop().map(Ok)
+        self.buffer.pop().map(Ok)
     }
 }
 
-impl View {
+impl CollectionView {
     /// Returns the first sequence number of a range of the ledger, and the one after its last.
-    pub(in crate::shard) fn stretch(&self, range: &LedgerRange) -> Result<(u64, u64)> {
+    pub(in crate::shard) fn seq_range(&self, range: &LedgerRange) -> Result<(u64, u64)> {
         let mut from_seq = range.after_seq.map_or(0, |seq| seq.saturating_add(1));
         let mut end_seq = range.until_seq.map_or(u64::MAX, |seq| seq.saturating_add(1));
         end_seq = end_seq.min(self.end_seq);
         if let Some(after_us) = range.after_us {
-            from_seq = from_seq.max(self.seq_at(after_us.saturating_add(1))?);
+            from_seq = from_seq.max(self.seq_at_time(after_us.saturating_add(1))?);
         }
         if let Some(until_us) = range.until_us {
-            end_seq = end_seq.min(self.seq_at(until_us.saturating_add(1))?);
+            end_seq = end_seq.min(self.seq_at_time(until_us.saturating_add(1))?);
         }
         Ok((from_seq, end_seq.max(from_seq)))
     }
@@ -69,7 +69,7 @@ impl View {
     pub fn time_at(&self, seq: u64) -> Result<i64> {
         let mut reader = self.collection.ledger.reader();
         for seq in (0..=seq).rev() {
-            if let Some(leaf) = self.collection.look_with(&mut reader, seq)? {
+            if let Some(leaf) = self.collection.try_read_with(&mut reader, seq)? {
                 return Ok(leaf.time_us);
             }
         }

@@ -13,9 +13,9 @@ use std::ops::Bound;
 
 use crate::error::Result;
 use crate::ledger::StoredLeaf;
-use crate::lsm::{Entry, Hit};
+use crate::lsm::{TableEntry, TableHit};
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
 impl OpenCollection {
     /// Returns the rank of a record in the tables of the collection.
@@ -31,17 +31,17 @@ impl OpenCollection {
     }
 
     /// Returns the newest revision of `key` below `end_seq`. The rank of the result is the revision.
-    pub fn newest(&self, key: &[u8], end_seq: u64) -> Result<Option<Hit>> {
+    pub fn newest_revision(&self, key: &[u8], end_seq: u64) -> Result<Option<TableHit>> {
         let hit = self.newest_entry(key, end_seq)?;
         match hit.filter(|_| self.has_personal_keys) {
-            Some(hit) => Ok(Some(Hit { rank: self.revision_at(hit.seq)?, seq: hit.seq })),
+            Some(hit) => Ok(Some(TableHit { rank: self.revision_at(hit.seq)?, seq: hit.seq })),
             None => Ok(hit),
         }
     }
 
-    fn newest_entry(&self, key: &[u8], end_seq: u64) -> Result<Option<Hit>> {
+    fn newest_entry(&self, key: &[u8], end_seq: u64) -> Result<Option<TableHit>> {
         self.check_keys()?;
-        let hit = self.tables.load().newest(key, end_seq)?;
+        let hit = self.tables.load().get_newest(key, end_seq)?;
         Ok(hit.filter(|hit| !self.is_key_erased(hit.seq)))
     }
 
@@ -69,7 +69,7 @@ impl OpenCollection {
     }
 
     /// Returns a label for the record at `seq` that contains no personal key, so that it may be stored for ever.
-    pub fn lasting_name(&self, seq: u64) -> Result<String> {
+    pub fn non_personal_label(&self, seq: u64) -> Result<String> {
         match self.has_personal_keys {
             true => Ok(format!("at seq {seq}")),
             false => self.key_at(seq).map(|key| format!("{key:?}")),
@@ -77,10 +77,10 @@ impl OpenCollection {
     }
 }
 
-impl View {
+impl CollectionView {
     /// Returns the entries of all revisions of `key`, the newest first. Their rank is the revision. In a collection
     /// with personal keys, erased revisions are missing.
-    pub fn revisions(&self, key: &[u8]) -> Result<Vec<Entry>> {
+    pub fn revisions(&self, key: &[u8]) -> Result<Vec<TableEntry>> {
         let collection = &self.collection;
         collection.check_keys()?;
         let tables = collection.tables.load_full();
@@ -88,7 +88,7 @@ impl View {
         if !collection.has_personal_keys {
             return entries.collect();
         }
-        let is_erased = |entry: &Result<Entry>| {
+        let is_erased = |entry: &Result<TableEntry>| {
             entry.as_ref().is_ok_and(|entry| collection.is_erased(entry.seq))
         };
         let mut found = entries.filter(|entry| !is_erased(entry)).collect::<Result<Vec<_>>>()?;

@@ -1,13 +1,13 @@
 //! Reading a snapshot by key, by key range or by sequence number. Reads never wait for writers.
 //!
-//! The other files of this folder find the records of a key (`keys.rs`), read by time (`times.rs`, `backward.rs`,
-//! `followed.rs`), and run queries (`find/`).
+//! The other files of this folder find the records of a key (`keys.rs`), read by time (`by_time.rs`, `backward.rs`,
+//! `source_time.rs`), and run queries (`find/`).
 
 pub mod backward;
+pub mod by_time;
 pub mod find;
-mod followed;
 pub mod keys;
-pub mod times;
+mod source_time;
 
 use std::collections::VecDeque;
 use std::ops::Bound;
@@ -18,10 +18,10 @@ use crate::host::supervision;
 use crate::ledger::{
     BorrowedBody, BorrowedLeaf, CachedRecord, LedgerIter, LedgerReader, StoredLeaf,
 };
-use crate::lsm::{NewestOnly, TableSet};
+use crate::lsm::{NewestOnlyScan, TableSet};
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::pending::{self, PendingPart};
-use crate::shard::state::View;
+use crate::shard::pending_records::{self, PendingPart};
+use crate::shard::state::CollectionView;
 
 /// Number of keys resolved together. Large enough to benefit from sorting by position, small enough to waste little if
 /// a limit ends the scan.
@@ -82,7 +82,7 @@ fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     None
 }
 
-impl View {
+impl CollectionView {
     /// Returns the newest revision of `key`, or the given one. An erased record has no document. A personal key does
     /// not exist any more when its newest revision is erased (`keys.rs`).
     pub fn get(&self, key: &[u8], revision: Option<u64>) -> Result<Option<StoredLeaf>> {
@@ -97,7 +97,7 @@ impl View {
         if self.collection.has_personal_keys {
             return self.personal_revision(key, revision);
         }
-        let hit = tables.exact(key, revision, self.end_seq)?;
+        let hit = tables.get_exact(key, revision, self.end_seq)?;
         drop(tables);
         if hit.is_none() {
             self.collection.check_keys()?;
@@ -112,26 +112,27 @@ impl View {
             // A newer revision may be among the unknown ones.
             self.collection.check_keys()?;
         }
-        let recent = tables.newest_in_memtables(key, self.end_seq);
-        if let Some(hit) = recent.filter(|hit| !self.collection.pending.is_below_floor(hit.seq)) {
+        let memtable_hit = tables.newest_in_memtables(key, self.end_seq);
+        if let Some(hit) = memtable_hit.filter(|hit| !self.collection.pending.is_in_ledger(hit.seq))
+        {
             return self.collection.read(hit.seq).map(Some);
         }
         let ledger = &self.collection.ledger;
-        let place = ledger.record_place(key);
-        let cached = ledger.cached_record(place, key);
-        let is_newest = |cached: &CachedRecord| match recent {
+        let cache_key = ledger.record_cache_key(key);
+        let cached = ledger.cached_record(cache_key, key);
+        let is_newest = |cached: &CachedRecord| match memtable_hit {
             Some(hit) => cached.leaf.seq == hit.seq,
             None => {
                 // Without revisions, a key has one record for ever.
-                let only = !self.descriptor.settings.revisions;
+                let has_one_revision = !self.descriptor.settings.revisions;
                 cached.leaf.seq < self.end_seq
-                    && (only || cached.end_seq >= tables.tables_end_seq())
+                    && (has_one_revision || cached.end_seq >= tables.tables_end_seq())
             }
         };
         if cached.as_ref().is_some_and(is_newest) {
             return Ok(cached.map(|cached| cached.leaf));
         }
-        let hit = match recent {
+        let hit = match memtable_hit {
             Some(hit) => Some(hit),
             None => tables.newest_in_tables(key, self.end_seq)?,
         };
@@ -142,7 +143,7 @@ impl View {
             Some(cached) if cached.leaf.seq == hit.seq => cached.leaf,
             _ => self.collection.read(hit.seq)?,
         };
-        ledger.cache_record(place, &leaf, self.end_seq, is_cached);
+        ledger.cache_record(cache_key, &leaf, self.end_seq, is_cached);
         Ok(Some(leaf))
     }
 
@@ -157,35 +158,35 @@ impl View {
     }
 
     /// Iterates over the newest revision of every key in `range`, in key order.
-    pub fn scan(&self, range: &KeyRange) -> Records {
+    pub fn scan(&self, range: &KeyRange) -> KeyScan {
         let tables = self.collection.tables.load_full();
         let [lower, upper] = [&range.lower, &range.upper].map(|it| it.as_ref().map(Vec::as_slice));
         let entries =
             tables.scan(lower, upper, self.end_seq, range.reverse).newest_only(self.end_seq);
-        Records {
+        KeyScan {
             view: self.clone(),
             entries,
             reader: self.collection.ledger.reader(),
             seqs: Vec::new().into_iter(),
-            ready: VecDeque::new(),
-            batch: 8,
+            buffer: VecDeque::new(),
+            batch_size: 8,
             has_ended: false,
         }
     }
 
     /// Iterates over all leaves from `from_seq` on, in sequence order. Includes block headers and administrative
     /// leaves.
-    pub fn leaves(&self, from_seq: u64) -> Leaves {
+    pub fn leaves(&self, from_seq: u64) -> ViewLeaves {
         // Get the pending records first. Records that leave memory after that are found in the ledger.
-        let pending = self.collection.pending.from(from_seq);
+        let pending = self.collection.pending.parts_from(from_seq);
         let ledger = self.collection.ledger.iter(from_seq, true);
-        Leaves {
+        ViewLeaves {
             end_seq: self.end_seq,
             next_seq: from_seq,
             ledger: Some(ledger),
             collection: self.collection.clone(),
             pending,
-            ready: VecDeque::new(),
+            buffer: VecDeque::new(),
         }
     }
 }
@@ -193,25 +194,25 @@ impl View {
 /// Iterates over records in key order, and ends after an error. Keys are resolved in batches. If the positions of a
 /// batch are in order, each record is read when it is needed, as for keys that grow with time. Otherwise the batch is
 /// read in ascending position. Either way, each ledger frame is decompressed once per batch.
-pub struct Records {
-    view: View,
-    entries: NewestOnly,
+pub struct KeyScan {
+    view: CollectionView,
+    entries: NewestOnlyScan,
     reader: LedgerReader,
     /// Positions of the next records, in order.
     seqs: std::vec::IntoIter<u64>,
     /// Records of a batch that was read at once.
-    ready: VecDeque<StoredLeaf>,
+    buffer: VecDeque<StoredLeaf>,
     /// Size of the next batch. 0 after an error.
-    batch: usize,
+    batch_size: usize,
     /// Whether there are no more keys after this batch.
     has_ended: bool,
 }
 
-impl Records {
+impl KeyScan {
     /// Sets how many records the caller will take at most. The first batch then has this size.
-    pub fn expecting(mut self, count: Option<u64>) -> Self {
+    pub fn with_size_hint(mut self, count: Option<u64>) -> Self {
         let count = count.map(|count| count.clamp(1, RESOLVE_BATCH as u64) as usize);
-        self.batch = count.unwrap_or(self.batch);
+        self.batch_size = count.unwrap_or(self.batch_size);
         self
     }
 
@@ -219,7 +220,7 @@ impl Records {
     fn next_seqs(&mut self) -> Result<Vec<u64>> {
         supervision::check_now()?;
         self.view.collection.check_keys()?;
-        let mut seqs = self.entries.next_seqs(self.batch)?;
+        let mut seqs = self.entries.next_seqs(self.batch_size)?;
         self.has_ended = seqs.is_empty();
         let erasures = self.view.collection.erasures.load();
         if !erasures.leaves.is_empty() {
@@ -230,7 +231,7 @@ impl Records {
 
     /// Counts the records. Reads their keys, but no documents.
     pub fn count_keys(mut self) -> Result<u64> {
-        self.batch = RESOLVE_BATCH;
+        self.batch_size = RESOLVE_BATCH;
         let mut count = 0;
         while !self.has_ended {
             self.view.check_live()?;
@@ -241,24 +242,24 @@ impl Records {
 
     fn fill(&mut self) -> Result<()> {
         let seqs = self.next_seqs()?;
-        self.batch = (self.batch * 2).min(RESOLVE_BATCH);
+        self.batch_size = (self.batch_size * 2).min(RESOLVE_BATCH);
         if seqs.is_sorted() || seqs.is_sorted_by(|a, b| a >= b) {
             self.seqs = seqs.into_iter();
         } else {
             let leaves = self.view.collection.read_batch(&mut self.reader, &seqs, |_| Ok(true))?;
-            self.ready.extend(leaves);
+            self.buffer.extend(leaves);
         }
         Ok(())
     }
 
     /// Resolves the next batch if necessary. Returns false at the end.
     fn prepare(&mut self) -> Result<bool> {
-        if self.batch == 0 {
+        if self.batch_size == 0 {
             return Ok(false);
         }
         self.view.check_live()?;
         // A batch is empty if all its records are erased.
-        while self.seqs.as_slice().is_empty() && self.ready.is_empty() {
+        while self.seqs.as_slice().is_empty() && self.buffer.is_empty() {
             if self.has_ended {
                 return Ok(false);
             }
@@ -271,7 +272,7 @@ impl Records {
         while self.prepare()? {
             let leaf = match self.seqs.next() {
                 Some(seq) => self.view.collection.read_with(&mut self.reader, seq)?,
-                None => self.ready.pop_front().expect("the batch was prepared"),
+                None => self.buffer.pop_front().expect("the batch was prepared"),
             };
             // The record may have been erased since its key was found.
             if !leaf.is_erased() {
@@ -286,19 +287,19 @@ impl Records {
     #[inline]
     pub fn next_as<T>(
         &mut self,
-        mut make: impl FnMut(&BorrowedLeaf<'_>) -> Result<T>,
+        mut convert: impl FnMut(&BorrowedLeaf<'_>) -> Result<T>,
     ) -> Option<Result<T>> {
         loop {
             let mut is_erased = false;
-            let mut make = |leaf: &BorrowedLeaf<'_>| {
+            let mut convert = |leaf: &BorrowedLeaf<'_>| {
                 is_erased = matches!(leaf.body, BorrowedBody::Erased);
-                make(leaf)
+                convert(leaf)
             };
-            let made = match self.prepare() {
+            let converted = match self.prepare() {
                 Ok(false) => return None,
                 Ok(true) => match self.seqs.next() {
-                    Some(seq) => self.view.collection.convert_with(&mut self.reader, seq, make),
-                    None => make(&self.ready.pop_front()?.borrowed()),
+                    Some(seq) => self.view.collection.map_leaf(&mut self.reader, seq, convert),
+                    None => convert(&self.buffer.pop_front()?.as_borrowed()),
                 },
                 Err(error) => Err(error),
             };
@@ -306,37 +307,37 @@ impl Records {
             if is_erased {
                 continue;
             }
-            if made.is_err() {
-                self.batch = 0;
+            if converted.is_err() {
+                self.batch_size = 0;
             }
-            return Some(made);
+            return Some(converted);
         }
     }
 }
 
-impl Iterator for Records {
+impl Iterator for KeyScan {
     type Item = Result<StoredLeaf>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let step = self.step();
         if step.is_err() {
-            self.batch = 0;
+            self.batch_size = 0;
         }
         step.transpose()
     }
 }
 
 /// Iterates over leaves in sequence order: first those in the ledger, then the pending ones.
-pub struct Leaves {
+pub struct ViewLeaves {
     end_seq: u64,
     next_seq: u64,
     ledger: Option<LedgerIter>,
     collection: Arc<OpenCollection>,
     pending: Vec<Arc<PendingPart>>,
-    ready: VecDeque<StoredLeaf>,
+    buffer: VecDeque<StoredLeaf>,
 }
 
-impl Leaves {
+impl ViewLeaves {
     fn step(&mut self) -> Option<Result<StoredLeaf>> {
         if let Some(ledger) = &mut self.ledger {
             match ledger.next() {
@@ -344,16 +345,18 @@ impl Leaves {
                 None => self.ledger = None,
             }
         }
-        while self.ready.is_empty() && !self.pending.is_empty() {
+        while self.buffer.is_empty() && !self.pending.is_empty() {
             let part = self.pending.remove(0);
-            self.ready.extend(pending::stored(&part).filter(|leaf| leaf.seq >= self.next_seq));
+            self.buffer.extend(
+                pending_records::stored_leaves(&part).filter(|leaf| leaf.seq >= self.next_seq),
+            );
         }
-        let leaf = self.ready.pop_front()?;
-        Some(Ok(if self.collection.is_erased(leaf.seq) { leaf.erased() } else { leaf }))
+        let leaf = self.buffer.pop_front()?;
+        Some(Ok(if self.collection.is_erased(leaf.seq) { leaf.into_erased() } else { leaf }))
     }
 }
 
-impl Iterator for Leaves {
+impl Iterator for ViewLeaves {
     type Item = Result<StoredLeaf>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -1,7 +1,7 @@
 //! Rebuilding everything that is derived from a ledger: tables, indexes and tiles. A repair opens the database without
-//! using the existing ones, and `heal.rs` replaces damaged ones.
+//! using the existing ones, and `online_rebuild.rs` replaces damaged ones.
 //!
-//! Tables are rebuilt from one memtable after the other. [`Sorter`] writes and merges them, so a rebuild needs the
+//! Tables are rebuilt from one memtable after the other. [`TableSorter`] writes and merges them, so a rebuild needs the
 //! same memory for any number of records. Its manifest is stored at the end, and the old tables are kept until then.
 //! If a rebuild is interrupted, the next opening removes what it has written.
 //!
@@ -16,29 +16,31 @@ use crate::collection::{Descriptor, IndexState};
 use crate::disk::damage::unless_corrupt;
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::{Cancel, CancelFlag};
-use crate::ledger::{Slot, StoredLeaf};
-use crate::lsm::{Manifest, MemTable, Sorter, Table, TableFiles, TableMeta, TableOptions};
+use crate::ledger::{BodySlot, StoredLeaf};
+use crate::lsm::{
+    MemTable, Table, TableFiles, TableManifest, TableMeta, TableOptions, TableSorter,
+};
 use crate::proof::{Erasures, LeafKind};
 use crate::shard::Shard;
-use crate::shard::derived::{DerivedFiles, KINDS, Tables};
-use crate::shard::environment::Environment;
+use crate::shard::derived::{DERIVED_KINDS, DerivedFiles, DerivedTables};
+use crate::shard::environment::ShardEnv;
 use crate::shard::environment::repair_scope::RepairScope;
-use crate::shard::index::{Index, IndexSink, enter_recovered};
-use crate::shard::load::{BufferedKey, REBUILT_AT_ONCE, move_to};
+use crate::shard::load_collection::{BufferedKey, REBUILD_BATCH_ENTRIES, drain_into_memtable};
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::opening::Opening;
-pub use crate::shard::repair::unreadable::Lost;
-use crate::shard::repair::unreadable::Unreadable;
+use crate::shard::recovery::ShardRecovery;
+pub use crate::shard::repair::unreadable::LostLeaves;
+use crate::shard::repair::unreadable::UnreadableLeaves;
+use crate::shard::secondary_index::{IndexSink, SecondaryIndex, index_recovered_record};
 
 /// The memtables may use `1 / CHUNK_SHARE` of the memtable memory before they are written as tables.
-const CHUNK_SHARE: u64 = 2;
+const CHUNK_MEMORY_DIVISOR: u64 = 2;
 /// Merging the tables may use `1 / MERGE_SHARE` of the memory budget for its inputs. While a database is opened, the
 /// cache and most other parts of the budget are unused.
-const MERGE_SHARE: u64 = 8;
+const MERGE_MEMORY_DIVISOR: u64 = 8;
 /// The least memory that a memtable needs for an entry.
 const ENTRY_BYTES_MIN: u64 = 40;
 /// Replaces both divisors while the database is in use.
-const SHARE_IN_USE: u64 = 32;
+const ONLINE_MEMORY_DIVISOR: u64 = 32;
 
 /// Result of repairing one collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -53,45 +55,45 @@ pub struct RepairedCollection {
     /// Number of wrong bytes in the ledger that were corrected.
     pub corrected: u64,
     /// Damage of the ledger that could not be corrected: at most a thousand entries.
-    pub lost: Vec<Lost>,
+    pub lost: Vec<LostLeaves>,
 }
 
 /// Numbers new table files.
-type TakeNumber<'a> = &'a mut dyn FnMut() -> u32;
+type NextTableNumber<'a> = &'a mut dyn FnMut() -> u32;
 
 /// What to write as new tables.
-pub(in crate::shard) struct Content<'a> {
+pub(in crate::shard) struct RebuildSpec<'a> {
     /// The indexes of the collection.
-    pub indexes: &'a [Arc<Index>],
+    pub indexes: &'a [Arc<SecondaryIndex>],
     /// All records below this sequence number.
     pub end_seq: u64,
     /// Names the tables from which the entries of unreadable leaves are taken.
-    pub old: &'a Manifest,
+    pub old_manifest: &'a TableManifest,
     /// Ends the work early.
     pub cancel: &'a dyn Cancel,
 }
 
 /// New tables of a collection and its indexes.
-pub(in crate::shard) struct Written {
+pub(in crate::shard) struct RebuiltTables {
     /// Names the tables. It is not stored yet.
-    pub manifest: Manifest,
+    pub manifest: TableManifest,
     /// The report of the rebuild.
     pub repaired: RepairedCollection,
 }
 
 /// Memtables that are being filled, and the sorters that write their entries as tables.
 struct Rebuild<'a> {
-    env: &'a Environment,
+    env: &'a ShardEnv,
     collection: &'a OpenCollection,
     /// Maps keys to sequence numbers.
     primary: Arc<MemTable>,
     /// Keys, ranks and sequence numbers for `primary`. They are moved there together.
-    fresh: Vec<BufferedKey>,
+    buffered_keys: Vec<BufferedKey>,
     /// Each index with its memtable and the first sequence number to add.
     indexes: Vec<IndexSink>,
     /// Sorters of the collection's tables, then of the tables of each index.
-    sorters: Vec<Sorter>,
-    take_number: TakeNumber<'a>,
+    sorters: Vec<TableSorter>,
+    take_number: NextTableNumber<'a>,
     /// The erasures in the leaves that were read.
     erasures: Erasures,
     /// The erasures of the old manifest and of the leaves after it. They are used if an erasure leaf is unreadable.
@@ -103,20 +105,20 @@ struct Rebuild<'a> {
 impl Rebuild<'_> {
     fn add(&mut self, leaf: &StoredLeaf, key: &Bytes) -> Result<()> {
         let rank = self.collection.rank(leaf.revision.unwrap_or(1), leaf.seq);
-        self.fresh.push(BufferedKey { key: key.clone(), rank, seq: leaf.seq });
-        if self.fresh.len() == REBUILT_AT_ONCE {
-            move_to(&self.primary, &mut self.fresh);
+        self.buffered_keys.push(BufferedKey { key: key.clone(), rank, seq: leaf.seq });
+        if self.buffered_keys.len() == REBUILD_BATCH_ENTRIES {
+            drain_into_memtable(&self.primary, &mut self.buffered_keys);
         }
         match &leaf.slot {
-            Slot::Live { body, .. } => {
-                enter_recovered(&self.indexes, leaf.seq, body, leaf.actor.as_deref())
+            BodySlot::Live { body, .. } => {
+                index_recovered_record(&self.indexes, leaf.seq, body, leaf.actor.as_deref())
             }
             _ => Ok(()),
         }
     }
 
     /// Records an erasure, or a revision that follows an erased one.
-    fn note_erasures(&mut self, leaf: &StoredLeaf) -> Result<()> {
+    fn track_erasures(&mut self, leaf: &StoredLeaf) -> Result<()> {
         let kept = (leaf.seq >= self.old_watermark_seq).then_some(&mut self.fallback_erasures);
         let both = kept.into_iter().chain([&mut self.erasures]);
         match (leaf.kind, leaf.prev_seq) {
@@ -131,15 +133,15 @@ impl Rebuild<'_> {
     }
 
     fn memtable_bytes(&self) -> u64 {
-        let of_indexes = self.indexes.iter().map(|sink| sink.memtable.bytes());
-        self.primary.bytes() + of_indexes.sum::<u64>()
+        let per_index = self.indexes.iter().map(|sink| sink.memtable.bytes());
+        self.primary.bytes() + per_index.sum::<u64>()
     }
 
     /// Writes the memtables as tables, and merges earlier tables if there are too many.
-    fn write_out(&mut self) -> Result<()> {
-        move_to(&self.primary, &mut self.fresh);
-        let of_indexes = self.indexes.iter_mut().map(|sink| &mut sink.memtable);
-        let memtables = std::iter::once(&mut self.primary).chain(of_indexes);
+    fn flush_memtables(&mut self) -> Result<()> {
+        drain_into_memtable(&self.primary, &mut self.buffered_keys);
+        let per_index = self.indexes.iter_mut().map(|sink| &mut sink.memtable);
+        let memtables = std::iter::once(&mut self.primary).chain(per_index);
         for (memtable, sorter) in memtables.zip(&mut self.sorters) {
             if !memtable.is_empty() {
                 let full = std::mem::take(memtable);
@@ -150,14 +152,14 @@ impl Rebuild<'_> {
         for sorter in &mut self.sorters {
             sorter.merge(self.take_number)?;
         }
-        self.env.workers.advance();
-        self.env.progress.notify();
+        self.env.workers.record_progress();
+        self.env.progress_signal.notify();
         Ok(())
     }
 
     /// Returns the tables of the collection and of each index.
     fn finish(mut self) -> Result<Vec<Vec<TableMeta>>> {
-        self.write_out()?;
+        self.flush_memtables()?;
         let options = &self.env.tuning.compaction;
         let mut tables = Vec::with_capacity(self.sorters.len());
         for sorter in self.sorters {
@@ -167,7 +169,7 @@ impl Rebuild<'_> {
     }
 }
 
-impl Opening {
+impl ShardRecovery {
     /// Rebuilds tiles, tables and indexes of a collection, and deletes its optional files. Called while the collection
     /// is loaded, before its ledger is cut.
     pub(in crate::shard) fn rebuild(
@@ -176,14 +178,14 @@ impl Opening {
         collection: &OpenCollection,
         descriptor: &Descriptor,
     ) -> Result<()> {
-        let mut optional = KINDS.iter().filter(|kind| kind.queue(&shard.env).is_some());
+        let mut optional = DERIVED_KINDS.iter().filter(|kind| kind.queue(&shard.env).is_some());
         optional.try_for_each(|kind| kind.clear(shard, collection))?;
         if shard.env.repair != Some(RepairScope::Restored) {
-            collection.ledger.mend_stubs()?;
+            collection.ledger.repair_stubs()?;
             let mut rebuilt = collection.ledger.rebuild_tiles();
             while let Err(error) = &rebuilt
                 && error.code() == Code::Corrupt
-                && collection.ledger.mend(error)?
+                && collection.ledger.correct_damage(error)?
             {
                 rebuilt = collection.ledger.rebuild_tiles();
             }
@@ -201,31 +203,37 @@ impl Opening {
         collection: &OpenCollection,
         descriptor: &Descriptor,
     ) -> Result<()> {
-        let old = Manifest::load(&shard.env.pool, &collection.dir, collection.id.0);
-        let old = unless_corrupt(old)?.flatten().unwrap_or_default();
-        shard.sealer.cover_at_opening(&shard.env, collection)?;
+        let old_manifest = TableManifest::load(&shard.env.pool, &collection.dir, collection.id.0);
+        let old_manifest = unless_corrupt(old_manifest)?.flatten().unwrap_or_default();
+        shard.sealer.ensure_durable_at_open(&shard.env, collection)?;
         let end_seq = collection.ledger.position().end_seq;
-        if descriptor.status.is_emptied() {
-            let manifest = Manifest { watermark_seq: end_seq, ..Manifest::default() };
+        if descriptor.status.is_data_deleted() {
+            let manifest = TableManifest { watermark_seq: end_seq, ..TableManifest::default() };
             return collection.store_manifest(&shard.env, &manifest);
         }
         let live = descriptor.indexes.iter().filter(|index| index.is_live());
         let indexes = live
-            .map(|wanted| Index::new(&shard.env, collection, wanted).map(Arc::new))
+            .map(|declared| SecondaryIndex::new(&shard.env, collection, declared).map(Arc::new))
             .collect::<Result<Vec<_>>>()?;
-        let mut next_number = old.next_number.max(first_free_number(&shard.env, collection)).max(1);
+        let mut next_number =
+            old_manifest.next_number.max(first_free_number(&shard.env, collection)).max(1);
         let mut take_number = || {
             next_number += 1;
             next_number - 1
         };
         let cancel = CancelFlag::default();
-        let content = Content { indexes: &indexes, end_seq, old: &old, cancel: &cancel };
-        let written =
-            self.write_all_tables(&shard.env, collection, descriptor, &content, &mut take_number)?;
-        let manifest = Manifest { next_number, ..written.manifest };
+        let spec = RebuildSpec {
+            indexes: &indexes,
+            end_seq,
+            old_manifest: &old_manifest,
+            cancel: &cancel,
+        };
+        let rebuilt =
+            self.write_all_tables(&shard.env, collection, descriptor, &spec, &mut take_number)?;
+        let manifest = TableManifest { next_number, ..rebuilt.manifest };
         collection.store_manifest(&shard.env, &manifest)?;
-        self.note_repaired(written.repaired);
-        shard.env.pool.damages().repaired(|file| Tables.owns(collection, file));
+        self.record_repaired(rebuilt.repaired);
+        shard.env.pool.damages().mark_repaired(|file| DerivedTables.owns(collection, file));
         Ok(())
     }
 
@@ -233,51 +241,53 @@ impl Opening {
     /// tables do not have their entries either.
     pub(in crate::shard) fn write_all_tables(
         &self,
-        env: &Environment,
+        env: &ShardEnv,
         collection: &OpenCollection,
         descriptor: &Descriptor,
-        content: &Content<'_>,
-        take_number: TakeNumber<'_>,
-    ) -> Result<Written> {
-        let Content { indexes, end_seq, old, cancel } = *content;
+        spec: &RebuildSpec<'_>,
+        take_number: NextTableNumber<'_>,
+    ) -> Result<RebuiltTables> {
+        let RebuildSpec { indexes, end_seq, old_manifest, cancel } = *spec;
         if let Some(index) = indexes.first() {
             collection.make_index_folder(env, index)?;
         }
-        let building = |index: &Index| {
-            let found = descriptor.indexes.iter().find(|wanted| wanted.id == index.id);
-            found.is_some_and(|wanted| wanted.state == IndexState::Building)
+        let is_building = |index: &SecondaryIndex| {
+            let found = descriptor.indexes.iter().find(|declared| declared.id == index.id);
+            found.is_some_and(|declared| declared.state == IndexState::Building)
         };
-        let first_seqs: Vec<u64> =
-            indexes.iter().map(|index| if building(index) { index.since_seq } else { 0 }).collect();
+        let first_seqs: Vec<u64> = indexes
+            .iter()
+            .map(|index| if is_building(index) { index.since_seq } else { 0 })
+            .collect();
         let mut rebuild =
             self.begin_rebuild(env, collection, descriptor, indexes, &first_seqs, take_number);
-        rebuild.fallback_erasures = Erasures::clone(&old.erasures);
-        rebuild.old_watermark_seq = old.watermark_seq;
-        let mut unreadable = Unreadable::default();
+        rebuild.fallback_erasures = Erasures::clone(&old_manifest.erasures);
+        rebuild.old_watermark_seq = old_manifest.watermark_seq;
+        let mut unreadable = UnreadableLeaves::default();
         let records =
             self.read_all(env, collection, &mut rebuild, end_seq, &mut unreadable, cancel)?;
-        match add_unreadable(env, collection, &mut rebuild, old, &mut unreadable) {
+        match salvage_entries(env, collection, &mut rebuild, old_manifest, &mut unreadable) {
             // A repair reports the lost records. Otherwise the collection must not seem to be complete.
             Err(error) if error.code() == Code::Corrupt && accepts_losses(env) => {}
             added => added?,
         }
         // An erasure must outlive its leaf. Otherwise backups would keep its documents.
-        let has_lost = old.watermark_seq <= end_seq
-            && old.erasures.leaves.iter().any(|it| unreadable.lacks_entry(it.seq, true));
-        let erasures = Arc::new(std::mem::take(if has_lost {
+        let has_lost_erasure = old_manifest.watermark_seq <= end_seq
+            && old_manifest.erasures.leaves.iter().any(|it| unreadable.lacks_entry(it.seq, true));
+        let erasures = Arc::new(std::mem::take(if has_lost_erasure {
             &mut rebuild.fallback_erasures
         } else {
             &mut rebuild.erasures
         }));
-        let mut written = rebuild.finish()?.into_iter();
-        let mut manifest = Manifest {
+        let mut rebuilt = rebuild.finish()?.into_iter();
+        let mut manifest = TableManifest {
             watermark_seq: end_seq,
             next_number: 0,
-            tables: written.next().unwrap_or_default(),
+            tables: rebuilt.next().unwrap_or_default(),
             indexes: Vec::new(),
             erasures,
         };
-        for ((index, first_seq), tables) in indexes.iter().zip(first_seqs).zip(written) {
+        for ((index, first_seq), tables) in indexes.iter().zip(first_seqs).zip(rebuilt) {
             let entry = manifest.index_entry(index.id);
             // If the index is newer than the last flush, the builder adds the records in between.
             entry.built_seq = if first_seq == 0 { index.since_seq.min(end_seq) } else { 0 };
@@ -289,20 +299,20 @@ impl Opening {
             name: descriptor.name.clone(),
             records,
             indexes: indexes.len() as u64,
-            corrected: env.pool.damages().corrected_in(&collection.dir),
+            corrected: env.pool.damages().corrections_in(&collection.dir),
             lost: unreadable.into_lost(),
         };
-        Ok(Written { manifest, repaired })
+        Ok(RebuiltTables { manifest, repaired })
     }
 
     fn begin_rebuild<'a>(
         &self,
-        env: &'a Environment,
+        env: &'a ShardEnv,
         collection: &'a OpenCollection,
         descriptor: &Descriptor,
-        indexes: &[Arc<Index>],
+        indexes: &[Arc<SecondaryIndex>],
         first_seqs: &[u64],
-        take_number: TakeNumber<'a>,
+        take_number: NextTableNumber<'a>,
     ) -> Rebuild<'a> {
         let options = TableOptions {
             compression: descriptor.settings.compression,
@@ -310,12 +320,13 @@ impl Opening {
             ..TableOptions::default()
         };
         let sorter = |files: &Arc<TableFiles>| {
-            let share = if self.is_running() { MERGE_SHARE } else { SHARE_IN_USE };
-            let merge_bytes_max = env.tuning.memory_bytes / share;
-            Sorter::new(files.clone(), env.cache.clone(), options.clone(), merge_bytes_max)
+            let divisor =
+                if self.is_running() { MERGE_MEMORY_DIVISOR } else { ONLINE_MEMORY_DIVISOR };
+            let merge_bytes_max = env.tuning.memory_bytes / divisor;
+            TableSorter::new(files.clone(), env.cache.clone(), options.clone(), merge_bytes_max)
         };
-        let files =
-            std::iter::once(&collection.files).chain(indexes.iter().map(|index| &index.files));
+        let files = std::iter::once(&collection.table_files)
+            .chain(indexes.iter().map(|index| &index.files));
         let sinks = indexes.iter().zip(first_seqs).map(|(index, first_seq)| IndexSink {
             index: index.clone(),
             memtable: Arc::default(),
@@ -325,7 +336,7 @@ impl Opening {
             env,
             collection,
             primary: Arc::default(),
-            fresh: Vec::with_capacity(REBUILT_AT_ONCE),
+            buffered_keys: Vec::with_capacity(REBUILD_BATCH_ENTRIES),
             indexes: sinks.collect(),
             sorters: files.map(sorter).collect(),
             take_number,
@@ -339,15 +350,15 @@ impl Opening {
     /// number of records.
     fn read_all(
         &self,
-        env: &Environment,
+        env: &ShardEnv,
         collection: &OpenCollection,
         rebuild: &mut Rebuild<'_>,
         end_seq: u64,
-        unreadable: &mut Unreadable,
+        unreadable: &mut UnreadableLeaves,
         cancel: &dyn Cancel,
     ) -> Result<u64> {
-        let share = if self.is_running() { CHUNK_SHARE } else { SHARE_IN_USE };
-        let bytes_max = env.tuning.memtable_bytes_max() / share;
+        let divisor = if self.is_running() { CHUNK_MEMORY_DIVISOR } else { ONLINE_MEMORY_DIVISOR };
+        let bytes_max = env.tuning.memtable_bytes_max() / divisor;
         let mut records = 0;
         // A repair reads the documents of collections without indexes too, because it lists those that are damaged.
         let with_documents = !rebuild.indexes.is_empty() || accepts_losses(env);
@@ -356,7 +367,7 @@ impl Opening {
         while let Some(leaf) = leaves.next() {
             let leaf = match leaf {
                 Err(error) if error.code() == Code::Corrupt => {
-                    if collection.ledger.mend(&error)? {
+                    if collection.ledger.correct_damage(&error)? {
                         leaves = collection.ledger.iter(next_seq, with_documents);
                         continue;
                     }
@@ -371,7 +382,7 @@ impl Opening {
                         records += 1;
                         rebuild.add(leaf, key)?;
                     }
-                    unreadable.note(skipped, record.as_ref(), error);
+                    unreadable.add_range(skipped, record.as_ref(), error);
                     continue;
                 }
                 leaf => leaf?,
@@ -383,10 +394,10 @@ impl Opening {
             if leaf.kind == LeafKind::BlockHeader {
                 cancel.check()?;
                 if rebuild.memtable_bytes() >= bytes_max {
-                    rebuild.write_out()?;
+                    rebuild.flush_memtables()?;
                 }
             }
-            rebuild.note_erasures(&leaf)?;
+            rebuild.track_erasures(&leaf)?;
             if let (LeafKind::Record, Some(key)) = (leaf.kind, &leaf.key) {
                 records += 1;
                 rebuild.add(&leaf, key)?;
@@ -399,37 +410,37 @@ impl Opening {
 /// Whether a collection without a manifest has lost its tables. Otherwise no memtable was flushed yet, and all
 /// records fit in memtables.
 pub(in crate::shard) fn has_lost_tables(
-    env: &Environment,
+    env: &ShardEnv,
     collection: &OpenCollection,
     descriptor: &Descriptor,
 ) -> bool {
     let indexes = descriptor.indexes.iter().filter(|index| index.is_live()).count() as u64;
     let entries = collection.ledger.position().records.saturating_mul(1 + indexes);
     !env.read_only
-        && !descriptor.status.is_emptied()
+        && !descriptor.status.is_data_deleted()
         && entries.saturating_mul(ENTRY_BYTES_MIN) > env.tuning.memtable_bytes_max()
 }
 
 /// Whether the user has asked for a repair, which keeps what is readable.
-pub(in crate::shard) fn accepts_losses(env: &Environment) -> bool {
+pub(in crate::shard) fn accepts_losses(env: &ShardEnv) -> bool {
     matches!(env.repair, Some(RepairScope::All | RepairScope::Named(_)))
 }
 
 /// Adds the entries of unreadable leaves from the tables that `old_manifest` names. Fails with `corrupt` if these do
 /// not have all of them.
-fn add_unreadable(
-    env: &Environment,
+fn salvage_entries(
+    env: &ShardEnv,
     collection: &OpenCollection,
     rebuild: &mut Rebuild<'_>,
-    old: &Manifest,
-    unreadable: &mut Unreadable,
+    old_manifest: &TableManifest,
+    unreadable: &mut UnreadableLeaves,
 ) -> Result<()> {
     let Some(first_error) = unreadable.first_error() else { return Ok(()) };
     let needed_seq = unreadable.end_seq(!rebuild.indexes.is_empty());
     if needed_seq == 0 {
         return Ok(());
     }
-    let mut is_complete = needed_seq <= old.watermark_seq;
+    let mut is_complete = needed_seq <= old_manifest.watermark_seq;
     let mut copy =
         |files: &Arc<TableFiles>, tables: &[TableMeta], memtable: &MemTable, is_index| {
             for meta in tables {
@@ -438,7 +449,7 @@ fn add_unreadable(
                     if unreadable.lacks_entry(entry.seq, is_index) {
                         memtable.insert(entry.key, entry.rank, entry.seq);
                         if !is_index {
-                            unreadable.name(entry.seq, entry.key);
+                            unreadable.add_key(entry.seq, entry.key);
                         }
                     }
                     Ok(())
@@ -447,9 +458,9 @@ fn add_unreadable(
             }
             Ok::<(), Error>(())
         };
-    copy(&collection.files, &old.tables, &rebuild.primary, false)?;
+    copy(&collection.table_files, &old_manifest.tables, &rebuild.primary, false)?;
     for IndexSink { index, memtable, .. } in &rebuild.indexes {
-        copy(&index.files, &old.index(index.id).tables, memtable, true)?;
+        copy(&index.files, &old_manifest.index(index.id).tables, memtable, true)?;
     }
     match is_complete {
         true => Ok(()),
@@ -461,14 +472,15 @@ fn add_unreadable(
 }
 
 /// Returns a number that no table file in the collection's folder has, and no greater one either.
-fn first_free_number(env: &Environment, collection: &OpenCollection) -> u32 {
+fn first_free_number(env: &ShardEnv, collection: &OpenCollection) -> u32 {
     let vfs = &env.host.vfs;
-    let own = vfs.list(&collection.dir).unwrap_or_default();
-    let own = own.iter().filter_map(|entry| collection.files.number(&entry.name));
-    let of_indexes = vfs.list(&collection.dir.join("indexes")).unwrap_or_default();
-    let of_indexes =
-        of_indexes.iter().filter_map(|entry| TableFiles::index_number(entry.name.as_ref()));
-    own.chain(of_indexes).max().map_or(1, |last| last.saturating_add(1))
+    let primary = vfs.list(&collection.dir).unwrap_or_default();
+    let primary =
+        primary.iter().filter_map(|entry| collection.table_files.parse_number(&entry.name));
+    let per_index = vfs.list(&collection.dir.join("indexes")).unwrap_or_default();
+    let per_index =
+        per_index.iter().filter_map(|entry| TableFiles::parse_index_number(entry.name.as_ref()));
+    primary.chain(per_index).max().map_or(1, |last| last.saturating_add(1))
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ const LOST_MAX: usize = 1_000;
 
 /// Damaged leaves of a ledger. If only the document of a record is damaged, it has an entry of its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lost {
+pub struct LostLeaves {
     /// Sequence number of the first leaf.
     pub first_seq: u64,
     /// Number of leaves. Some of them may be block headers or settings.
@@ -38,34 +38,34 @@ impl RepairedCollection {
         descriptor: &Descriptor,
         error: &Error,
     ) -> Self {
-        let mut unreadable = Unreadable::default();
+        let mut unreadable = UnreadableLeaves::default();
         let error = error.again().note("the ledger cannot be read, so nothing was rebuilt");
-        unreadable.note(0..collection.ledger.position().end_seq, None, error);
+        unreadable.add_range(0..collection.ledger.position().end_seq, None, error);
         let name = descriptor.name.clone();
         let lost = unreadable.into_lost();
         RepairedCollection { name, records: 0, indexes: 0, corrected: 0, lost }
     }
 }
 
-impl Lost {
-    fn holds(&self, seq: u64) -> bool {
+impl LostLeaves {
+    fn contains(&self, seq: u64) -> bool {
         (self.first_seq..self.first_seq + self.leaves).contains(&seq)
     }
 }
 
 /// Leaves that could not be read.
 #[derive(Default)]
-pub(in crate::shard) struct Unreadable {
+pub(in crate::shard) struct UnreadableLeaves {
     /// Leaves without fields and document.
     leaves: Vec<Range<u64>>,
     /// Records without a document.
     documents: Vec<Range<u64>>,
-    lost: Vec<Lost>,
-    keys: usize,
+    lost: Vec<LostLeaves>,
+    key_count: usize,
     error: Option<Error>,
 }
 
-impl Unreadable {
+impl UnreadableLeaves {
     /// The error of the first of these leaves.
     pub fn first_error(&self) -> Option<Error> {
         self.error.as_ref().map(Error::again)
@@ -78,12 +78,12 @@ impl Unreadable {
     }
 
     /// Records leaves that cannot be read. `record` is given if only its document is damaged.
-    pub fn note(&mut self, seqs: Range<u64>, record: Option<&StoredLeaf>, error: Error) {
+    pub fn add_range(&mut self, seqs: Range<u64>, record: Option<&StoredLeaf>, error: Error) {
         if self.lost.len() < LOST_MAX {
             let (file, offset) = error
                 .place()
                 .map_or((PathBuf::new(), None), |(file, offset)| (file.to_owned(), offset));
-            self.lost.push(Lost {
+            self.lost.push(LostLeaves {
                 first_seq: seqs.start,
                 leaves: seqs.end - seqs.start,
                 keys: Vec::new(),
@@ -93,7 +93,7 @@ impl Unreadable {
             });
         }
         if let Some(key) = record.and_then(|record| record.key.as_ref()) {
-            self.name(seqs.start, key);
+            self.add_key(seqs.start, key);
         }
         let ranges = if record.is_some() { &mut self.documents } else { &mut self.leaves };
         match ranges.last_mut() {
@@ -104,12 +104,12 @@ impl Unreadable {
     }
 
     /// Records the key of such a leaf.
-    pub fn name(&mut self, seq: u64, key: &[u8]) {
-        let place = self.lost.partition_point(|lost| lost.first_seq <= seq);
-        let lost = place.checked_sub(1).map(|place| &mut self.lost[place]);
-        if let Some(lost) = lost.filter(|lost| lost.holds(seq) && self.keys < LOST_MAX) {
+    pub fn add_key(&mut self, seq: u64, key: &[u8]) {
+        let position = self.lost.partition_point(|lost| lost.first_seq <= seq);
+        let lost = position.checked_sub(1).map(|position| &mut self.lost[position]);
+        if let Some(lost) = lost.filter(|lost| lost.contains(seq) && self.key_count < LOST_MAX) {
             lost.keys.push(String::from_utf8_lossy(key).into_owned());
-            self.keys += 1;
+            self.key_count += 1;
         }
     }
 
@@ -120,13 +120,13 @@ impl Unreadable {
     }
 
     /// These leaves for a report.
-    pub fn into_lost(self) -> Vec<Lost> {
+    pub fn into_lost(self) -> Vec<LostLeaves> {
         self.lost
     }
 }
 
 /// Whether one of these ranges, which are in order, contains `seq`.
 fn contains(ranges: &[Range<u64>], seq: u64) -> bool {
-    let behind = ranges.partition_point(|range| range.start <= seq);
-    behind > 0 && seq < ranges[behind - 1].end
+    let next_range = ranges.partition_point(|range| range.start <= seq);
+    next_range > 0 && seq < ranges[next_range - 1].end
 }

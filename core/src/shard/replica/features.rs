@@ -5,47 +5,47 @@ use crate::collection::Descriptor;
 use crate::error::Result;
 use crate::query::{Filter, IndexFields, Target};
 use crate::shard::Shard;
-use crate::shard::environment::level::{Level, Levels};
+use crate::shard::environment::feature_level::{FeatureLevel, FeatureLevels};
 
 /// The features that `descriptor` uses, each with its level.
-fn features_of(descriptor: &Descriptor) -> Result<Vec<(Level, &'static str)>> {
+fn features_of(descriptor: &Descriptor) -> Result<Vec<(FeatureLevel, &'static str)>> {
     let settings = &descriptor.settings;
     let mut used = Vec::new();
-    let mut note = |is_used: bool, level, name| used.extend(is_used.then_some((level, name)));
-    note(settings.personal_keys, Level::Archives, "a collection with personal keys");
-    note(settings.columns.is_some(), Level::Archives, "the setting `columns`");
-    note(settings.provable, Level::Archives, "a provable collection");
-    note(settings.time_field.is_some(), Level::Queries, "the setting `time_field`");
-    note(descriptor.import_profile.is_some(), Level::Imports, "remembering an import");
-    note(
+    let mut add_if = |is_used: bool, level, name| used.extend(is_used.then_some((level, name)));
+    add_if(settings.personal_keys, FeatureLevel::Archives, "a collection with personal keys");
+    add_if(settings.columns.is_some(), FeatureLevel::Archives, "the setting `columns`");
+    add_if(settings.provable, FeatureLevel::Archives, "a provable collection");
+    add_if(settings.time_field.is_some(), FeatureLevel::Queries, "the setting `time_field`");
+    add_if(descriptor.import_profile.is_some(), FeatureLevel::Imports, "remembering an import");
+    add_if(
         descriptor.journal.is_some(),
-        Level::Followers,
+        FeatureLevel::Followers,
         "a collection that only its follower writes",
     );
     for index in &descriptor.indexes {
         let fields = IndexFields::parse(&index.fields)?;
         let has_actor = fields.fields().iter().any(|field| field.target == Target::Actor);
-        note(has_actor, Level::Archives, "an index with $actor");
-        note(fields.words().is_some(), Level::Archives, "an index with $words");
+        add_if(has_actor, FeatureLevel::Archives, "an index with $actor");
+        add_if(fields.words().is_some(), FeatureLevel::Archives, "an index with $words");
     }
     for filter in descriptor.holds.iter().filter_map(|hold| hold.filter.as_ref()) {
         let filter = Filter::parse(filter)?;
-        note(filter.searches_words(), Level::Archives, "a hold with $words");
-        note(filter.has_matcher(), Level::Queries, "a hold with $regex or $cidr");
+        add_if(filter.searches_words(), FeatureLevel::Archives, "a hold with $words");
+        add_if(filter.has_matcher(), FeatureLevel::Queries, "a hold with $regex or $cidr");
     }
     Ok(used)
 }
 
-impl Levels {
+impl FeatureLevels {
     /// Fails with `precondition_failed` if `next` adds a feature to its collection that a node cannot read.
     pub(in crate::shard) fn check_features(&self, shard: &Shard, next: &Descriptor) -> Result<()> {
-        if self.all_read(Level::OWN) {
+        if self.all_support(FeatureLevel::CURRENT) {
             return Ok(());
         }
         let state = shard.snapshot();
         let before = state.collections.get(&next.id).map(|view| features_of(&view.descriptor));
         let before = before.transpose()?.unwrap_or_default();
         let mut added = features_of(next)?.into_iter().filter(|feature| !before.contains(feature));
-        added.try_for_each(|(level, name)| self.check_all_read(level, name))
+        added.try_for_each(|(level, name)| self.check_all_support(level, name))
     }
 }

@@ -11,35 +11,44 @@ use bytes::Bytes;
 use crate::collection::CollectionId;
 use crate::error::Result;
 use crate::shard::entry;
-use crate::shard::replica::agreed::{Agreed, AgreedEntry, encode_batch};
+use crate::shard::replica::raft_entry::{ReplicatedCommand, ReplicatedEntry, encode_batch};
 use crate::shard::restart_point::RestartPoint;
 
 /// Returns an entry of the replicated log without everything that concerns other collections than `system`.
-pub fn reduce(agreed: &Bytes, system: CollectionId) -> Result<Bytes> {
-    let Agreed::Batch(batch) = Agreed::decode(agreed)? else { return Ok(agreed.clone()) };
+pub fn strip_entry(raft_entry: &Bytes, system: CollectionId) -> Result<Bytes> {
+    let ReplicatedCommand::Batch(batch) = ReplicatedCommand::decode(raft_entry)? else {
+        return Ok(raft_entry.clone());
+    };
     let mut kept = Vec::new();
-    for AgreedEntry { txn, payload, .. } in batch.entries()? {
+    for ReplicatedEntry { txn, payload, .. } in batch.entries()? {
         // Only a leader needs the results of requests.
-        let part = entry::part_of(&payload, system)?;
-        kept.extend(part.map(|payload| AgreedEntry { request: None, txn, payload }));
+        let part = entry::filter_collection(&payload, system)?;
+        kept.extend(part.map(|payload| ReplicatedEntry { request: None, txn, payload }));
     }
     Ok(encode_batch(batch.epoch, batch.number, &kept))
 }
 
 impl RestartPoint {
     /// Returns the restart point from which a light replica starts.
-    pub fn reduced(self, system: CollectionId) -> RestartPoint {
+    pub fn for_light_replica(self, system: CollectionId) -> RestartPoint {
         let RestartPoint {
-            applied, last_time_us, clean, log_synced, copied, member, groups, ..
+            applied,
+            last_time_us,
+            clean_shutdown,
+            log_synced,
+            copy_state,
+            member,
+            groups,
+            ..
         } = self;
         RestartPoint {
             applied,
             last_time_us,
-            clean,
+            clean_shutdown,
             log_synced,
             collections: self.collections.into_iter().filter(|(id, _)| *id == system).collect(),
             signed: self.signed.into_iter().filter(|(id, _)| *id == system).collect(),
-            copied,
+            copy_state,
             member,
             groups,
             is_light: true,

@@ -1,9 +1,9 @@
 //! A shard as one replica of a group: its entries are agreed before they are applied, and one node at a time evaluates
 //! writes. Nothing here knows Raft, which is in `raft/`.
 
-pub mod agreed;
-pub mod agreement;
+pub mod consensus;
 mod features;
-pub mod group_log;
 pub mod light;
+pub mod offline_replay;
+pub mod raft_entry;
 mod upgrade;

@@ -4,35 +4,39 @@ use std::collections::BTreeMap;
 
 use crate::document::Document;
 use crate::error::Result;
-use crate::ledger::Slot;
+use crate::ledger::BodySlot;
 use crate::shard::Shard;
-use crate::shard::commit::acts::Act;
-use crate::shard::environment::level::{Level, Levels, Recorded, key_of};
+use crate::shard::commit::admin_op::AdminOp;
+use crate::shard::environment::feature_level::{
+    FeatureLevel, FeatureLevels, LevelRecord, level_record_key,
+};
 
-impl Levels {
+impl FeatureLevels {
     /// Raises the level of the cluster to the lowest of these `responses`, if all members have responded and this node
     /// leads group 0. Earlier responses do not count, because a stopped node may return with another program.
     pub fn raise(&self, shard: &Shard, answers: &BTreeMap<u64, Option<u64>>) -> Result<()> {
         let (Some(key), Some(&Some(level))) = (&self.key, answers.values().min()) else {
             return Ok(());
         };
-        if level <= self.recorded() || !shard.leads() {
+        if level <= self.cluster_level() || !shard.is_leader() {
             return Ok(());
         }
-        Act::begin(shard)?.record_system(key, &Document::from_serialize(&Recorded { level })?)
+        AdminOp::begin(shard)?
+            .commit_system_record(key, &Document::from_serialize(&LevelRecord { level })?)
     }
 
     /// Records the level of this program for a `cluster` that is about to be bootstrapped from this database.
-    pub fn record_first(shard: &Shard, cluster: [u8; 16]) -> Result<()> {
-        let body = Document::from_serialize(&Recorded { level: Level::OWN.number() })?;
-        Act::begin(shard)?.record_system(&key_of(cluster), &body)
+    pub fn record_at_bootstrap(shard: &Shard, cluster: [u8; 16]) -> Result<()> {
+        let body =
+            Document::from_serialize(&LevelRecord { level: FeatureLevel::CURRENT.number() })?;
+        AdminOp::begin(shard)?.commit_system_record(&level_record_key(cluster), &body)
     }
 
     /// Reads the level from the system collection while the database is opened.
     pub fn load(&self, shard: &Shard) -> Result<()> {
         let (Some(key), state) = (&self.key, shard.snapshot()) else { return Ok(()) };
-        match state.collections[&state.system].get(key.as_bytes(), None)?.map(|leaf| leaf.slot) {
-            Some(Slot::Live { body, .. }) => {
+        match state.collections[&state.system_id].get(key.as_bytes(), None)?.map(|leaf| leaf.slot) {
+            Some(BodySlot::Live { body, .. }) => {
                 self.apply(&Document::from_canonical(body)?, shard.env.read_only)
             }
             _ => Ok(()),

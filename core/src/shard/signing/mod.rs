@@ -11,41 +11,43 @@
 //! rewritten while the database was closed is not signed.
 //!
 //! The other files of this folder store the results: in the log (`signed.rs`), as the last checkpoint
-//! (`note_file.rs`), and with the signatures of witnesses (`cosigned.rs`).
+//! (`checkpoint_file.rs`), and with the signatures of witnesses (`cosigned.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use crate::collection::{CollectionId, Status};
+use crate::collection::{CollectionId, CollectionStatus};
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicBool, Ordering};
 use crate::proof::{self, Checkpoint, Note};
 use crate::shard::Shard;
-use crate::shard::background::scope::Scope;
-use crate::shard::commit::committer::Work;
-use crate::shard::entry::signed::{SIGNED_OF_ENTRY_MAX, Signed, SignedNote};
-use crate::shard::environment::{Durability, Environment};
+use crate::shard::background::scope::JobScope;
+use crate::shard::commit::committer::CommitWork;
+use crate::shard::entry::signed::{HEADS_PER_ENTRY_MAX, SignedNote, TreeHead};
+use crate::shard::environment::{Durability, ShardEnv};
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::open_collection::note_file::{load_note, note_path, store_note, stored_note};
-use crate::shard::repair::heal;
-use crate::shard::state::{ShardState, View};
+use crate::shard::open_collection::checkpoint_file::{
+    load_note, note_path, store_note, stored_note,
+};
+use crate::shard::repair::online_rebuild;
+use crate::shard::state::{CollectionView, ShardState};
 
 /// Maximum time between writing a block and signing a checkpoint that contains it.
 pub const SIGN_INTERVAL_US: u64 = 60_000_000;
 /// The same for the first signature after a crash. A process that is killed once a minute would otherwise never sign.
-const AFTER_CRASH_US: u64 = 3_000_000;
+const SIGN_AFTER_CRASH_US: u64 = 3_000_000;
 /// Number of leaves up to which damaged tiles are rebuilt while a signature waits for them. This takes about a second.
-const REBUILT_AT_ONCE_MAX: u64 = 1 << 20;
+const INLINE_REBUILD_LEAVES_MAX: u64 = 1 << 20;
 
 /// If more notes than this are written at once, they are only synced with the next restart point. Otherwise the sealer
 /// would be busy for seconds. A power loss can damage them, and then the next opening signs the logged checkpoints
 /// again.
 const NOTES_SYNCED_MAX: usize = 64;
 /// Number of collections that are signed between two checks of the deadline during shutdown.
-const SIGNED_AT_CLOSE: usize = 100;
+const CLOSE_BATCH_SIZE: usize = 100;
 
 /// Signs checkpoints with the keys of the database.
 pub trait CheckpointSigner: Send + Sync + Debug {
@@ -61,19 +63,19 @@ pub trait CheckpointSigner: Send + Sync + Debug {
 
 /// The signer of a shard. The sealer knows the collections that wait for a signature.
 #[derive(Debug, Default)]
-pub struct Signing {
-    /// `None` until `set` is called. Callers clone the signer, so that the lock is not held while
+pub struct ShardSigner {
+    /// `None` until `set_signer` is called. Callers clone the signer, so that the lock is not held while
     /// it signs.
     signer: Mutex<Option<Arc<dyn CheckpointSigner>>>,
     /// Held while checkpoints are signed, so that only one thread signs at a time.
-    turn: Mutex<()>,
+    sign_lock: Mutex<()>,
     /// Whether a crash has left leaves that are still not signed.
-    is_late: AtomicBool,
+    has_crash_backlog: AtomicBool,
 }
 
-impl Signing {
+impl ShardSigner {
     /// Sets the signer.
-    pub fn set(&self, signer: Arc<dyn CheckpointSigner>) {
+    pub fn set_signer(&self, signer: Arc<dyn CheckpointSigner>) {
         *self.signer.lock() = Some(signer);
     }
 
@@ -85,49 +87,52 @@ impl Signing {
     /// Called after opening. Queues all collections with blocks after the last signed checkpoint. After a crash, a
     /// note may be missing or damaged, and is signed again then. If the log was closed, this concerns only the notes
     /// that were written after the last restart point.
-    pub fn note_all_unsigned(&self, shard: &Shard, is_created: bool) {
-        assert!(!shard.opening.is_running(), "the log can have further signatures");
-        let has_crashed = !is_created && !shard.env.is_untouched && !shard.env.has_unsynced_ledgers;
+    pub fn queue_unsigned(&self, shard: &Shard, is_created: bool) {
+        assert!(!shard.recovery.is_running(), "the log can have further signatures");
+        let has_crashed =
+            !is_created && !shard.env.was_closed_cleanly && !shard.env.has_unsynced_ledgers;
         for (id, view) in shard.current().collections.iter() {
             let size = view.collection.ledger.position().end_seq;
-            let is_new = size > view.signed.map_or(0, |signed| signed.size);
-            let may_be_lost = view.signed.is_some()
+            let is_new = size > view.signed_head.map_or(0, |signed| signed.size);
+            let may_be_lost = view.signed_head.is_some()
                 && (has_crashed || view.collection.has_unsynced_note.load(Ordering::Acquire));
             if may_be_lost {
-                shard.sealer.note_unsynced_note(&view.collection);
+                shard.sealer.mark_checkpoint_unsynced(&view.collection);
             }
-            let is_live = view.descriptor.status == Status::Live;
-            if has_crashed && is_live && view.end_seq > view.signed.map_or(0, |signed| signed.size)
+            let is_live = view.descriptor.status == CollectionStatus::Live;
+            if has_crashed
+                && is_live
+                && view.end_seq > view.signed_head.map_or(0, |signed| signed.size)
             {
-                self.is_late.store(true, Ordering::Relaxed);
+                self.has_crash_backlog.store(true, Ordering::Relaxed);
             }
             if (is_live && is_new) || (may_be_lost && self.is_note_lost(&shard.env, view)) {
-                shard.sealer.note_unsigned(&shard.env, *id);
+                shard.sealer.mark_unsigned(&shard.env, *id);
             }
         }
     }
 
-    fn is_note_lost(&self, env: &Environment, view: &View) -> bool {
-        let Some(signed) = view.signed else { return false };
+    fn is_note_lost(&self, env: &ShardEnv, view: &CollectionView) -> bool {
+        let Some(signed) = view.signed_head else { return false };
         let stored = load_note(&*env.host.vfs, &view.collection);
-        !stored.is_ok_and(|note| note.is_some_and(|note| note.signed == signed))
+        !stored.is_ok_and(|note| note.is_some_and(|note| note.tree_head == signed))
     }
 
     /// Signs checkpoints of all waiting collections if one has waited long enough. Returns when to call this again, in
     /// monotonic microseconds.
-    pub fn sign_due(&self, shard: &Shard, scope: Scope) -> Result<Option<u64>> {
+    pub fn sign_due(&self, shard: &Shard, scope: JobScope) -> Result<Option<u64>> {
         let now_us = shard.env.host.clock.monotonic_us();
-        if !shard.leads() || self.signer().is_none() {
+        if !shard.is_leader() || self.signer().is_none() {
             return Ok(None);
         }
-        let since_us = waiting_in(shard, scope).into_values().min();
-        let is_late = self.is_late.load(Ordering::Relaxed);
-        let wait_us = if is_late { AFTER_CRASH_US } else { SIGN_INTERVAL_US };
+        let since_us = unsigned_in_scope(shard, scope).into_values().min();
+        let has_crash_backlog = self.has_crash_backlog.load(Ordering::Relaxed);
+        let wait_us = if has_crash_backlog { SIGN_AFTER_CRASH_US } else { SIGN_INTERVAL_US };
         match since_us.map(|since_us| since_us + wait_us) {
             None => Ok(None),
             Some(due_us) if due_us > now_us => Ok(Some(due_us)),
             Some(_) => {
-                self.is_late.store(false, Ordering::Relaxed);
+                self.has_crash_backlog.store(false, Ordering::Relaxed);
                 // One entry for all is cheaper than one for each.
                 self.sign_waiting(shard, scope, u64::MAX)?;
                 Ok(Some(now_us + SIGN_INTERVAL_US))
@@ -139,26 +144,26 @@ impl Signing {
     /// continue to wait. Leaves out collections with damaged ledgers or tiles: an error would disable the writes of
     /// all others.
     pub fn sign_unsigned(&self, shard: &Shard, deadline_us: u64) -> Result<()> {
-        self.sign_waiting(shard, Scope::All, deadline_us)
+        self.sign_waiting(shard, JobScope::All, deadline_us)
     }
 
-    fn sign_waiting(&self, shard: &Shard, scope: Scope, deadline_us: u64) -> Result<()> {
+    fn sign_waiting(&self, shard: &Shard, scope: JobScope, deadline_us: u64) -> Result<()> {
         let waiting: Vec<CollectionId> = {
             // Another thread removes collections from the list before their signatures are logged. Wait for its
             // result.
-            let _turn = self.turn.lock();
-            waiting_in(shard, scope).into_keys().collect()
+            let _guard = self.sign_lock.lock();
+            unsigned_in_scope(shard, scope).into_keys().collect()
         };
         let state = shard.snapshot();
-        let end = |view: &View| view.collection.check_end();
-        let ids = self.without_damaged(shard, &state, waiting, &end)?;
-        let at_once = if deadline_us == u64::MAX { usize::MAX } else { SIGNED_AT_CLOSE };
-        for ids in ids.chunks(at_once) {
+        let check_tail = |view: &CollectionView| view.collection.check_appendable();
+        let ids = self.without_damaged(shard, &state, waiting, &check_tail)?;
+        let batch_size = if deadline_us == u64::MAX { usize::MAX } else { CLOSE_BATCH_SIZE };
+        for ids in ids.chunks(batch_size) {
             match self.sign_if_possible(shard, ids) {
-                Err(error) if is_doubtful(&error) => {
-                    let next = |view: &View| self.next_signed(shard, view).map(drop);
-                    let sound = self.without_damaged(shard, &state, ids.to_vec(), &next)?;
-                    self.sign_if_possible(shard, &sound)?;
+                Err(error) if may_be_tile_damage(&error) => {
+                    let next = |view: &CollectionView| self.next_tree_head(shard, view).map(drop);
+                    let undamaged = self.without_damaged(shard, &state, ids.to_vec(), &next)?;
+                    self.sign_if_possible(shard, &undamaged)?;
                 }
                 signed => signed?,
             }
@@ -176,12 +181,12 @@ impl Signing {
         shard: &Shard,
         state: &ShardState,
         mut ids: Vec<CollectionId>,
-        check: &dyn Fn(&View) -> Result<()>,
+        check: &dyn Fn(&CollectionView) -> Result<()>,
     ) -> Result<Vec<CollectionId>> {
         let mut failure = None;
         ids.retain(|id| match state.collections.get(id).map_or(Ok(()), check) {
             Err(error) if error.code() == Code::Corrupt => {
-                shard.sealer.unsigned.lock().remove(id);
+                shard.sealer.unsigned_since_us.lock().remove(id);
                 false
             }
             Err(error) => {
@@ -204,69 +209,74 @@ impl Signing {
 
     /// Stores the checkpoints that the leader has signed, so that the folder of this replica contains them. Stops at
     /// `deadline_us`, in monotonic microseconds. Returns the number of collections whose last records are not signed.
-    pub fn store_agreed_notes(&self, shard: &Shard, deadline_us: u64) -> Result<usize> {
+    pub fn store_replicated_notes(&self, shard: &Shard, deadline_us: u64) -> Result<usize> {
         if self.signer().is_none() {
             return Ok(0);
         }
         shard.write_blocks()?;
         let state = shard.snapshot();
-        let ids: Vec<CollectionId> = shard.sealer.unsigned.lock().keys().copied().collect();
+        let ids: Vec<CollectionId> =
+            shard.sealer.unsigned_since_us.lock().keys().copied().collect();
         for id in ids {
             let Some(view) = state.collections.get(&id) else { continue };
             let end_seq = view.collection.ledger.position().end_seq;
-            let is_signed = view.signed.is_some_and(|signed| signed.size == end_seq);
+            let is_signed = view.signed_head.is_some_and(|signed| signed.size == end_seq);
             let is_late = shard.env.host.clock.monotonic_us() > deadline_us;
             if !is_signed || is_late {
                 continue;
             }
             if view
                 .collection
-                .note
+                .signed_note
                 .load()
                 .as_ref()
-                .is_some_and(|note| Some(note.signed) != view.signed)
+                .is_some_and(|note| Some(note.tree_head) != view.signed_head)
             {
                 // The note is an earlier one, for example from the time when this node led.
-                view.collection.note.store(None);
+                view.collection.signed_note.store(None);
             }
-            if self.note_of(shard, view)?.is_some() {
-                shard.sealer.unsigned.lock().remove(&id);
+            if self.latest_note(shard, view)?.is_some() {
+                shard.sealer.unsigned_since_us.lock().remove(&id);
             }
         }
-        let mut left: BTreeSet<CollectionId> = state.unsealed().into_iter().collect();
-        left.extend(shard.sealer.unsigned.lock().keys());
-        left.retain(|id| state.collections.get(id).is_some_and(|it| it.descriptor.status.is_own()));
-        Ok(left.len())
+        let mut unsigned: BTreeSet<CollectionId> =
+            state.unsealed_collections().into_iter().collect();
+        unsigned.extend(shard.sealer.unsigned_since_us.lock().keys());
+        unsigned.retain(|id| {
+            state.collections.get(id).is_some_and(|it| it.descriptor.status.is_owned_here())
+        });
+        Ok(unsigned.len())
     }
 
     /// Returns size and root of the next checkpoint to sign. If the tiles may be damaged, rebuilds them and tries
     /// again. Large tiles are rebuilt in the background; until then this fails with `corrupt`.
-    fn next_signed(&self, shard: &Shard, view: &View) -> Result<Option<Signed>> {
+    fn next_tree_head(&self, shard: &Shard, view: &CollectionView) -> Result<Option<TreeHead>> {
         let collection = &view.collection;
         let check = || {
-            let next = signable(collection)?;
-            next.map_or(Ok(()), |next| check_continues(view, &next)).map(|()| next)
+            let next = verified_tree_head(collection)?;
+            next.map_or(Ok(()), |next| check_consistency(view, &next)).map(|()| next)
         };
         let error = match check() {
             Err(error)
-                if is_doubtful(&error) && !collection.are_tiles_rebuilt.load(Ordering::Acquire) =>
+                if may_be_tile_damage(&error)
+                    && !collection.are_tiles_rebuilt.load(Ordering::Acquire) =>
             {
                 error
             }
             checked => return checked,
         };
-        let of_tiles = heal::of_tiles(collection, &error);
-        if collection.ledger.position().end_seq > REBUILT_AT_ONCE_MAX {
-            shard.heals.note_tiles(&shard.env, collection);
-            return Err(of_tiles);
+        let tile_error = online_rebuild::corrupt_tiles_error(collection, &error);
+        if collection.ledger.position().end_seq > INLINE_REBUILD_LEAVES_MAX {
+            shard.repair_queue.queue_tiles(&shard.env, collection);
+            return Err(tile_error);
         }
-        if !collection.ledger.mend(&of_tiles)? {
+        if !collection.ledger.correct_damage(&tile_error)? {
             return Err(error);
         }
         let next = check()?;
         let damages = shard.env.pool.damages();
-        damages.note(&of_tiles);
-        damages.repaired(|file| of_tiles.place().is_some_and(|(tiles, _)| file == tiles));
+        damages.report(&tile_error);
+        damages.mark_repaired(|file| tile_error.place().is_some_and(|(tiles, _)| file == tiles));
         Ok(next)
     }
 
@@ -278,7 +288,7 @@ impl Signing {
         match self.sign(shard, ids) {
             Err(error) if error.code() == Code::Unavailable => {
                 let now_us = shard.env.host.clock.monotonic_us();
-                let mut unsigned = shard.sealer.unsigned.lock();
+                let mut unsigned = shard.sealer.unsigned_since_us.lock();
                 for id in ids {
                     unsigned.entry(*id).and_modify(|since_us| *since_us = now_us);
                 }
@@ -292,11 +302,11 @@ impl Signing {
     pub fn sign(&self, shard: &Shard, ids: &[CollectionId]) -> Result<()> {
         let signer = self.signer().ok_or_else(no_signer)?;
         if shard.env.durability == Durability::None {
-            return Err(never_signed());
+            return Err(signing_disabled());
         }
         // A new leader may not have written all blocks that the former one has signed.
-        let is_behind = |view: &View| {
-            view.signed
+        let is_behind = |view: &CollectionView| {
+            view.signed_head
                 .is_some_and(|signed| signed.size > view.collection.ledger.position().end_seq)
         };
         if shard.is_replica()
@@ -306,32 +316,33 @@ impl Signing {
         }
         // Fetch the leaves that the checks need before the lock is taken, because they may be in
         // the archive.
-        let later =
-            |_: &Error| ids.iter().for_each(|id| shard.sealer.note_unsigned(&shard.env, *id));
+        let requeue_all =
+            |_: &Error| ids.iter().for_each(|id| shard.sealer.mark_unsigned(&shard.env, *id));
         let state = shard.snapshot();
         let mut views = ids.iter().filter_map(|id| state.collections.get(id));
-        views.try_for_each(fetch_signed_leaves).inspect_err(later)?;
+        views.try_for_each(fetch_signed_leaves).inspect_err(requeue_all)?;
         // Compute and check the next root of each collection, and collect those that lack a
         // signature.
-        let _turn = self.turn.lock();
+        let _guard = self.sign_lock.lock();
         let state = shard.snapshot();
         let mut due = Vec::new();
         for id in ids {
-            shard.env.check_not_stopping().inspect_err(later)?;
-            shard.sealer.unsigned.lock().remove(id);
+            shard.env.check_not_stopping().inspect_err(requeue_all)?;
+            shard.sealer.unsigned_since_us.lock().remove(id);
             // Only one group signs the log of a collection that moves.
-            let may_sign = |view: &&View| view.descriptor.status.is_own();
+            let may_sign = |view: &&CollectionView| view.descriptor.status.is_owned_here();
             let Some(view) = state.collections.get(id).filter(may_sign) else { continue };
-            let next = self.next_signed(shard, view).inspect_err(later)?;
+            let next = self.next_tree_head(shard, view).inspect_err(requeue_all)?;
             if let Some(next) = next {
-                let is_new = view.signed != Some(next);
-                if !is_new && view.collection.note.load().is_none() {
-                    let stored =
-                        self.sound_note(&shard.env, view)?.filter(|note| note.signed == next);
-                    view.collection.note.store(stored.map(Arc::new));
+                let is_new = view.signed_head != Some(next);
+                if !is_new && view.collection.signed_note.load().is_none() {
+                    let stored = self
+                        .read_valid_note(&shard.env, view)?
+                        .filter(|note| note.tree_head == next);
+                    view.collection.signed_note.store(stored.map(Arc::new));
                 }
-                let noted = view.collection.note.load();
-                if is_new || noted.as_ref().is_none_or(|note| note.signed != next) {
+                let cached = view.collection.signed_note.load();
+                if is_new || cached.as_ref().is_none_or(|note| note.tree_head != next) {
                     due.push((view.clone(), next, is_new));
                 }
             }
@@ -343,9 +354,10 @@ impl Signing {
             .map(|(view, next, _)| (view.collection.id, *next))
             .collect();
         let all = || due.iter().map(|(view, ..)| view.collection.id);
-        let again = |_: &Error| all().for_each(|id| shard.sealer.note_unsigned(&shard.env, id));
-        for entries in entries.chunks(SIGNED_OF_ENTRY_MAX) {
-            shard.commit(Work::Sign(entries.to_vec())).inspect_err(again)?;
+        let requeue_due =
+            |_: &Error| all().for_each(|id| shard.sealer.mark_unsigned(&shard.env, id));
+        for entries in entries.chunks(HEADS_PER_ENTRY_MAX) {
+            shard.commit(CommitWork::Sign(entries.to_vec())).inspect_err(requeue_due)?;
         }
         // Sign the checkpoints, and store them.
         let syncs = due.len() <= NOTES_SYNCED_MAX;
@@ -354,7 +366,7 @@ impl Signing {
                 .env
                 .check_not_stopping()
                 .and_then(|()| self.write_note(shard, &*signer, view, *next, syncs))
-                .inspect_err(again)?;
+                .inspect_err(requeue_due)?;
         }
         Ok(())
     }
@@ -364,8 +376,8 @@ impl Signing {
         &self,
         shard: &Shard,
         signer: &dyn CheckpointSigner,
-        view: &View,
-        next: Signed,
+        view: &CollectionView,
+        next: TreeHead,
         syncs: bool,
     ) -> Result<()> {
         debug_assert!(
@@ -374,29 +386,29 @@ impl Signing {
         );
         let origin = signer.origin(&view.descriptor.log_name());
         let note = signer.sign(&Checkpoint::new(&origin, next.size, next.root)?)?;
-        let note = SignedNote { signed: next, text: note.to_string() };
+        let note = SignedNote { tree_head: next, text: note.to_string() };
         let replaces = store_note(&*shard.env.host.vfs, &view.collection, &note, syncs)?;
         // If a power loss undoes the replacement of a durable note, the previous one is still valid. So a short
         // command saves this sync. But `verify` reports a closed database whose unsigned leaves span more than the
         // interval.
         let span_us =
             view.collection.ledger.position().last_time_us.saturating_sub(shard.env.opened_us);
-        let is_short = shard.env.is_untouched && span_us <= SIGN_INTERVAL_US as i64;
-        if !(syncs && replaces && is_short) {
-            shard.sealer.note_unsynced_note(&view.collection);
+        let is_short_lived = shard.env.was_closed_cleanly && span_us <= SIGN_INTERVAL_US as i64;
+        if !(syncs && replaces && is_short_lived) {
+            shard.sealer.mark_checkpoint_unsynced(&view.collection);
         }
         let path = note_path(&view.collection);
-        shard.env.pool.damages().repaired(|file| file == path);
-        view.collection.note.store(Some(Arc::new(note)));
+        shard.env.pool.damages().mark_repaired(|file| file == path);
+        view.collection.signed_note.store(Some(Arc::new(note)));
         view.collection.are_tiles_rebuilt.store(false, Ordering::Release);
         Ok(())
     }
 
     /// Reads the stored note. A writer ignores a damaged one, because it can sign the checkpoint again.
-    fn sound_note(&self, env: &Environment, view: &View) -> Result<Option<SignedNote>> {
+    fn read_valid_note(&self, env: &ShardEnv, view: &CollectionView) -> Result<Option<SignedNote>> {
         let stored = stored_note(env, &view.collection);
         let signer = self.signer().filter(|_| !env.read_only);
-        let (Some(signer), Some(_)) = (signer, view.signed) else { return stored };
+        let (Some(signer), Some(_)) = (signer, view.signed_head) else { return stored };
         let error = match stored {
             Ok(Some(note)) if !signer.is_signed(&note.text) => {
                 Error::corrupt(&note_path(&view.collection), 0, "the signature is invalid")
@@ -404,94 +416,101 @@ impl Signing {
             Err(error) if error.code() == Code::Corrupt => error,
             stored => return stored,
         };
-        env.pool.damages().note(&error);
+        env.pool.damages().report(&error);
         Ok(None)
     }
 
     /// Returns the newest signed checkpoint of a collection, if there is one. If a crash has removed the note, and
     /// this node has the key, the checkpoint is signed again.
-    pub fn note_of(&self, shard: &Shard, view: &View) -> Result<Option<Arc<SignedNote>>> {
-        if let Some(note) = view.collection.note.load_full() {
+    pub fn latest_note(
+        &self,
+        shard: &Shard,
+        view: &CollectionView,
+    ) -> Result<Option<Arc<SignedNote>>> {
+        if let Some(note) = view.collection.signed_note.load_full() {
             return Ok(Some(note));
         }
-        let stored = self.sound_note(&shard.env, view)?;
-        let (note, is_current) = match (stored, view.signed) {
-            (Some(note), Some(signed)) if note.signed == signed => (note, true),
+        let stored = self.read_valid_note(&shard.env, view)?;
+        let (note, is_current) = match (stored, view.signed_head) {
+            (Some(note), Some(signed)) if note.tree_head == signed => (note, true),
             // In a read-only database, the note may be newer than the restart point. Return it if the ledger contains
             // its tree.
-            (Some(note), _) if shard.env.read_only && is_held(&view.collection, &note.signed)? => {
+            (Some(note), _)
+                if shard.env.read_only && ledger_contains(&view.collection, &note.tree_head)? =>
+            {
                 (note, false)
             }
-            (_, Some(signed)) if !shard.env.read_only && !shard.leads() => {
+            (_, Some(signed)) if !shard.env.read_only && !shard.is_leader() => {
                 // A replica signs the agreed checkpoint as soon as its ledger contains the tree. So all replicas write
                 // the same note.
                 let Some(signer) = self.signer() else { return Ok(None) };
-                if is_held(&view.collection, &signed)? {
+                if ledger_contains(&view.collection, &signed)? {
                     self.write_note(shard, &*signer, view, signed, true)?;
                 }
-                return Ok(view.collection.note.load_full());
+                return Ok(view.collection.signed_note.load_full());
             }
             (_, Some(_)) if !shard.env.read_only && self.signer().is_some() => {
                 self.sign(shard, &[view.collection.id])?;
-                return Ok(view.collection.note.load_full());
+                return Ok(view.collection.signed_note.load_full());
             }
             _ => return Ok(None),
         };
         let note = Arc::new(note);
         if is_current {
-            view.collection.note.store(Some(note.clone()));
+            view.collection.signed_note.store(Some(note.clone()));
         }
         Ok(Some(note))
     }
 }
 
 /// The collections of `scope` that wait for a signature, and since when.
-fn waiting_in(shard: &Shard, scope: Scope) -> BTreeMap<CollectionId, u64> {
+fn unsigned_in_scope(shard: &Shard, scope: JobScope) -> BTreeMap<CollectionId, u64> {
     let state = shard.snapshot();
-    let mut waiting = shard.sealer.unsigned.lock().clone();
-    waiting.retain(|id, _| scope.takes_if(|| state.collections.get(id).is_some_and(needs_archive)));
+    let mut waiting = shard.sealer.unsigned_since_us.lock().clone();
+    waiting
+        .retain(|id, _| scope.includes_if(|| state.collections.get(id).is_some_and(needs_archive)));
     waiting
 }
 
 /// Whether the next signature needs the archive, because the last signed tree ends in an archived segment.
-fn needs_archive(view: &View) -> bool {
+fn needs_archive(view: &CollectionView) -> bool {
     let is_archived =
         |size| view.collection.ledger.archived_end().is_ok_and(|end| (1..end).contains(&size));
-    view.signed.is_some_and(|signed| is_archived(signed.size))
+    view.signed_head.is_some_and(|signed| is_archived(signed.size))
 }
 
 /// Brings the archived leaves that the next signature needs into the cache. Call this before taking a lock that others
 /// need.
-pub(crate) fn fetch_signed_leaves(view: &View) -> Result<()> {
-    let Some(last) = view.signed.filter(|_| needs_archive(view)) else { return Ok(()) };
+pub(crate) fn fetch_signed_leaves(view: &CollectionView) -> Result<()> {
+    let Some(last) = view.signed_head.filter(|_| needs_archive(view)) else { return Ok(()) };
     let tiles = view.collection.ledger.tiles();
     match proof::consistency_path(&tiles, last.size, tiles.size()) {
         // The check before the signature meets this damage again, and may be able to correct it.
-        Err(error) if is_doubtful(&error) => Ok(()),
+        Err(error) if may_be_tile_damage(&error) => Ok(()),
         path => path.map(drop),
     }
 }
 
 /// Whether the collection of `view` is still live, and no applied signing entry covers `head`.
-fn lacks_signing_entry(shard: &Shard, view: &View, head: &Signed) -> bool {
+fn lacks_signing_entry(shard: &Shard, view: &CollectionView, head: &TreeHead) -> bool {
     let state = shard.snapshot();
     let current = state.view_of(&view.collection, &view.descriptor.name);
-    current.is_ok_and(|current| current.signed.is_none_or(|logged| logged.size < head.size))
+    current.is_ok_and(|current| current.signed_head.is_none_or(|logged| logged.size < head.size))
 }
 
 /// Whether damaged tiles can be the reason for an error.
-fn is_doubtful(error: &Error) -> bool {
+fn may_be_tile_damage(error: &Error) -> bool {
     matches!(error.code(), Code::Corrupt | Code::IntegrityViolation)
 }
 
 /// Whether the ledger contains the tree of a checkpoint.
-fn is_held(collection: &OpenCollection, signed: &Signed) -> Result<bool> {
+fn ledger_contains(collection: &OpenCollection, signed: &TreeHead) -> Result<bool> {
     let tiles = collection.ledger.tiles();
     Ok(signed.size <= tiles.size() && proof::root_at(&tiles, signed.size)? == signed.root)
 }
 
 /// Returns size and root at the end of the ledger. Fails with `corrupt` if the tiles do not match the block header.
-fn signable(collection: &OpenCollection) -> Result<Option<Signed>> {
+fn verified_tree_head(collection: &OpenCollection) -> Result<Option<TreeHead>> {
     let tiles = collection.ledger.tiles();
     let Some(last) = tiles.size().checked_sub(1) else { return Ok(None) };
     let Some((header, hash)) = collection.ledger.header_of_seq(last)? else {
@@ -512,13 +531,13 @@ fn signable(collection: &OpenCollection) -> Result<Option<Signed>> {
         ));
     }
     frontier.push(hash);
-    Ok(Some(Signed { size: last + 1, root: frontier.root() }))
+    Ok(Some(TreeHead { size: last + 1, root: frontier.root() }))
 }
 
 /// Fails if the tree to be signed does not contain the last signed tree. It is not enough that the log grew and its
 /// last header is valid, because an attacker with write access to the files can forge both.
-fn check_continues(view: &View, next: &Signed) -> Result<()> {
-    let Some(last) = view.signed.filter(|last| last.size > 0) else { return Ok(()) };
+fn check_consistency(view: &CollectionView, next: &TreeHead) -> Result<()> {
+    let Some(last) = view.signed_head.filter(|last| last.size > 0) else { return Ok(()) };
     let continues = last.size <= next.size && {
         let path = proof::consistency_path(&view.collection.ledger.tiles(), last.size, next.size)?;
         proof::verify_consistency(last.size, &last.root, next.size, &next.root, &path).is_ok()
@@ -543,6 +562,6 @@ fn no_signer() -> Error {
     )
 }
 
-fn never_signed() -> Error {
+fn signing_disabled() -> Error {
     Error::new(Code::Unsupported, "checkpoints are not signed in durability mode none")
 }

@@ -9,28 +9,33 @@ use imbl::GenericHashMap;
 use imbl::shared_ptr::DefaultSharedPtr;
 
 use crate::collection::CollectionId;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
 /// Views by collection id. A copy of the map copies a node of up to 32 entries for each change, so the entries are
 /// references.
 #[derive(Clone, Debug, Default)]
-pub struct Collections(
-    GenericHashMap<CollectionId, Arc<View>, BuildHasherDefault<IdHasher>, DefaultSharedPtr>,
+pub struct CollectionViews(
+    GenericHashMap<
+        CollectionId,
+        Arc<CollectionView>,
+        BuildHasherDefault<IdHasher>,
+        DefaultSharedPtr,
+    >,
 );
 
-impl Collections {
+impl CollectionViews {
     /// Returns the view of a collection.
-    pub fn get(&self, id: &CollectionId) -> Option<&View> {
+    pub fn get(&self, id: &CollectionId) -> Option<&CollectionView> {
         self.0.get(id).map(|view| &**view)
     }
 
     /// Returns the view of a collection for a change. Other copies of the map keep the old view.
-    pub fn get_mut(&mut self, id: &CollectionId) -> Option<&mut View> {
+    pub fn get_mut(&mut self, id: &CollectionId) -> Option<&mut CollectionView> {
         self.0.get_mut(id).map(Arc::make_mut)
     }
 
     /// Adds a collection, or replaces its view.
-    pub fn insert(&mut self, id: CollectionId, view: View) {
+    pub fn insert(&mut self, id: CollectionId, view: CollectionView) {
         self.0.insert(id, Arc::new(view));
     }
 
@@ -45,21 +50,21 @@ impl Collections {
     }
 
     /// Iterates over the views, in no particular order.
-    pub fn values(&self) -> impl Iterator<Item = &View> {
+    pub fn values(&self) -> impl Iterator<Item = &CollectionView> {
         self.0.values().map(|view| &**view)
     }
 
     /// Iterates over the ids and views, in no particular order.
-    pub fn iter(&self) -> impl Iterator<Item = (&CollectionId, &View)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&CollectionId, &CollectionView)> {
         self.0.iter().map(|(id, view)| (id, &**view))
     }
 }
 
-impl Index<&CollectionId> for Collections {
-    type Output = View;
+impl Index<&CollectionId> for CollectionViews {
+    type Output = CollectionView;
 
     /// Returns the view of a collection that is known to exist.
-    fn index(&self, id: &CollectionId) -> &View {
+    fn index(&self, id: &CollectionId) -> &CollectionView {
         &self.0[id]
     }
 }

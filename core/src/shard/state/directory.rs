@@ -14,7 +14,7 @@ use crate::collection::name::is_reserved;
 use crate::collection::{CollectionId, Descriptor, SYSTEM_NAME};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::ledger::{Ledger, Slot};
+use crate::ledger::{BodySlot, Ledger};
 use crate::shard::state::ShardState;
 
 pub(in crate::shard) const PREFIX: &str = "groups/";
@@ -32,7 +32,7 @@ pub fn node_of(replica: ReplicaId) -> u64 {
 /// A group other than group 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Group {
+pub struct GroupRecord {
     /// The replication factor: how many replicas it should have.
     pub wanted: u32,
     /// The replicas that should vote.
@@ -52,20 +52,20 @@ pub struct Group {
     pub election_ms: Option<u32>,
     /// Its last recovery. Earlier versions refuse a record with this field.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub recovery: Option<Recovery>,
+    pub recovery: Option<GroupRecoveryRecord>,
     /// Whether it waits for its recovery, after that of group 0. It has no replicas then, but the nodes keep their
     /// folders of it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_waiting: bool,
     /// The backup from which it is still to be restored. Earlier versions refuse a record with this field.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub restore: Option<Awaited>,
+    pub restore: Option<PendingRestore>,
 }
 
-/// The backup of a group in a restored cluster (`sharding/whole/restoring.rs`).
+/// The backup of a group in a restored cluster (`sharding/fan_out/restore.rs`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Awaited {
+pub struct PendingRestore {
     /// The address of the bucket.
     pub backup: String,
     /// The number that the group has in the backup.
@@ -83,7 +83,7 @@ pub struct Awaited {
 /// How a group has continued after the loss of its majority (`sharding/recovery`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Recovery {
+pub struct GroupRecoveryRecord {
     /// The node of the replica that has continued.
     pub node: u64,
     /// The time until which all writes were kept, in RFC 3339. `None` if none were.
@@ -105,7 +105,7 @@ pub struct Recovery {
     pub is_done: bool,
 }
 
-impl Group {
+impl GroupRecord {
     /// Whether it waits for its recovery, or this has begun and not ended.
     pub fn is_recovering(&self) -> bool {
         self.is_waiting || self.recovery.as_ref().is_some_and(|recovery| !recovery.is_done)
@@ -113,7 +113,7 @@ impl Group {
 
     /// The backup for which it waits. A recovery ends the wait, because its directory may be too old to know that the
     /// group was restored.
-    pub fn awaited(&self) -> Option<&Awaited> {
+    pub fn pending_restore(&self) -> Option<&PendingRestore> {
         self.restore.as_ref().filter(|_| self.recovery.is_none() && !self.is_waiting)
     }
 
@@ -130,18 +130,18 @@ impl Group {
     }
 
     /// All replicas, including those that leave.
-    pub fn all(&self) -> impl Iterator<Item = ReplicaId> + '_ {
+    pub fn all_replicas(&self) -> impl Iterator<Item = ReplicaId> + '_ {
         self.replicas.iter().chain(&self.leaving).copied()
     }
 
     /// The replica on `node`, which may be leaving.
     pub fn replica_on(&self, node: u64) -> Option<ReplicaId> {
-        self.all().find(|id| node_of(*id) == node)
+        self.all_replicas().find(|id| node_of(*id) == node)
     }
 
     /// Whether a replica has left for good. An id that this state of the group does not know yet has not.
     pub fn has_removed(&self, replica: ReplicaId) -> bool {
-        replica >> 32 < u64::from(self.assigned) && self.all().all(|id| id != replica)
+        replica >> 32 < u64::from(self.assigned) && self.all_replicas().all(|id| id != replica)
     }
 }
 
@@ -163,7 +163,7 @@ pub struct Placement {
     pub stamp: u64,
     /// The move that is under way.
     #[serde(default)]
-    pub moving: Option<Move>,
+    pub moving: Option<CollectionMove>,
     /// Why the last move was cancelled.
     #[serde(default)]
     pub failure: Option<String>,
@@ -171,32 +171,33 @@ pub struct Placement {
 
 impl Placement {
     /// Whether the collection stays in its group. An earlier one may still have its files.
-    pub fn is_settled(&self) -> bool {
-        self.moving.is_none_or(|it| it.phase == Phase::Cleaning)
+    pub fn is_stable(&self) -> bool {
+        self.moving.is_none_or(|it| it.phase == MovePhase::Cleaning)
     }
 
     /// Whether it is not known at the moment which of two groups has the collection.
     pub fn is_switching(&self) -> bool {
-        self.moving.is_some_and(|it| matches!(it.phase, Phase::Switching | Phase::Cancelling))
+        self.moving
+            .is_some_and(|it| matches!(it.phase, MovePhase::Switching | MovePhase::Cancelling))
     }
 }
 
 /// The move of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Move {
+pub struct CollectionMove {
     /// The source.
     pub from: u32,
     /// The target.
     pub to: u32,
     /// How far it has come.
-    pub phase: Phase,
+    pub phase: MovePhase,
 }
 
 /// The phases of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Phase {
+pub enum MovePhase {
     /// The target copies blocks while the source accepts writes.
     Copying,
     /// The source stops, and the target copies the rest and continues.
@@ -214,7 +215,7 @@ pub enum Phase {
 /// The rules by which collections and replicas are placed. Operators set them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Wishes {
+pub struct PlacementPolicy {
     /// Whether each new collection moves to the group with the fewest collections.
     pub spreads_collections: bool,
     /// Whether replicas move until the nodes have equal shares.
@@ -225,16 +226,16 @@ pub struct Wishes {
 
 /// A record of the directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Listing {
+pub enum DirectoryRecord {
     /// The group with this number.
-    Group(u32, Group),
+    Group(u32, GroupRecord),
     /// The collection with this name.
-    Place(String, Placement),
+    Placement(String, Placement),
     /// The placement policy.
-    Wishes(Wishes),
+    Policy(PlacementPolicy),
 }
 
-impl Listing {
+impl DirectoryRecord {
     /// Whether a key of the system collection belongs to the directory.
     pub fn is_key(key: &[u8]) -> bool {
         key.starts_with(PREFIX.as_bytes())
@@ -247,28 +248,31 @@ impl Listing {
 
     pub(in crate::shard) fn encode(&self) -> Result<(String, Document)> {
         Ok(match self {
-            Listing::Group(number, group) => {
-                (Listing::group_key(*number), Document::from_serialize(group)?)
+            DirectoryRecord::Group(number, group) => {
+                (DirectoryRecord::group_key(*number), Document::from_serialize(group)?)
             }
-            Listing::Place(name, place) => {
-                (format!("{PREFIX}place/{name}"), Document::from_serialize(place)?)
+            DirectoryRecord::Placement(name, placement) => {
+                (format!("{PREFIX}place/{name}"), Document::from_serialize(placement)?)
             }
-            Listing::Wishes(wishes) => {
-                (format!("{PREFIX}wishes"), Document::from_serialize(wishes)?)
+            DirectoryRecord::Policy(policy) => {
+                (format!("{PREFIX}wishes"), Document::from_serialize(policy)?)
             }
         })
     }
 
-    fn decode(key: &[u8], body: &Document) -> Result<Listing> {
+    fn decode(key: &[u8], body: &Document) -> Result<DirectoryRecord> {
         let key = String::from_utf8_lossy(key);
         let unknown = || Error::invalid("its key is unknown");
         let decode = || match key.strip_prefix(PREFIX).map(|rest| rest.split_once('/').ok_or(rest))
         {
-            Some(Ok(("group", number))) => {
-                Ok(Listing::Group(number.parse().map_err(|_| unknown())?, body.deserialize()?))
+            Some(Ok(("group", number))) => Ok(DirectoryRecord::Group(
+                number.parse().map_err(|_| unknown())?,
+                body.deserialize()?,
+            )),
+            Some(Ok(("place", name))) => {
+                Ok(DirectoryRecord::Placement(name.to_owned(), body.deserialize()?))
             }
-            Some(Ok(("place", name))) => Ok(Listing::Place(name.to_owned(), body.deserialize()?)),
-            Some(Err("wishes")) => body.deserialize().map(Listing::Wishes),
+            Some(Err("wishes")) => body.deserialize().map(DirectoryRecord::Policy),
             _ => Err(unknown()),
         };
         decode().map_err(|error| {
@@ -280,31 +284,34 @@ impl Listing {
 
 /// The directory as of one log entry.
 #[derive(Clone, Debug, Default)]
-pub struct Directory {
+pub struct ShardDirectory {
     /// The groups by number, without group 0 and without retired ones.
-    pub groups: BTreeMap<u32, Arc<Group>>,
+    pub groups: BTreeMap<u32, Arc<GroupRecord>>,
     /// The highest number that a group ever had.
-    pub last_number: u32,
+    pub last_group_number: u32,
     /// The placements by the name of the collection. A collection without one is in group 0.
-    pub places: OrdMap<String, Placement>,
+    pub placements: OrdMap<String, Placement>,
     /// The names of the collections that are moving.
     pub moving: BTreeSet<String>,
     /// The placement policy that operators have set.
-    pub wishes: Wishes,
+    pub policy: PlacementPolicy,
     /// Changes whenever a collection begins to switch between two groups.
-    pub switches: u64,
+    pub last_switch_seq: u64,
 }
 
-impl Directory {
+impl ShardDirectory {
     /// Reads the directory from the leaves of a system collection before `end_seq`.
-    pub(crate) fn of_ledger(system: &Ledger, end_seq: u64) -> Result<Directory> {
-        let mut directory = Directory::default();
+    pub(crate) fn from_ledger(system: &Ledger, end_seq: u64) -> Result<ShardDirectory> {
+        let mut directory = ShardDirectory::default();
         for leaf in system.iter(0, true).take(end_seq as usize) {
             let leaf = leaf?;
-            if let (Some(key), Slot::Live { body, .. }) = (&leaf.key, leaf.slot)
-                && Listing::is_key(key)
+            if let (Some(key), BodySlot::Live { body, .. }) = (&leaf.key, leaf.slot)
+                && DirectoryRecord::is_key(key)
             {
-                directory.apply(leaf.seq, Listing::decode(key, &Document::from_canonical(body)?)?);
+                directory.apply(
+                    leaf.seq,
+                    DirectoryRecord::decode(key, &Document::from_canonical(body)?)?,
+                );
             }
         }
         Ok(directory)
@@ -312,98 +319,109 @@ impl Directory {
 
     /// The group of the collection `name`, as far as this state knows.
     pub fn group_of(&self, name: &str) -> u32 {
-        if let Some(place) = self.places.get(name) {
-            return place.group;
+        if let Some(placement) = self.placements.get(name) {
+            return placement.group;
         }
         let number = name.strip_prefix(SYSTEM_NAME).and_then(|rest| rest.strip_prefix('.'));
-        let of_system = number
+        let system_group = number
             .and_then(|number| number.parse::<u32>().ok().filter(|it| it.to_string() == number));
-        of_system
+        system_group
             .filter(|number| self.groups.get(number).is_some_and(|it| it.is_founded))
             .unwrap_or(0)
     }
 
     /// Whether the collection `name` is or may be in another group than 0.
-    pub fn is_elsewhere(&self, name: &str) -> bool {
-        self.group_of(name) != 0 || self.places.get(name).is_some_and(Placement::is_switching)
+    pub fn is_in_other_group(&self, name: &str) -> bool {
+        self.group_of(name) != 0 || self.placements.get(name).is_some_and(Placement::is_switching)
     }
 
     /// Whether `group` may sign a collection that is live in it. During a switch only the target may, because it may
     /// have taken over.
-    pub fn lets_sign(&self, group: u32, descriptor: &Descriptor) -> bool {
-        match self.places.get(&descriptor.name).filter(|place| place.id == descriptor.id) {
-            Some(place) if place.is_switching() => place.moving.is_some_and(|it| it.to == group),
-            Some(place) => place.group == group,
+    pub fn may_sign(&self, group: u32, descriptor: &Descriptor) -> bool {
+        match self
+            .placements
+            .get(&descriptor.name)
+            .filter(|placement| placement.id == descriptor.id)
+        {
+            Some(placement) if placement.is_switching() => {
+                placement.moving.is_some_and(|it| it.to == group)
+            }
+            Some(placement) => placement.group == group,
             None => group == 0 || is_reserved(&descriptor.name),
         }
     }
 
     /// The highest number that a log with the name `name` can have had in a further group, or 0.
-    pub fn logs_of(&self, name: &str) -> u64 {
-        let highest = |place: &Placement| self.recovered().fold(place.incarnation, u64::max);
-        self.places.get(name).map_or(0, highest)
+    pub fn max_generation(&self, name: &str) -> u64 {
+        let highest = |placement: &Placement| {
+            self.recovery_generations().fold(placement.incarnation, u64::max)
+        };
+        self.placements.get(name).map_or(0, highest)
     }
 
     /// Generations that include the highest one of all logs in further groups.
-    pub fn incarnations(&self) -> impl Iterator<Item = u64> + '_ {
-        self.places.values().map(|place| place.incarnation).chain(self.recovered())
+    pub fn generations(&self) -> impl Iterator<Item = u64> + '_ {
+        self.placements
+            .values()
+            .map(|placement| placement.incarnation)
+            .chain(self.recovery_generations())
     }
 
     /// The generations of the last recovery of each group.
-    fn recovered(&self) -> impl Iterator<Item = u64> + '_ {
+    fn recovery_generations(&self) -> impl Iterator<Item = u64> + '_ {
         self.groups.values().filter_map(|group| Some(group.recovery.as_ref()?.incarnation))
     }
 
     /// Whether a collection is switching between two groups.
     pub fn is_switching(&self) -> bool {
-        self.moving.iter().any(|name| self.places[name].is_switching())
+        self.moving.iter().any(|name| self.placements[name].is_switching())
     }
 
     /// The numbers of all groups that can have collections, in ascending order.
-    pub fn founded(&self) -> Vec<u32> {
-        let founded = self.groups.iter().filter(|(_, group)| group.is_founded);
-        std::iter::once(0).chain(founded.map(|(number, _)| *number)).collect()
+    pub fn bootstrapped_groups(&self) -> Vec<u32> {
+        let bootstrapped = self.groups.iter().filter(|(_, group)| group.is_founded);
+        std::iter::once(0).chain(bootstrapped.map(|(number, _)| *number)).collect()
     }
 
-    fn apply(&mut self, seq: u64, listing: Listing) {
-        match listing {
-            Listing::Group(number, group) => {
-                self.last_number = self.last_number.max(number);
+    fn apply(&mut self, seq: u64, record: DirectoryRecord) {
+        match record {
+            DirectoryRecord::Group(number, group) => {
+                self.last_group_number = self.last_group_number.max(number);
                 match group.is_retired {
                     true => self.groups.remove(&number),
                     false => self.groups.insert(number, Arc::new(group)),
                 };
             }
-            Listing::Place(name, place) => {
-                match place.moving {
+            DirectoryRecord::Placement(name, placement) => {
+                match placement.moving {
                     Some(_) => self.moving.insert(name.clone()),
                     None => self.moving.remove(&name),
                 };
-                if place.is_switching() {
-                    self.switches = self.switches.max(seq);
+                if placement.is_switching() {
+                    self.last_switch_seq = self.last_switch_seq.max(seq);
                 }
-                self.places.insert(name, place);
+                self.placements.insert(name, placement);
             }
-            Listing::Wishes(wishes) => self.wishes = wishes,
+            DirectoryRecord::Policy(policy) => self.policy = policy,
         }
     }
 }
 
 impl ShardState {
     /// The directory, if this is group 0 of a database with further groups.
-    pub fn groups(&self) -> Option<&Arc<Directory>> {
+    pub fn groups(&self) -> Option<&Arc<ShardDirectory>> {
         self.directory.as_ref().filter(|directory| !directory.groups.is_empty())
     }
 
     /// Applies the record of the directory at `seq` in the system collection.
-    pub(in crate::shard) fn apply_listing(
+    pub(in crate::shard) fn apply_directory_record(
         &mut self,
         seq: u64,
         key: &[u8],
         body: &Document,
     ) -> Result<()> {
-        let listing = Listing::decode(key, body)?;
-        Arc::make_mut(self.directory.get_or_insert_default()).apply(seq, listing);
+        let record = DirectoryRecord::decode(key, body)?;
+        Arc::make_mut(self.directory.get_or_insert_default()).apply(seq, record);
         Ok(())
     }
 }

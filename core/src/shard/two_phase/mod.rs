@@ -14,10 +14,10 @@
 //! ```
 //!
 //! Usually the coordinator prepares the other participants first, and then commits the transaction at the primary. One
-//! batch of the primary contains its Prepare, Decide and Resolve (`close.rs`).
+//! batch of the primary contains its Prepare, Decide and Resolve (`prepare_and_commit.rs`).
 //!
 //! Rules:
-//! - **Each step is checked before it is logged** (`judge.rs`), against the state after all earlier log entries. A
+//! - **Each step is checked before it is logged** (`validate.rs`), against the state after all earlier log entries. A
 //!   rejected step is never logged, and a logged step is never rejected. Applying a step twice has no effect
 //!   (`prepared/state.rs`, a pure function). So a transaction is prepared as soon as its Prepare is in the log.
 //! - **The first Decide in the primary's log is the decision**, no matter which client or shard sent it. COMMIT
@@ -25,7 +25,7 @@
 //!   can be missing. ABORT has no requirements. Any participant that has waited long enough may request it, so a
 //!   crashed coordinator blocks no other client.
 //! - **A request is executed by the decision to commit.** The primary's Prepare contains its id. A repeated request
-//!   gets the stored result, and waits for the records if they are not visible yet (`shard/entry/requests.rs`).
+//!   gets the stored result, and waits for the records if they are not visible yet (`shard/entry/idempotency.rs`).
 //! - **Resolve assigns sequence numbers and a time when it is logged.** The time is not earlier than the decision, and
 //!   later than that of every earlier group of entries. Everything else in the records was fixed by the Prepare:
 //!   salts, bodies, commitments and revisions. After that, the records are a normal batch.
@@ -41,13 +41,13 @@
 //! with all locks held. So the transaction has passed its lock point (Eswaran et al., 1976) and needs no more locks.
 //! Shared locks and predicates are released as soon as the Prepare is logged. Only exclusive locks are logged, and a
 //! restart acquires them again, because they protect the data that will change. The lock manager is not part of the
-//! replicated state. It is in a module that uses this one, so it is accessed through [`LockHolder`] and
-//! [`LockKeeper`]. Every replica holds the locks of prepared transactions, so the next leader has them at once. It
+//! replicated state. It is in a module that uses this one, so it is accessed through [`TxnLockHolder`] and
+//! [`PreparedLockManager`]. Every replica holds the locks of prepared transactions, so the next leader has them at once. It
 //! takes them from calls that it has begun as a former leader.
 //!
 //! **Readers.** A transaction is committed, and its client informed, when the decision is logged. Some participants
 //! resolve it later. A read that meets one of its keys in between waits, or fails
-//! with `lock_timeout` (`readers.rs`). Prepared transactions are part of the published state, so a reader checks the
+//! with `lock_timeout` (`read_barrier.rs`). Prepared transactions are part of the published state, so a reader checks the
 //! same snapshot that it reads. Reads under locks do not need this check for single keys, because the prepared
 //! transaction holds their locks. They need it for ranges: register the predicate, wait, then take the snapshot.
 //!
@@ -56,22 +56,22 @@
 //! marked as ready.
 //!
 //! **Restart points.** A restart point contains this state as of the last entry whose records are in the ledgers. The
-//! current state is newer, so the steps in between are kept (`trail.rs`) and applied as the ledgers advance. After a
+//! current state is newer, so the steps in between are kept (`history.rs`) and applied as the ledgers advance. After a
 //! restart, a Resolve whose records are not in the ledger is replayed. If the log no longer contains its Prepare, the
 //! restart point does.
 
-mod act;
-mod close;
-mod judge;
 mod locks;
-mod readers;
+mod participant;
+mod prepare_and_commit;
+mod read_barrier;
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests;
+mod validate;
 
-pub use act::{NewPrepare, Participant};
-pub use close::NewClose;
-pub use locks::{LockHolder, LockKeeper};
-pub use readers::{Reach, Readers};
+pub use locks::{PreparedLockManager, TxnLockHolder};
+pub use participant::{Participant, PrepareRequest};
+pub use prepare_and_commit::PrepareAndCommit;
+pub use read_barrier::{PreparedBarrier, ReadScope};
 
-pub(super) use act::{Machinery, Request};
+pub(super) use participant::{LocalTwoPhase, TwoPhaseRequest};

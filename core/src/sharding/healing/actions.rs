@@ -3,134 +3,143 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::database::opening::span;
-use crate::raft::membership::joining::VOTERS_MAX;
-use crate::raft::membership::records::{Absence, NodeRecord, Role};
+use crate::database::recovery_report::format_duration;
+use crate::raft::membership::add_node::VOTERS_MAX;
+use crate::raft::membership::node_records::{NodeAbsence, NodeRecord, NodeRole};
 
 /// No vote is taken from one of so few voters. Two voters can lose none either, and the third one may return.
 const VOTERS_MIN: usize = 3;
 
 /// What the leader of group 0 knows about a node.
 #[derive(Clone, Debug, Default)]
-pub struct NodeState {
+pub struct ObservedNode {
     pub record: NodeRecord,
     /// Whether it votes in group 0.
-    pub votes: bool,
+    pub is_voter: bool,
     /// For how long it has not answered. `None` if it answers.
-    pub silence: Option<Duration>,
+    pub silent_for: Option<Duration>,
     /// Whether it is drained. `None` if it has not said so.
     pub is_drained: Option<bool>,
 }
 
 /// The state of a cluster.
 #[derive(Clone, Debug, Default)]
-pub struct ClusterState {
-    pub nodes: BTreeMap<u64, NodeState>,
+pub struct ObservedCluster {
+    pub nodes: BTreeMap<u64, ObservedNode>,
     /// Whether each further group has all its replicas, and they answer. Then any one node can pause.
-    pub are_groups_whole: bool,
+    pub are_groups_healthy: bool,
     /// For how long a node may be silent. `None` if no node is ever replaced.
-    pub patience: Option<Duration>,
+    pub replace_after: Option<Duration>,
 }
 
 /// One step for a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
+pub enum HealingAction {
     /// Record why it is absent, or that it is not.
-    Note(Option<Absence>),
+    SetAbsence(Option<NodeAbsence>),
     /// Take its vote in group 0.
     Demote,
     /// Let this light node copy all data of group 0.
-    Fill,
+    StartFullCopy,
     /// Let it vote, if it has completed this copy.
-    Enrol,
+    MakeVoter,
 }
 
-impl ClusterState {
+impl ObservedCluster {
     /// The steps that are due. At most one of them changes the voters.
-    pub fn actions(&self) -> Vec<(u64, Action)> {
-        let is_held = self.vanished().is_some();
-        let of_node = |node: &NodeState| match (node.record.absence, node.is_drained) {
-            (None, _) if self.is_overdue(node) && !is_held => {
-                Some(Action::Note(Some(Absence::Gone)))
+    pub fn actions(&self) -> Vec<(u64, HealingAction)> {
+        let is_mass_outage = self.mass_outage().is_some();
+        let action_for = |node: &ObservedNode| match (node.record.absence, node.is_drained) {
+            (None, _) if self.is_overdue(node) && !is_mass_outage => {
+                Some(HealingAction::SetAbsence(Some(NodeAbsence::Gone)))
             }
-            _ if node.silence.is_some() => None,
-            (None | Some(Absence::Gone), Some(true)) => {
-                Some(Action::Note(Some(Absence::Maintenance)))
+            _ if node.silent_for.is_some() => None,
+            (None | Some(NodeAbsence::Gone), Some(true)) => {
+                Some(HealingAction::SetAbsence(Some(NodeAbsence::Maintenance)))
             }
-            (Some(Absence::Gone), _) | (Some(_), Some(false)) => Some(Action::Note(None)),
-            _ => (node.record.role == Role::Filling).then_some(Action::Enrol),
+            (Some(NodeAbsence::Gone), _) | (Some(_), Some(false)) => {
+                Some(HealingAction::SetAbsence(None))
+            }
+            _ => (node.record.role == NodeRole::Promoting).then_some(HealingAction::MakeVoter),
         };
-        let each = self.nodes.iter().filter_map(|(number, node)| Some((*number, of_node(node)?)));
-        let of_votes = || self.demotion().or_else(|| self.filling());
-        each.chain((self.patience.is_some() && !is_held).then(of_votes).flatten()).collect()
+        let node_actions =
+            self.nodes.iter().filter_map(|(node_id, node)| Some((*node_id, action_for(node)?)));
+        let voter_change = || self.next_demotion().or_else(|| self.next_full_copy());
+        node_actions
+            .chain((self.replace_after.is_some() && !is_mass_outage).then(voter_change).flatten())
+            .collect()
     }
 
     /// What the cluster does about silent nodes, or why it does nothing.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
-        for (number, node) in self.nodes.iter().filter(|(_, node)| node.silence.is_some()) {
-            let remove = format!("If it is lost for good, run `blockdb cluster remove {number}`");
+        for (node_id, node) in self.nodes.iter().filter(|(_, node)| node.silent_for.is_some()) {
+            let removal_advice =
+                format!("If it is lost for good, run `blockdb cluster remove {node_id}`");
             match node.record.absence {
-                Some(Absence::Gone) => problems.push(format!(
-                    "node {number} is gone, so other nodes take its replicas and its vote, as far as there are enough of them. \
-                     It gets its share again if it returns. {remove}"
+                Some(NodeAbsence::Gone) => problems.push(format!(
+                    "node {node_id} is gone, so other nodes take its replicas and its vote, as far as there are enough of them. \
+                     It gets its share again if it returns. {removal_advice}"
                 )),
-                Some(Absence::Maintenance) if self.is_overdue(node) => problems.push(format!(
-                    "node {number} is not replaced, because it was drained for maintenance. {remove}"
+                Some(NodeAbsence::Maintenance) if self.is_overdue(node) => problems.push(format!(
+                    "node {node_id} is not replaced, because it was drained for maintenance. {removal_advice}"
                 )),
                 _ => {}
             }
         }
-        let is_due = |node: &NodeState| node.record.absence.is_none() && self.is_overdue(node);
-        if let Some((vanished, patience)) = self.vanished().zip(self.patience)
+        let is_due = |node: &ObservedNode| node.record.absence.is_none() && self.is_overdue(node);
+        if let Some((silent_nodes, replace_after)) = self.mass_outage().zip(self.replace_after)
             && self.nodes.values().any(is_due)
         {
-            let vanished: Vec<String> = vanished.iter().map(u64::to_string).collect();
+            let silent_nodes: Vec<String> = silent_nodes.iter().map(u64::to_string).collect();
             problems.push(format!(
                 "no node is replaced after {} of silence, because many are silent at once (nodes {}), and the cause may be the \
                  network: start them, or remove each lost one with `blockdb cluster remove NODE`",
-                span(patience.as_millis() as i64),
-                vanished.join(", ")
+                format_duration(replace_after.as_millis() as i64),
+                silent_nodes.join(", ")
             ));
         }
         problems
     }
 
-    fn is_overdue(&self, node: &NodeState) -> bool {
-        node.silence.zip(self.patience).is_some_and(|(silence, patience)| silence >= patience)
+    fn is_overdue(&self, node: &ObservedNode) -> bool {
+        node.silent_for
+            .zip(self.replace_after)
+            .is_some_and(|(silence, replace_after)| silence >= replace_after)
     }
 
     /// The silent nodes, if they are several and more than a quarter. Nodes that were replaced earlier do not count.
-    fn vanished(&self) -> Option<Vec<u64>> {
+    fn mass_outage(&self) -> Option<Vec<u64>> {
         let expected = || self.nodes.iter().filter(|(_, node)| !node.record.is_gone());
-        let silent = expected().filter(|(_, node)| node.silence.is_some());
-        let silent: Vec<u64> = silent.map(|(number, _)| *number).collect();
+        let silent = expected().filter(|(_, node)| node.silent_for.is_some());
+        let silent: Vec<u64> = silent.map(|(node_id, _)| *node_id).collect();
         (silent.len() > 1 && silent.len() * 4 > expected().count()).then_some(silent)
     }
 
-    fn demotion(&self) -> Option<(u64, Action)> {
-        let voters = || self.nodes.iter().filter(|(_, node)| node.votes);
-        let gone = voters().find(|(_, node)| node.record.is_gone() && node.silence.is_some())?;
-        (voters().count() > VOTERS_MIN).then_some((*gone.0, Action::Demote))
+    fn next_demotion(&self) -> Option<(u64, HealingAction)> {
+        let voters = || self.nodes.iter().filter(|(_, node)| node.is_voter);
+        let gone = voters().find(|(_, node)| node.record.is_gone() && node.silent_for.is_some())?;
+        (voters().count() > VOTERS_MIN).then_some((*gone.0, HealingAction::Demote))
     }
 
     /// A node that copies group 0 stops its other replicas meanwhile. So one does this at a time, and only if no group
     /// needs it.
-    fn filling(&self) -> Option<(u64, Action)> {
+    fn next_full_copy(&self) -> Option<(u64, HealingAction)> {
         let expected = || self.nodes.iter().filter(|(_, node)| !node.record.is_gone());
-        let count =
-            |has: fn(Role) -> bool| expected().filter(|(_, it)| has(it.record.role)).count();
-        let is_ready = |node: &NodeState| {
-            node.record.role == Role::Light
+        let count = |matches_role: fn(NodeRole) -> bool| {
+            expected().filter(|(_, it)| matches_role(it.record.role)).count()
+        };
+        let is_ready = |node: &ObservedNode| {
+            node.record.role == NodeRole::Light
                 && node.record.absence.is_none()
                 && node.is_drained == Some(false)
         };
-        let is_due = self.are_groups_whole
-            && count(Role::wants_vote) < VOTERS_MAX
-            && count(|role| role == Role::Filling) == 0;
+        let is_due = self.are_groups_healthy
+            && count(NodeRole::wants_vote) < VOTERS_MAX
+            && count(|role| role == NodeRole::Promoting) == 0;
         expected()
             .find(|(_, node)| is_due && is_ready(node))
-            .map(|(number, _)| (*number, Action::Fill))
+            .map(|(node_id, _)| (*node_id, HealingAction::StartFullCopy))
     }
 }
 
@@ -139,130 +148,146 @@ impl ClusterState {
 mod tests {
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(600);
-    const GONE: Action = Action::Note(Some(Absence::Gone));
+    const REPLACE_AFTER: Duration = Duration::from_secs(600);
+    const GONE: HealingAction = HealingAction::SetAbsence(Some(NodeAbsence::Gone));
 
     /// A healthy cluster whose first nodes vote. The others are light.
-    fn nodes(voters: u64, light: u64) -> ClusterState {
-        let node = |number: u64| {
-            let role = if number <= voters { Role::Voter } else { Role::Light };
+    fn healthy_cluster(voters: u64, light: u64) -> ObservedCluster {
+        let node = |node_id: u64| {
+            let role = if node_id <= voters { NodeRole::Voter } else { NodeRole::Light };
             let record = NodeRecord { role, ..NodeRecord::default() };
-            NodeState { record, votes: number <= voters, silence: None, is_drained: Some(false) }
+            ObservedNode {
+                record,
+                is_voter: node_id <= voters,
+                silent_for: None,
+                is_drained: Some(false),
+            }
         };
-        let nodes = (1..=voters + light).map(|number| (number, node(number))).collect();
-        ClusterState { nodes, are_groups_whole: true, patience: Some(PATIENCE) }
+        let nodes = (1..=voters + light).map(|node_id| (node_id, node(node_id))).collect();
+        ObservedCluster { nodes, are_groups_healthy: true, replace_after: Some(REPLACE_AFTER) }
     }
 
-    impl ClusterState {
-        fn node(&mut self, number: u64) -> &mut NodeState {
-            self.nodes.get_mut(&number).unwrap()
+    impl ObservedCluster {
+        fn node(&mut self, node_id: u64) -> &mut ObservedNode {
+            self.nodes.get_mut(&node_id).unwrap()
         }
 
-        fn silence(&mut self, number: u64, time: Duration) {
-            let node = self.node(number);
-            node.silence = Some(time);
+        fn silence(&mut self, node_id: u64, time: Duration) {
+            let node = self.node(node_id);
+            node.silent_for = Some(time);
             node.is_drained = None;
         }
 
-        fn restart(&mut self, number: u64) {
-            let node = self.node(number);
-            node.silence = None;
+        fn restart(&mut self, node_id: u64) {
+            let node = self.node(node_id);
+            node.silent_for = None;
             node.is_drained = Some(false);
         }
 
         /// Takes all steps, and returns them.
-        fn heal(&mut self) -> Vec<(u64, Action)> {
-            let mut taken = Vec::new();
-            while let Some(&(number, action)) = self.actions().first() {
-                let node = self.node(number);
+        fn heal(&mut self) -> Vec<(u64, HealingAction)> {
+            let mut applied = Vec::new();
+            while let Some(&(node_id, action)) = self.actions().first() {
+                let node = self.node(node_id);
                 match action {
-                    Action::Note(absence) => node.record.absence = absence,
-                    Action::Demote => node.votes = false,
-                    Action::Fill => node.record.role = Role::Filling,
-                    Action::Enrol => (node.record.role, node.votes) = (Role::Voter, true),
+                    HealingAction::SetAbsence(absence) => node.record.absence = absence,
+                    HealingAction::Demote => node.is_voter = false,
+                    HealingAction::StartFullCopy => node.record.role = NodeRole::Promoting,
+                    HealingAction::MakeVoter => {
+                        (node.record.role, node.is_voter) = (NodeRole::Voter, true)
+                    }
                 }
-                taken.push((number, action));
+                applied.push((node_id, action));
             }
-            taken
+            applied
         }
     }
 
     #[test]
     fn voters_that_vanish_one_after_another_lose_their_votes_until_three_are_left() {
-        let mut cluster = nodes(7, 0);
-        for number in [7, 6, 5, 4] {
-            cluster.silence(number, PATIENCE - Duration::from_secs(1));
+        let mut cluster = healthy_cluster(7, 0);
+        for node_id in [7, 6, 5, 4] {
+            cluster.silence(node_id, REPLACE_AFTER - Duration::from_secs(1));
             assert_eq!(cluster.heal(), []);
-            cluster.silence(number, PATIENCE);
-            assert_eq!(cluster.heal(), [(number, GONE), (number, Action::Demote)]);
+            cluster.silence(node_id, REPLACE_AFTER);
+            assert_eq!(cluster.heal(), [(node_id, GONE), (node_id, HealingAction::Demote)]);
         }
-        cluster.silence(3, PATIENCE);
+        cluster.silence(3, REPLACE_AFTER);
         assert_eq!(cluster.heal(), [(3, GONE)]);
         assert_eq!(cluster.problems().len(), 5);
         cluster.restart(3);
-        assert_eq!(cluster.heal(), [(3, Action::Note(None))]);
+        assert_eq!(cluster.heal(), [(3, HealingAction::SetAbsence(None))]);
     }
 
     #[test]
     fn a_light_node_takes_the_vote_when_no_group_needs_it() {
-        let mut cluster = ClusterState { are_groups_whole: false, ..nodes(5, 2) };
-        cluster.silence(2, PATIENCE);
-        assert_eq!(cluster.heal(), [(2, GONE), (2, Action::Demote)]);
-        cluster.are_groups_whole = true;
-        assert_eq!(cluster.heal(), [(6, Action::Fill), (6, Action::Enrol)]);
+        let mut cluster = ObservedCluster { are_groups_healthy: false, ..healthy_cluster(5, 2) };
+        cluster.silence(2, REPLACE_AFTER);
+        assert_eq!(cluster.heal(), [(2, GONE), (2, HealingAction::Demote)]);
+        cluster.are_groups_healthy = true;
+        assert_eq!(
+            cluster.heal(),
+            [(6, HealingAction::StartFullCopy), (6, HealingAction::MakeVoter)]
+        );
     }
 
     #[test]
     fn one_light_node_copies_at_a_time_unless_it_is_gone() {
-        let mut cluster = nodes(3, 2);
-        cluster.node(4).record.role = Role::Filling;
-        cluster.silence(4, PATIENCE / 2);
+        let mut cluster = healthy_cluster(3, 2);
+        cluster.node(4).record.role = NodeRole::Promoting;
+        cluster.silence(4, REPLACE_AFTER / 2);
         assert_eq!(cluster.heal(), []);
-        cluster.silence(4, PATIENCE);
-        assert_eq!(cluster.heal(), [(4, GONE), (5, Action::Fill), (5, Action::Enrol)]);
+        cluster.silence(4, REPLACE_AFTER);
+        assert_eq!(
+            cluster.heal(),
+            [(4, GONE), (5, HealingAction::StartFullCopy), (5, HealingAction::MakeVoter)]
+        );
     }
 
     #[test]
     fn nothing_begins_while_many_nodes_are_silent() {
-        let mut cluster = nodes(5, 2);
-        cluster.silence(1, PATIENCE / 2);
+        let mut cluster = healthy_cluster(5, 2);
+        cluster.silence(1, REPLACE_AFTER / 2);
         cluster.silence(7, Duration::ZERO);
         assert_eq!(cluster.problems(), Vec::<String>::new());
-        cluster.silence(1, PATIENCE);
+        cluster.silence(1, REPLACE_AFTER);
         assert_eq!(cluster.heal(), []);
         let problems = cluster.problems();
         assert!(problems[0].contains("10 minutes") && problems[0].contains("(nodes 1, 7)"));
         cluster.restart(7);
         assert_eq!(cluster.heal()[0], (1, GONE));
 
-        let mut large = nodes(5, 95);
-        (76..=100).for_each(|number| large.silence(number, PATIENCE));
+        let mut large = healthy_cluster(5, 95);
+        (76..=100).for_each(|node_id| large.silence(node_id, REPLACE_AFTER));
         assert_eq!(large.actions().len(), 25);
-        large.silence(75, PATIENCE);
+        large.silence(75, REPLACE_AFTER);
         assert_eq!(large.actions(), []);
     }
 
     #[test]
     fn a_drained_node_is_not_replaced_until_it_has_started_again() {
-        let mut cluster = nodes(5, 0);
+        let mut cluster = healthy_cluster(5, 0);
         cluster.node(5).is_drained = Some(true);
-        assert_eq!(cluster.heal(), [(5, Action::Note(Some(Absence::Maintenance)))]);
+        assert_eq!(
+            cluster.heal(),
+            [(5, HealingAction::SetAbsence(Some(NodeAbsence::Maintenance)))]
+        );
         // It follows the log, but has not reported.
         cluster.node(5).is_drained = None;
         assert_eq!(cluster.heal(), []);
-        cluster.silence(5, PATIENCE * 9);
+        cluster.silence(5, REPLACE_AFTER * 9);
         assert_eq!(cluster.heal(), []);
         assert!(cluster.problems()[0].contains("drained for maintenance"));
         cluster.restart(5);
-        assert_eq!(cluster.heal(), [(5, Action::Note(None))]);
+        assert_eq!(cluster.heal(), [(5, HealingAction::SetAbsence(None))]);
     }
 
     #[test]
     fn without_a_time_no_node_is_replaced_but_returns_are_noted() {
-        let mut cluster = ClusterState { patience: None, ..nodes(4, 1) };
-        cluster.silence(1, PATIENCE * 9);
-        cluster.node(2).record.absence = Some(Absence::Gone);
-        assert_eq!(cluster.heal(), [(2, Action::Note(None))]);
+        let mut cluster = ObservedCluster { replace_after: None, ..healthy_cluster(4, 1) };
+        cluster.silence(1, REPLACE_AFTER * 9);
+        cluster.node(2).record.absence = Some(NodeAbsence::Gone);
+        assert_eq!(cluster.heal(), [(2, HealingAction::SetAbsence(None))]);
         assert_eq!(cluster.problems(), Vec::<String>::new());
     }
 }

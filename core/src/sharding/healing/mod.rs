@@ -19,14 +19,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::actions::{Action, ClusterState, NodeState};
+use self::actions::{HealingAction, ObservedCluster, ObservedNode};
 use crate::error::{Code, Error, Result};
-use crate::raft::membership::joining::VOTERS_MAX;
-use crate::raft::membership::records::{self, Absence, NodeRecord, Role};
-use crate::sharding::messages::calls::{BRIEF, Call, CallContext, messages};
-use crate::sharding::messages::hub::{Hub, Replica};
-use crate::sharding::messages::links::{Change, Members};
-use crate::sharding::placement::survey::Survey;
+use crate::raft::membership::add_node::VOTERS_MAX;
+use crate::raft::membership::node_records::{self, NodeAbsence, NodeRecord, NodeRole};
+use crate::sharding::placement::survey::ClusterSurvey;
+use crate::sharding::rpc::calls::{CallContext, GroupCall, SHORT_CALL_TIMEOUT, messages};
+use crate::sharding::rpc::router::{GroupRouter, HostedReplica};
+use crate::sharding::rpc::transport::{GroupChange, GroupMembership};
 
 messages! {
     /// Records that a node is drained for maintenance.
@@ -36,51 +36,55 @@ messages! {
     struct IsWhole {}
 }
 
-impl Call for Announce {
+impl GroupCall for Announce {
     type Reply = ();
 
-    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
-        let note = |record: &mut NodeRecord| record.absence = Some(Absence::Maintenance);
-        records::change(at.database(), self.node, note)
+    fn handle(&self, context: &CallContext<'_>) -> Result<()> {
+        let set_maintenance =
+            |record: &mut NodeRecord| record.absence = Some(NodeAbsence::Maintenance);
+        node_records::update(context.database(), self.node, set_maintenance)
     }
 }
 
-impl Call for IsWhole {
+impl GroupCall for IsWhole {
     type Reply = bool;
-    const NEEDS_LEAD: bool = false;
-    const WITHIN: Duration = BRIEF;
+    const NEEDS_LEADER: bool = false;
+    const TIMEOUT: Duration = SHORT_CALL_TIMEOUT;
 
-    fn answer(&self, at: &CallContext<'_>) -> Result<bool> {
-        Ok(at.shard().current().light.is_none())
+    fn handle(&self, context: &CallContext<'_>) -> Result<bool> {
+        Ok(context.shard().current().light_catalog.is_none())
     }
 }
 
-impl Hub {
+impl GroupRouter {
     /// Tells the cluster that this node is about to stop for maintenance, so that it is not replaced.
     pub fn announce_maintenance(self: &Arc<Self>) -> Result<()> {
         match self.call(0, &Announce { node: self.node }) {
             // A leader of an earlier version replaces no nodes.
             Err(error) if error.code() == Code::Unsupported => Ok(()),
-            announced => announced,
+            result => result,
         }
     }
 
-    fn root_replica(&self) -> Result<Arc<Replica>> {
+    fn root_replica(&self) -> Result<Arc<HostedReplica>> {
         self.replica(0).ok_or_else(|| Error::new(Code::Closed, "the node has stopped"))
     }
 }
 
-impl Action {
-    fn apply(self, hub: &Arc<Hub>, number: u64) -> Result<()> {
-        let change = |change: &dyn Fn(&mut NodeRecord)| records::change(&hub.root, number, change);
+impl HealingAction {
+    fn apply(self, router: &Arc<GroupRouter>, node_id: u64) -> Result<()> {
+        let change =
+            |change: &dyn Fn(&mut NodeRecord)| node_records::update(&router.root, node_id, change);
         match self {
-            Action::Note(absence) => change(&|record| record.absence = absence),
-            Action::Demote => hub.root_replica()?.lead.change(Change::Demote(number)),
-            Action::Fill => change(&|record| record.role = Role::Filling),
-            Action::Enrol if hub.call_at(number, 0, &IsWhole {})? => {
-                change(&|record| record.role = Role::Voter)
+            HealingAction::SetAbsence(absence) => change(&|record| record.absence = absence),
+            HealingAction::Demote => {
+                router.root_replica()?.raft.change(GroupChange::Demote(node_id))
             }
-            Action::Enrol => Ok(()),
+            HealingAction::StartFullCopy => change(&|record| record.role = NodeRole::Promoting),
+            HealingAction::MakeVoter if router.call_at(node_id, 0, &IsWhole {})? => {
+                change(&|record| record.role = NodeRole::Voter)
+            }
+            HealingAction::MakeVoter => Ok(()),
         }
     }
 }
@@ -89,7 +93,7 @@ impl Action {
 #[derive(Debug, Default)]
 pub struct Healer {
     /// When each silent node was first missed, in monotonic microseconds.
-    missed: BTreeMap<u64, u64>,
+    silent_since_us: BTreeMap<u64, u64>,
     /// What the cluster does about silent nodes, or why it does nothing.
     pub problems: Vec<String>,
 }
@@ -97,53 +101,62 @@ pub struct Healer {
 impl Healer {
     /// Takes the steps that are due. A node is replaced after it was silent for `replace_after`, and never without
     /// one. Must be called every few seconds. After an error, the next round tries again.
-    pub fn round(&mut self, hub: &Arc<Hub>, patience: Option<Duration>) -> Result<()> {
-        let members = hub.root_replica()?.lead.members();
-        if !hub.root.shard.leads() || !members.has_majority() {
+    pub fn run_once(
+        &mut self,
+        router: &Arc<GroupRouter>,
+        replace_after: Option<Duration>,
+    ) -> Result<()> {
+        let members = router.root_replica()?.raft.members();
+        if !router.root.shard.is_leader() || !members.has_majority() {
             *self = Healer::default();
             return Ok(());
         }
         // The records are read first. So a response from before a node was drained cannot end its maintenance.
-        let records = records::of_nodes(&hub.root)?;
-        let is_usual = |(number, record): (&u64, &NodeRecord)| {
-            members.caught_up.contains(number) && record.absence.is_none()
+        let records = node_records::for_applied_members(&router.root)?;
+        let is_healthy = |(node_id, record): (&u64, &NodeRecord)| {
+            members.caught_up.contains(node_id) && record.absence.is_none()
         };
-        let has = |role: Role| records.values().any(|record| record.role == role);
-        let may_fill =
-            has(Role::Filling) || (has(Role::Light) && members.voters.len() < VOTERS_MAX);
-        if records.iter().all(is_usual) && !may_fill {
+        let has_role = |role: NodeRole| records.values().any(|record| record.role == role);
+        let may_promote_light = has_role(NodeRole::Promoting)
+            || (has_role(NodeRole::Light) && members.voters.len() < VOTERS_MAX);
+        if records.iter().all(is_healthy) && !may_promote_light {
             *self = Healer::default();
             return Ok(());
         }
-        let survey = hub.survey()?;
-        let nodes = self.examine(records, &members, &survey, hub.now_us());
-        let cluster = ClusterState { nodes, are_groups_whole: survey.are_groups_whole(), patience };
+        let survey = router.survey()?;
+        let nodes = self.observe_nodes(records, &members, &survey, router.now_us());
+        let cluster = ObservedCluster {
+            nodes,
+            are_groups_healthy: survey.are_groups_healthy(),
+            replace_after,
+        };
         self.problems = cluster.problems();
-        let applied = cluster.actions().into_iter().map(|(node, action)| action.apply(hub, node));
+        let applied =
+            cluster.actions().into_iter().map(|(node, action)| action.apply(router, node));
         applied.fold(Ok(()), Result::and)
     }
 
-    fn examine(
+    fn observe_nodes(
         &mut self,
         records: BTreeMap<u64, NodeRecord>,
-        members: &Members,
-        survey: &Survey,
+        members: &GroupMembership,
+        survey: &ClusterSurvey,
         now_us: u64,
-    ) -> BTreeMap<u64, NodeState> {
+    ) -> BTreeMap<u64, ObservedNode> {
         // A node of an earlier version may follow the log without knowing the request of the survey.
         let is_silent =
-            |node: &u64| survey.facts(*node).is_none() && !members.caught_up.contains(node);
-        let since = |node: &u64| (*node, self.missed.get(node).copied().unwrap_or(now_us));
-        self.missed = records.keys().filter(|node| is_silent(node)).map(since).collect();
-        let state = |(number, record): (u64, NodeRecord)| {
-            let since_us = self.missed.get(&number);
-            let state = NodeState {
+            |node: &u64| survey.self_report(*node).is_none() && !members.caught_up.contains(node);
+        let since = |node: &u64| (*node, self.silent_since_us.get(node).copied().unwrap_or(now_us));
+        self.silent_since_us = records.keys().filter(|node| is_silent(node)).map(since).collect();
+        let state = |(node_id, record): (u64, NodeRecord)| {
+            let since_us = self.silent_since_us.get(&node_id);
+            let state = ObservedNode {
                 record,
-                votes: members.voters.contains(&number),
-                silence: since_us.map(|since_us| Duration::from_micros(now_us - since_us)),
-                is_drained: survey.facts(number).map(|facts| facts.is_drained),
+                is_voter: members.voters.contains(&node_id),
+                silent_for: since_us.map(|since_us| Duration::from_micros(now_us - since_us)),
+                is_drained: survey.self_report(node_id).map(|report| report.is_drained),
             };
-            (number, state)
+            (node_id, state)
         };
         records.into_iter().map(state).collect()
     }

@@ -1,12 +1,12 @@
 //! Where collections, replicas and leaders are. The leader of group 0 decides it and moves collections, and each node
 //! follows its decisions.
 
+pub(super) mod admin_requests;
 pub(super) mod allocator;
-pub(super) mod backlog;
-pub(super) mod mover;
-pub(super) mod orders;
-pub(super) mod places;
+pub(super) mod collection_mover;
+pub mod local_replicas;
+pub(super) mod lookup;
+pub(super) mod move_backlog;
 pub mod plan;
-pub mod replicas;
-mod strays;
+mod stray_copies;
 pub(super) mod survey;

@@ -3,9 +3,9 @@
 
 use crate::database::Database;
 use crate::document::{Document, Object};
-use crate::erasure::file::ErasureFile;
+use crate::erasure::erasure_file::ErasureFile;
 use crate::error::{Code, Error, Result};
-use crate::shard::commit::acts::Act;
+use crate::shard::commit::admin_op::AdminOp;
 
 /// The record of the system collection with the file that the last such recovery was given.
 const KEY: &str = "recovery/erasures";
@@ -24,24 +24,24 @@ impl RecoveryErasures<'_> {
     /// Records a file. This node must lead group 0.
     pub(super) fn record(&self, text: &str) -> Result<()> {
         self.check(text)?;
-        let act = Act::begin(&self.0.shard)?;
+        let op = AdminOp::begin(&self.0.shard)?;
         if self.recorded_text()?.as_deref() == Some(text) {
             return Ok(());
         }
-        act.record_system(KEY, &Document::from_value(&Object::from_iter([(FIELD, text)]))?)
+        op.commit_system_record(KEY, &Document::from_value(&Object::from_iter([(FIELD, text)]))?)
     }
 
     /// Returns the recorded file.
     pub(in crate::sharding) fn read(&self) -> Result<String> {
-        let missing =
+        let missing_error =
             || Error::new(Code::Corrupt, "_system lacks the file of erasures of the recovery");
-        self.recorded_text()?.ok_or_else(missing)
+        self.recorded_text()?.ok_or_else(missing_error)
     }
 
     fn recorded_text(&self) -> Result<Option<String>> {
         let state = self.0.shard.snapshot();
-        let found = state.collections[&state.system].get(KEY.as_bytes(), None)?;
-        let Some(body) = found.and_then(|leaf| leaf.body()) else { return Ok(None) };
+        let record = state.collections[&state.system_id].get(KEY.as_bytes(), None)?;
+        let Some(body) = record.and_then(|leaf| leaf.body()) else { return Ok(None) };
         Ok(Document::from_canonical(body)?.text(FIELD)?.map(str::to_owned))
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use blockdb_proto::{Message, v1};
 use bytes::Bytes;
 
-use super::cut::HOLD;
+use super::consistent_snapshot::COMMIT_HOLD_TIME;
 use crate::api::engine::{Records, Session};
 use crate::api::find::FindQuery;
 use crate::api::range::Keyed;
@@ -15,18 +15,20 @@ use crate::api::request::RequestId;
 use crate::api::transaction::{CommitInfo, WrittenInfo};
 use crate::client::wire;
 use crate::document::Document;
-use crate::embedded::named;
+use crate::embedded::idempotency;
 use crate::embedded::transaction::EmbeddedSession;
 use crate::error::{Code, Error, Result};
 use crate::proof::Hash;
-use crate::shard::prepared::{PrepareTerms, Share, TxnId};
-use crate::shard::state::is_elsewhere;
-use crate::sharding::messages::calls::{BRIEF, Call, CallContext, LONG, PART_BYTES, messages};
-use crate::sharding::messages::wire::unreadable;
+use crate::shard::prepared::{PrepareParams, PrepareVote, TxnId};
+use crate::shard::state::is_other_group;
+use crate::sharding::rpc::calls::{
+    CallContext, GroupCall, LONG_CALL_TIMEOUT, RESPONSE_PAGE_BYTES, SHORT_CALL_TIMEOUT, messages,
+};
+use crate::sharding::rpc::wire::unreadable_message_error;
 use crate::transaction::{TransactionOptions, TransactionState};
 
 /// Records in the first part of a scan. Many callers need only a few.
-const FIRST_RECORDS: usize = 64;
+const FIRST_PAGE_RECORDS: usize = 64;
 
 messages! {
     /// Names the branch and the collection within which a read or a write runs.
@@ -55,13 +57,13 @@ messages! {
     struct More { cursor: u64, is_wanted: bool, }
     /// One page of the records of a search, and the cursor for the next page.
     struct Found { records: Vec<Record>, cursor: Option<u64>, }
-    /// Precedes the commit of a follower. See [`Session::note_journals`](crate::transaction::Session::note_journals).
+    /// Precedes the commit of a follower. See [`Session::set_journals`](crate::transaction::TransactionHandle::set_journals).
     struct Journals { txn: TxnId, names: Vec<String>, }
     /// The first step of a commit over several groups. See
-    /// [`Session::check_branch`](crate::transaction::Session::check_branch).
+    /// [`Session::check_branch`](crate::transaction::TransactionHandle::check_branch).
     struct Check { txn: TxnId, lock_timeout_ms: u64, }
     /// Logs the writes of a branch other than the primary.
-    struct Prepare { terms: PrepareTerms, request: Option<RequestId>, }
+    struct Prepare { terms: PrepareParams, request: Option<RequestId>, }
     /// The writes of a prepared branch.
     struct Staged {
         digest: Hash,
@@ -78,7 +80,7 @@ messages! {
         /// Whether the branch has passed [`Check`].
         is_checked: bool,
         /// For the primary: its terms, and the digests of all other participants.
-        close: Option<(PrepareTerms, Vec<Share>)>,
+        close: Option<(PrepareParams, Vec<PrepareVote>)>,
         request: Option<RequestId>,
     }
     /// Rolls a branch back.
@@ -91,38 +93,39 @@ impl Within {
     /// Runs `action` on the branch.
     fn run<T>(
         &self,
-        at: &CallContext<'_>,
-        act: impl FnOnce(&EmbeddedSession, &str) -> Result<T>,
+        context: &CallContext<'_>,
+        action: impl FnOnce(&EmbeddedSession, &str) -> Result<T>,
     ) -> Result<T> {
-        let branches = &at.replica.branches;
+        let branches = &context.replica.branches;
         let branch = match &self.begin {
             None => branches.get(self.txn)?,
             Some((options, actor)) => {
                 let actor = actor.as_deref().map(Arc::from);
-                let session = EmbeddedSession::branch(at.database(), self.txn.0, *options, actor)?;
-                branches.add(self.txn, session, at.hub.now_us())
+                let session =
+                    EmbeddedSession::begin_branch(context.database(), self.txn.0, *options, actor)?;
+                branches.add(self.txn, session, context.router.now_us())
             }
         };
         branch.session.set_lock_timeout(self.lock_timeout_ms);
-        let done = act(&branch, &self.collection);
-        branches.keep(&[self.txn], at.hub.now_us());
+        let result = action(&branch, &self.collection);
+        branches.record_heartbeat(&[self.txn], context.router.now_us());
         let is_misdirected =
             |error: &Error| matches!(error.code(), Code::CollectionNotFound | Code::NotLeader);
-        if self.begin.is_some() && done.as_ref().is_err_and(is_misdirected) {
+        if self.begin.is_some() && result.as_ref().is_err_and(is_misdirected) {
             branches.end(self.txn);
-            return done;
+            return result;
         }
-        done.map_err(|error| match branch.session.state() {
+        result.map_err(|error| match branch.session.state() {
             TransactionState::Active => error,
-            _ => ended_by(error),
+            _ => translate_branch_error(error),
         })
     }
 }
 
 /// Translates the error that has ended a branch. If a collection has moved, the coordinator must not follow it,
 /// because the branch has lost its writes and locks. The whole transaction has to run again.
-fn ended_by(error: Error) -> Error {
-    match is_elsewhere(&error) {
+fn translate_branch_error(error: Error) -> Error {
+    match is_other_group(&error) {
         true => {
             Error::new(Code::Conflict, "a collection of the transaction has moved to another group")
         }
@@ -133,15 +136,15 @@ fn ended_by(error: Error) -> Error {
 /// Implements [`GroupCall`] for calls that change their branch, and can wait for locks.
 macro_rules! once {
     ($($call:ident -> $reply:ty: |$this:ident, $at:ident| $answer:block)*) => {$(
-        impl Call for $call {
+        impl GroupCall for $call {
             type Reply = $reply;
-            const WITHIN: Duration = LONG;
+            const TIMEOUT: Duration = LONG_CALL_TIMEOUT;
 
-            fn can_repeat(&self) -> bool {
+            fn is_idempotent(&self) -> bool {
                 false
             }
 
-            fn answer(&self, $at: &CallContext<'_>) -> Result<$reply> {
+            fn handle(&self, $at: &CallContext<'_>) -> Result<$reply> {
                 let $this = self;
                 $answer
             }
@@ -163,110 +166,112 @@ once! {
     Search -> Found: |call, at| {
         let records = call.within.run(at, |branch, name| {
             if !call.is_scan {
-                return branch.find(name, &query_of(&call.request)?);
+                return branch.find(name, &decode_query(&call.request)?);
             }
-            let scan = v1::ScanRequest::decode(call.request.clone()).map_err(|_| unreadable("Search"))?;
+            let scan = v1::ScanRequest::decode(call.request.clone()).map_err(|_| unreadable_message_error("Search"))?;
             branch.scan(name, &wire::read_range(scan.lower, scan.upper, scan.reverse), scan.limit)
         })?;
-        next_part(at, records, FIRST_RECORDS)
+        next_page(at, records, FIRST_PAGE_RECORDS)
     }
     Count -> u64: |call, at| {
-        call.within.run(at, |branch, name| branch.count(name, &query_of(&call.request)?))
+        call.within.run(at, |branch, name| branch.count(name, &decode_query(&call.request)?))
     }
     More -> Found: |call, at| {
-        let records = at.replica.branches.unpark(call.cursor).ok_or_else(|| {
+        let records = at.replica.branches.take_cursor(call.cursor).ok_or_else(|| {
             Error::new(Code::Conflict, "a group has dropped the rest of a scan, because it was not read in time")
         })?;
         let rest = if call.is_wanted { records } else { Box::new(std::iter::empty()) };
-        next_part(at, rest, usize::MAX)
+        next_page(at, rest, usize::MAX)
     }
     Journals -> (): |call, at| {
-        at.replica.branches.get(call.txn)?.session.note_journals(&call.names)
+        at.replica.branches.get(call.txn)?.session.set_journals(&call.names)
     }
     Check -> (): |call, at| {
         let branches = &at.replica.branches;
         let branch = branches.get(call.txn)?;
-        let look = || branches.try_check(call.txn, at.hub.now_us()).map(|it| it.then_some(())).transpose();
+        let look = || branches.try_begin_check(call.txn, at.router.now_us()).map(|it| it.then_some(())).transpose();
         let is_late = || Error::new(Code::Conflict, "read-only transactions have delayed the commit for too long");
-        at.hub.wait(4 * HOLD, look).ok_or_else(is_late)??;
+        at.router.poll_until(4 * COMMIT_HOLD_TIME, look).ok_or_else(is_late)??;
         branch.session.set_lock_timeout(call.lock_timeout_ms);
-        branch.session.check_branch().map_err(ended_by)
+        branch.session.check_branch().map_err(translate_branch_error)
     }
     Prepare -> Staged: |call, at| {
-        let (digest, commit) = last_step(at, call.terms.txn, |branch| {
-            branch.session.prepare(call.terms.clone(), call.request.map(|id| named::mark(&id, &[])))
+        let (digest, commit) = run_and_end_branch(at, call.terms.txn, |branch| {
+            branch.session.prepare(call.terms.clone(), call.request.map(|id| idempotency::idempotency_key(&id, &[])))
         })?;
         let collections = commit.collections();
-        Ok(Staged { digest, collections, records: CommitInfo::of(String::new(), commit).records })
+        Ok(Staged { digest, collections, records: CommitInfo::from_commit(String::new(), commit).records })
     }
     Confirm -> (): |call, at| {
-        last_step(at, call.txn, |branch| {
+        run_and_end_branch(at, call.txn, |branch| {
             // The commit fails if the branch has begun under another permit.
-            at.confirm()?;
+            at.confirm_leadership()?;
             branch.session.commit(None).map(drop)
         })
     }
     Commit -> (i64, Vec<WrittenInfo>): |call, at| {
-        let mark = call.request.map(|id| named::mark(&id, &[]));
-        let commit = last_step(at, call.txn, |branch| {
-            mark.iter().try_for_each(|mark| at.replica.branches.begin_commit(call.txn, mark.lane))?;
+        let mark = call.request.map(|id| idempotency::idempotency_key(&id, &[]));
+        let commit = run_and_end_branch(at, call.txn, |branch| {
+            mark.iter().try_for_each(|mark| at.replica.branches.begin_commit(call.txn, mark.request_slot))?;
             match call.close.clone() {
-                Some((terms, others)) => branch.session.close(terms, others, mark),
+                Some((terms, others)) => branch.session.commit_as_primary(terms, others, mark),
                 None if call.is_checked => branch.session.commit_checked(mark),
                 None => branch.session.commit(mark),
             }
         })?;
-        Ok((commit.time_us.unwrap_or_default(), CommitInfo::of(String::new(), commit).records))
+        Ok((commit.time_us.unwrap_or_default(), CommitInfo::from_commit(String::new(), commit).records))
     }
 }
 
 /// Runs `action` on a branch, and ends it.
-fn last_step<T>(
-    at: &CallContext<'_>,
+fn run_and_end_branch<T>(
+    context: &CallContext<'_>,
     txn: TxnId,
-    act: impl FnOnce(&EmbeddedSession) -> Result<T>,
+    action: impl FnOnce(&EmbeddedSession) -> Result<T>,
 ) -> Result<T> {
-    let done = act(&*at.replica.branches.get(txn)?);
-    at.replica.branches.end(txn);
-    done.map_err(ended_by)
+    let result = action(&*context.replica.branches.get(txn)?);
+    context.replica.branches.end(txn);
+    result.map_err(translate_branch_error)
 }
 
-fn query_of(request: &Bytes) -> Result<FindQuery> {
-    wire::read_query(v1::FindRequest::decode(request.clone()).map_err(|_| unreadable("Search"))?)
+fn decode_query(request: &Bytes) -> Result<FindQuery> {
+    wire::read_query(
+        v1::FindRequest::decode(request.clone()).map_err(|_| unreadable_message_error("Search"))?,
+    )
 }
 
 /// Takes the next records of a search, and keeps the rest.
-fn next_part(at: &CallContext<'_>, mut rest: Records, records_max: usize) -> Result<Found> {
+fn next_page(context: &CallContext<'_>, mut rest: Records, records_max: usize) -> Result<Found> {
     let mut records = Vec::new();
     let mut bytes = 0;
-    while records.len() < records_max && bytes < PART_BYTES {
+    while records.len() < records_max && bytes < RESPONSE_PAGE_BYTES {
         let Some(record) = rest.next().transpose()? else {
             return Ok(Found { records, cursor: None });
         };
         bytes += 128 + record.key.len() + record.document.len_bytes();
         records.push(record);
     }
-    let cursor = u64::from_le_bytes(at.shard().env.host.random.array());
-    at.replica.branches.park(cursor, rest, at.hub.now_us());
+    let cursor = u64::from_le_bytes(context.shard().env.host.random.array());
+    context.replica.branches.store_cursor(cursor, rest, context.router.now_us());
     Ok(Found { records, cursor: Some(cursor) })
 }
 
-impl Call for End {
+impl GroupCall for End {
     type Reply = ();
-    const NEEDS_LEAD: bool = false;
+    const NEEDS_LEADER: bool = false;
 
-    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
-        at.replica.branches.end(self.txn);
+    fn handle(&self, context: &CallContext<'_>) -> Result<()> {
+        context.replica.branches.end(self.txn);
         Ok(())
     }
 }
 
-impl Call for Keep {
+impl GroupCall for Keep {
     type Reply = ();
-    const WITHIN: Duration = BRIEF;
+    const TIMEOUT: Duration = SHORT_CALL_TIMEOUT;
 
-    fn answer(&self, at: &CallContext<'_>) -> Result<()> {
-        at.replica.branches.keep(&self.txns, at.hub.now_us());
+    fn handle(&self, context: &CallContext<'_>) -> Result<()> {
+        context.replica.branches.record_heartbeat(&self.txns, context.router.now_us());
         Ok(())
     }
 }

@@ -11,23 +11,23 @@ use crate::api::engine::Records;
 use crate::embedded::transaction::EmbeddedSession;
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
-use crate::shard::epoch::Permit;
+use crate::shard::epoch::WritePermit;
 use crate::shard::prepared::TxnId;
 
 /// A branch is rolled back if its coordinator sends no heartbeat for this time.
-const LEASE_US: u64 = 3_000_000;
+const BRANCH_LEASE_US: u64 = 3_000_000;
 /// A coordinator sends a heartbeat twice a second. It counts as running for this time afterwards.
-const ALIVE_US: u64 = 1_500_000;
+const COORDINATOR_ALIVE_US: u64 = 1_500_000;
 /// A branch that waits for a snapshot asks again within this time.
-const ASKS_AGAIN_US: u64 = 50_000;
+const CHECK_RETRY_US: u64 = 50_000;
 /// The rest of a scan is dropped if no one asks for it within this time.
-const CURSOR_US: u64 = 120_000_000;
+const CURSOR_TTL_US: u64 = 120_000_000;
 /// How long a late commit is refused. Its branch has expired long before.
-const FENCE_US: u64 = 60_000_000;
+const FENCE_TTL_US: u64 = 60_000_000;
 
 /// The branches of one replica. All times are monotonic microseconds.
 #[derive(Default)]
-pub struct Branches(Mutex<BranchTable>);
+pub struct OpenBranches(Mutex<BranchTable>);
 
 /// The state of `OpenBranches`. Its one mutex orders the beginning of a commit against snapshots and fences.
 #[derive(Default)]
@@ -38,7 +38,7 @@ struct BranchTable {
     /// The consistent snapshots that hold commits back, by id. While there is one, no further branch passes its check.
     holds: BTreeMap<TxnId, CommitHold>,
     /// The slots of requests that must not commit any more, each with the end of this refusal.
-    fenced: BTreeMap<[u8; 16], u64>,
+    fenced_slots: BTreeMap<[u8; 16], u64>,
     /// Scans that have more records, each with its expiry time.
     cursors: BTreeMap<u64, (u64, Records)>,
 }
@@ -48,37 +48,37 @@ struct CommitHold {
     /// When commits continue even if the hold was not released.
     expires_us: u64,
     /// The permit under which the running commits have ended. `None` until they have.
-    drained_permit: Option<Permit>,
+    drained_permit: Option<WritePermit>,
 }
 
 struct Branch {
     session: Arc<EmbeddedSession>,
     /// When the last call or heartbeat of its coordinator arrived.
-    heard_us: u64,
+    last_heartbeat_us: u64,
     /// Whether its commit has begun. A snapshot waits for its end.
     is_checked: bool,
     /// Until when it counts as waiting for the end of a snapshot. Further snapshots let it go first.
     waits_until_us: u64,
     /// The slot of the request that commits it at the moment.
-    committing: Option<[u8; 16]>,
+    committing_slot: Option<[u8; 16]>,
 }
 
-fn gone(txn: TxnId) -> Error {
+fn unknown_branch_error(txn: TxnId) -> Error {
     let detail =
         format!("a group does not know transaction {txn} any more, because its leader has changed");
     Error::new(Code::Conflict, detail)
 }
 
-impl Branches {
+impl OpenBranches {
     /// Adds a branch.
     pub fn add(&self, txn: TxnId, session: EmbeddedSession, now_us: u64) -> Arc<EmbeddedSession> {
         let session = Arc::new(session);
         let branch = Branch {
             session: session.clone(),
-            heard_us: now_us,
+            last_heartbeat_us: now_us,
             is_checked: false,
             waits_until_us: 0,
-            committing: None,
+            committing_slot: None,
         };
         let _replaced = self.0.lock().open.insert(txn, branch);
         session
@@ -86,14 +86,19 @@ impl Branches {
 
     /// Returns a branch. It does not expire while the caller holds it.
     pub fn get(&self, txn: TxnId) -> Result<Arc<EmbeddedSession>> {
-        self.0.lock().open.get(&txn).map(|branch| branch.session.clone()).ok_or_else(|| gone(txn))
+        self.0
+            .lock()
+            .open
+            .get(&txn)
+            .map(|branch| branch.session.clone())
+            .ok_or_else(|| unknown_branch_error(txn))
     }
 
     /// Records a heartbeat of the coordinators of these transactions.
-    pub fn keep(&self, txns: &[TxnId], now_us: u64) {
+    pub fn record_heartbeat(&self, txns: &[TxnId], now_us: u64) {
         let mut table = self.0.lock();
         for txn in txns {
-            table.open.entry(*txn).and_modify(|branch| branch.heard_us = now_us);
+            table.open.entry(*txn).and_modify(|branch| branch.last_heartbeat_us = now_us);
         }
     }
 
@@ -115,11 +120,12 @@ impl Branches {
     pub fn expire(&self, now_us: u64) {
         let mut table = self.0.lock();
         table.holds.retain(|_, hold| hold.expires_us > now_us);
-        table.fenced.retain(|_, end_us| *end_us > now_us);
+        table.fenced_slots.retain(|_, expires_us| *expires_us > now_us);
         let cursors: Vec<_> =
-            table.cursors.extract_if(.., |_, (end_us, _)| *end_us <= now_us).collect();
+            table.cursors.extract_if(.., |_, (expires_us, _)| *expires_us <= now_us).collect();
         let is_abandoned = |_: &TxnId, branch: &mut Branch| {
-            branch.heard_us + LEASE_US <= now_us && Arc::strong_count(&branch.session) == 1
+            branch.last_heartbeat_us + BRANCH_LEASE_US <= now_us
+                && Arc::strong_count(&branch.session) == 1
         };
         let abandoned: Vec<_> = table.open.extract_if(.., is_abandoned).collect();
         drop(table);
@@ -127,79 +133,92 @@ impl Branches {
     }
 
     /// Records that the commit of a branch begins. Returns false if it has to wait for a snapshot.
-    pub fn try_check(&self, txn: TxnId, now_us: u64) -> Result<bool> {
+    pub fn try_begin_check(&self, txn: TxnId, now_us: u64) -> Result<bool> {
         let mut table = self.0.lock();
         let is_held = table.holds.values().any(|hold| hold.expires_us > now_us);
-        let branch = table.open.get_mut(&txn).ok_or_else(|| gone(txn))?;
+        let branch = table.open.get_mut(&txn).ok_or_else(|| unknown_branch_error(txn))?;
         branch.is_checked = !is_held;
-        branch.waits_until_us = if is_held { now_us + ASKS_AGAIN_US } else { 0 };
+        branch.waits_until_us = if is_held { now_us + CHECK_RETRY_US } else { 0 };
         Ok(!is_held)
     }
 
     /// Whether the commit of a transaction over several groups has begun here and not ended.
-    pub fn has_checked(&self) -> bool {
+    pub fn has_checked_branch(&self) -> bool {
         self.0.lock().open.values().any(|branch| branch.is_checked)
     }
 
     /// Whether the commit of `txn` has begun here, and its coordinator still runs.
-    pub fn is_advancing(&self, txn: TxnId, now_us: u64) -> bool {
+    pub fn has_active_commit(&self, txn: TxnId, now_us: u64) -> bool {
         let table = self.0.lock();
-        table.open.get(&txn).is_some_and(|it| it.is_checked && now_us < it.heard_us + ALIVE_US)
+        table
+            .open
+            .get(&txn)
+            .is_some_and(|it| it.is_checked && now_us < it.last_heartbeat_us + COORDINATOR_ALIVE_US)
     }
 
     /// Lets no further branch pass its check for `duration_us`. Returns false if branches wait for an earlier
     /// snapshot. Otherwise overlapping snapshots could keep them waiting for ever.
-    pub fn try_hold(&self, cut: TxnId, now_us: u64, within_us: u64) -> bool {
+    pub fn try_hold_commits(&self, snapshot_id: TxnId, now_us: u64, duration_us: u64) -> bool {
         let mut table = self.0.lock();
-        let is_free = table.open.values().all(|branch| branch.waits_until_us <= now_us);
-        if is_free {
-            let hold = CommitHold { expires_us: now_us + within_us, drained_permit: None };
-            table.holds.insert(cut, hold);
+        let has_no_waiters = table.open.values().all(|branch| branch.waits_until_us <= now_us);
+        if has_no_waiters {
+            let hold = CommitHold { expires_us: now_us + duration_us, drained_permit: None };
+            table.holds.insert(snapshot_id, hold);
         }
-        is_free
+        has_no_waiters
     }
 
     /// Records that all commits have ended for which a snapshot has waited.
-    pub fn note_permit(&self, cut: TxnId, permit: Permit) {
-        self.0.lock().holds.entry(cut).and_modify(|hold| hold.drained_permit = Some(permit));
+    pub fn mark_drained(&self, snapshot_id: TxnId, permit: WritePermit) {
+        self.0
+            .lock()
+            .holds
+            .entry(snapshot_id)
+            .and_modify(|hold| hold.drained_permit = Some(permit));
     }
 
     /// Ends a hold. Returns its permit if it has lasted until now.
-    pub fn release(&self, cut: TxnId, now_us: u64) -> Option<Permit> {
-        self.0.lock().holds.remove(&cut).filter(|hold| hold.expires_us > now_us)?.drained_permit
+    pub fn release_hold(&self, snapshot_id: TxnId, now_us: u64) -> Option<WritePermit> {
+        self.0
+            .lock()
+            .holds
+            .remove(&snapshot_id)
+            .filter(|hold| hold.expires_us > now_us)?
+            .drained_permit
     }
 
     /// Records that the request on `request_slot` commits a branch. Fails if a client has learned that this request is
     /// not committed.
-    pub fn begin_commit(&self, txn: TxnId, lane: [u8; 16]) -> Result<()> {
+    pub fn begin_commit(&self, txn: TxnId, request_slot: [u8; 16]) -> Result<()> {
         let mut table = self.0.lock();
-        if table.fenced.contains_key(&lane) {
+        if table.fenced_slots.contains_key(&request_slot) {
             let detail = format!(
                 "transaction {txn} was given up, because its client has continued at another node"
             );
             return Err(Error::new(Code::Conflict, detail));
         }
-        table.open.get_mut(&txn).ok_or_else(|| gone(txn))?.committing = Some(lane);
+        table.open.get_mut(&txn).ok_or_else(|| unknown_branch_error(txn))?.committing_slot =
+            Some(request_slot);
         Ok(())
     }
 
     /// Refuses later commits of the request on `request_slot`.
-    pub fn fence(&self, lane: [u8; 16], now_us: u64) {
-        self.0.lock().fenced.insert(lane, now_us + FENCE_US);
+    pub fn fence(&self, request_slot: [u8; 16], now_us: u64) {
+        self.0.lock().fenced_slots.insert(request_slot, now_us + FENCE_TTL_US);
     }
 
     /// Whether the request on `request_slot` commits a branch at the moment.
-    pub fn is_committing(&self, lane: [u8; 16]) -> bool {
-        self.0.lock().open.values().any(|branch| branch.committing == Some(lane))
+    pub fn is_committing(&self, request_slot: [u8; 16]) -> bool {
+        self.0.lock().open.values().any(|branch| branch.committing_slot == Some(request_slot))
     }
 
     /// Keeps the rest of a scan under the number `cursor`.
-    pub fn park(&self, cursor: u64, records: Records, now_us: u64) {
-        self.0.lock().cursors.insert(cursor, (now_us + CURSOR_US, records));
+    pub fn store_cursor(&self, cursor: u64, records: Records, now_us: u64) {
+        self.0.lock().cursors.insert(cursor, (now_us + CURSOR_TTL_US, records));
     }
 
     /// Takes the rest of a scan.
-    pub fn unpark(&self, cursor: u64) -> Option<Records> {
+    pub fn take_cursor(&self, cursor: u64) -> Option<Records> {
         self.0.lock().cursors.remove(&cursor).map(|(_, records)| records)
     }
 }
@@ -212,36 +231,40 @@ mod tests {
 
     const TXN: TxnId = TxnId([1; 16]);
 
-    fn with_branch(db: &Db) -> Branches {
-        let session =
-            EmbeddedSession::branch(db.database(), TXN.0, TransactionOptions::default(), None);
-        let branches = Branches::default();
+    fn with_branch(db: &Db) -> OpenBranches {
+        let session = EmbeddedSession::begin_branch(
+            db.database(),
+            TXN.0,
+            TransactionOptions::default(),
+            None,
+        );
+        let branches = OpenBranches::default();
         branches.add(TXN, session.unwrap(), 0);
         branches
     }
 
     #[test]
-    fn a_commit_that_waits_for_a_cut_runs_before_the_next_cut() {
+    fn a_commit_that_waits_for_a_snapshot_runs_before_the_next_snapshot() {
         let db = Db::open(":memory:").unwrap();
         let first = TxnId([2; 16]);
         let second = TxnId([3; 16]);
         let branches = with_branch(&db);
-        assert!(branches.try_hold(first, 0, 1_000_000));
-        assert!(!branches.try_check(TXN, 10).unwrap());
-        assert!(!branches.try_hold(second, 20, 1_000_000));
-        branches.release(first, 30);
-        assert!(branches.try_check(TXN, 40).unwrap());
-        assert!(branches.try_hold(second, 50, 1_000_000));
+        assert!(branches.try_hold_commits(first, 0, 1_000_000));
+        assert!(!branches.try_begin_check(TXN, 10).unwrap());
+        assert!(!branches.try_hold_commits(second, 20, 1_000_000));
+        branches.release_hold(first, 30);
+        assert!(branches.try_begin_check(TXN, 40).unwrap());
+        assert!(branches.try_hold_commits(second, 50, 1_000_000));
     }
 
     #[test]
     fn a_commit_advances_as_long_as_its_coordinator_is_heard() {
         let db = Db::open(":memory:").unwrap();
         let branches = with_branch(&db);
-        assert!(!branches.is_advancing(TXN, 0));
-        assert!(branches.try_check(TXN, 0).unwrap());
-        branches.keep(&[TXN], 9_000_000);
-        assert!(branches.is_advancing(TXN, 9_000_000 + ALIVE_US - 1));
-        assert!(!branches.is_advancing(TXN, 9_000_000 + ALIVE_US));
+        assert!(!branches.has_active_commit(TXN, 0));
+        assert!(branches.try_begin_check(TXN, 0).unwrap());
+        branches.record_heartbeat(&[TXN], 9_000_000);
+        assert!(branches.has_active_commit(TXN, 9_000_000 + COORDINATOR_ALIVE_US - 1));
+        assert!(!branches.has_active_commit(TXN, 9_000_000 + COORDINATOR_ALIVE_US));
     }
 }

@@ -15,126 +15,130 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::branch_calls::{Check, Commit, Confirm, Journals, Prepare, Staged};
-use super::coordinator::{Coordinator, TxnProgress, lost_branch};
-use super::outcome::Outcome;
-use super::settling::{Decide, Resolve};
+use super::coordinator::{TxnCoordinator, TxnProgress, conflict_if_branch_lost};
+use super::in_doubt::{Decide, Resolve};
+use super::request_outcome::Outcome;
 use crate::api::request::RequestId;
 use crate::api::transaction::{CommitInfo, WrittenInfo};
 use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
-use crate::shard::environment::level::Level;
-use crate::shard::prepared::{PrepareTerms, PreparedInfo, Share, Verdict};
-use crate::sharding::messages::hub::{LEADER_WITHIN, is_unknown};
+use crate::shard::environment::feature_level::FeatureLevel;
+use crate::shard::prepared::{PrepareParams, PrepareVote, PreparedInfo, TxnVerdict};
+use crate::sharding::rpc::router::{LEADER_WAIT_TIMEOUT, is_unknown};
 
 /// A transaction after its commit point.
 #[derive(Default)]
-pub struct Decided {
+pub struct DecidedTxn {
     /// The commit time at the primary. `None` if nothing was written.
     time_us: Option<i64>,
     /// The primary and its records.
-    home: (u32, Vec<WrittenInfo>),
+    primary_records: (u32, Vec<WrittenInfo>),
     /// The other groups with writes.
     prepared: BTreeMap<u32, Staged>,
     /// The whole result, if it was found after the response of the primary was lost.
-    found: Option<CommitInfo>,
+    recovered_result: Option<CommitInfo>,
 }
 
-impl Coordinator {
+impl TxnCoordinator {
     /// Takes the steps 1 to 3. After an error, the transaction is not committed, unless the error is `unavailable`.
     pub(in crate::sharding) fn decide(
         &self,
-        inner: &mut TxnProgress,
+        progress: &mut TxnProgress,
         request: Option<RequestId>,
-    ) -> Result<Decided> {
+    ) -> Result<DecidedTxn> {
         // Step 1 is only needed for a transaction that writes and has several branches.
         let writers: Vec<u32> =
-            inner.writes.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
-        let is_checked = !writers.is_empty() && inner.branches.len() > 1;
-        if is_checked && !inner.journals.is_empty() {
-            self.name_journals(inner)?;
+            progress.write_groups.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
+        let needs_check = !writers.is_empty() && progress.branches.len() > 1;
+        if needs_check && !progress.journals.is_empty() {
+            self.send_journal_names(progress)?;
         }
-        if is_checked && !bug!("prepare_before_check") {
-            self.check_all(inner)?;
+        if needs_check && !bug!("prepare_before_check") {
+            self.check_all(progress)?;
         }
         // Step 2: confirm the branches that have only read, and prepare the others except for the primary.
         if !self.options.read_only && !bug!("reader_not_confirmed") {
-            self.confirm_readers(inner, &writers)?;
+            self.confirm_readers(progress, &writers)?;
         }
-        let Some((&home, others)) = writers.split_first() else { return Ok(Decided::default()) };
-        let terms = |own| PrepareTerms {
+        let Some((&primary, others)) = writers.split_first() else {
+            return Ok(DecidedTxn::default());
+        };
+        let terms = |participant| PrepareParams {
             txn: self.txn,
             attempt: 0,
-            home,
-            own,
+            primary,
+            local_shard: participant,
             participants: writers.clone(),
         };
 
         let prepares = others.iter().map(|group| {
-            (inner.branches[group], *group, Prepare { terms: terms(*group), request })
+            (progress.branches[group], *group, Prepare { terms: terms(*group), request })
         });
-        let staged = self.hub.call_each_at(&prepares.collect::<Vec<_>>());
+        let staged = self.router.call_each_at(&prepares.collect::<Vec<_>>());
         let staged = staged.into_iter().collect::<Result<Vec<Staged>>>();
         // Only the primary can commit, and it was not asked. So the others may abort at once.
-        let staged = staged.map_err(|error| self.abort(others, lost_branch(error)))?;
+        let staged = staged.map_err(|error| self.abort(others, conflict_if_branch_lost(error)))?;
         let prepared: BTreeMap<u32, Staged> = others.iter().copied().zip(staged).collect();
-        inner.branches.retain(|group, _| !prepared.contains_key(group));
+        progress.branches.retain(|group, _| !prepared.contains_key(group));
 
         // Step 3: commit at the primary. After an error, only its log shows whether it has committed.
         let shares = prepared
             .iter()
-            .map(|(group, staged)| Share { shard: *group, digest: Some(staged.digest) });
-        let close = (!others.is_empty()).then(|| (terms(home), shares.collect()));
-        let commit = Commit { txn: self.txn, is_checked, close, request };
-        let error = match self.hub.call_at(inner.branches[&home], home, &commit) {
+            .map(|(group, staged)| PrepareVote { shard: *group, digest: Some(staged.digest) });
+        let primary_terms = (!others.is_empty()).then(|| (terms(primary), shares.collect()));
+        let commit =
+            Commit { txn: self.txn, is_checked: needs_check, close: primary_terms, request };
+        let error = match self.router.call_at(progress.branches[&primary], primary, &commit) {
             Ok((time_us, records)) => {
-                inner.branches.remove(&home);
-                return Ok(Decided {
+                progress.branches.remove(&primary);
+                return Ok(DecidedTxn {
                     time_us: Some(time_us),
-                    home: (home, records),
+                    primary_records: (primary, records),
                     prepared,
-                    found: None,
+                    recovered_result: None,
                 });
             }
             Err(error) => error,
         };
-        let found = self.find_out(&terms(home), &prepared, request, &error)?;
-        found.ok_or_else(|| self.abort(others, self.judged(error, u64::MAX)))
+        let outcome_info =
+            self.resolve_unknown_outcome(&terms(primary), &prepared, request, &error)?;
+        outcome_info.ok_or_else(|| self.abort(others, self.translate_error(error, u64::MAX)))
     }
 
-    fn name_journals(&self, inner: &TxnProgress) -> Result<()> {
-        let call = || Journals { txn: self.txn, names: inner.journals.clone() };
+    fn send_journal_names(&self, progress: &TxnProgress) -> Result<()> {
+        let call = || Journals { txn: self.txn, names: progress.journals.clone() };
         let calls: Vec<_> =
-            inner.branches.iter().map(|(group, node)| (*node, *group, call())).collect();
-        let named: Result<()> = self.hub.call_each_at(&calls).into_iter().collect();
+            progress.branches.iter().map(|(group, node)| (*node, *group, call())).collect();
+        let result: Result<()> = self.router.call_each_at(&calls).into_iter().collect();
         // An earlier node cannot read this call, and no collection has an owner while there is one.
-        if self.hub.root.shard.env.levels.all_read(Level::Followers) {
-            named.map_err(lost_branch)
+        if self.router.root.shard.env.feature_levels.all_support(FeatureLevel::Followers) {
+            result.map_err(conflict_if_branch_lost)
         } else {
             Ok(())
         }
     }
 
-    fn check_all(&self, inner: &TxnProgress) -> Result<()> {
+    fn check_all(&self, progress: &TxnProgress) -> Result<()> {
         let lock_timeout_ms = self.lock_timeout_ms(true);
-        inner.branches.iter().try_for_each(|(group, node)| {
+        progress.branches.iter().try_for_each(|(group, node)| {
             let checked =
-                self.hub.call_at(*node, *group, &Check { txn: self.txn, lock_timeout_ms });
-            checked.map_err(|error| self.judged(error, lock_timeout_ms))
+                self.router.call_at(*node, *group, &Check { txn: self.txn, lock_timeout_ms });
+            checked.map_err(|error| self.translate_error(error, lock_timeout_ms))
         })
     }
 
-    fn confirm_readers(&self, inner: &mut TxnProgress, writers: &[u32]) -> Result<()> {
-        let readers = inner.branches.iter().filter(|(group, _)| !writers.contains(group));
+    fn confirm_readers(&self, progress: &mut TxnProgress, writers: &[u32]) -> Result<()> {
+        let readers = progress.branches.iter().filter(|(group, _)| !writers.contains(group));
         let calls: Vec<_> =
             readers.map(|(group, node)| (*node, *group, Confirm { txn: self.txn })).collect();
         if !calls.is_empty() {
-            self.hub
+            self.router
                 .call_each_at(&calls)
                 .into_iter()
                 .collect::<Result<()>>()
-                .map_err(lost_branch)?;
-            inner.branches.retain(|group, _| writers.contains(group));
+                .map_err(conflict_if_branch_lost)?;
+            progress.branches.retain(|group, _| writers.contains(group));
         }
         Ok(())
     }
@@ -142,91 +146,99 @@ impl Coordinator {
     /// Lets the participants drop what they may have prepared, and returns `error`. If a message is lost, they ask the
     /// primary.
     fn abort(&self, participants: &[u32], error: Error) -> Error {
-        self.post_verdict(participants.iter().copied(), Verdict::Abort, 0);
+        self.post_verdict(participants.iter().copied(), TxnVerdict::Abort, 0);
         error
     }
 
     fn post_verdict(
         &self,
         participants: impl Iterator<Item = u32>,
-        verdict: Verdict,
+        verdict: TxnVerdict,
         time_us: i64,
     ) {
         for group in participants {
             let resolve = Resolve { decided: vec![(self.txn, verdict, time_us)] };
-            self.hub
+            self.router
                 .leader_of(group)
                 .into_iter()
-                .for_each(|node| self.hub.post(node, group, &resolve));
+                .for_each(|node| self.router.send_one_way(node, group, &resolve));
         }
     }
 
     /// Finds out whether the primary has committed, after its call has failed with `failure`. If it has not, it never
     /// will.
-    fn find_out(
+    fn resolve_unknown_outcome(
         &self,
-        home: &PrepareTerms,
+        primary_terms: &PrepareParams,
         prepared: &BTreeMap<u32, Staged>,
         request: Option<RequestId>,
         failure: &Error,
-    ) -> Result<Option<Decided>> {
-        let unknown = |error: &Error| {
+    ) -> Result<Option<DecidedTxn>> {
+        let unknown_outcome_error = |error: &Error| {
             Error::new(
                 Code::Unavailable,
                 format!("the transaction may have been committed: {}", error.detail()),
             )
         };
-        let result = || {
-            let request = request.ok_or_else(|| unknown(failure))?;
+        let fetch_result = || {
+            let request = request.ok_or_else(|| unknown_outcome_error(failure))?;
             let outcome = Outcome { request, fences: false, ends: Some(self.txn) };
-            let found = outcome.gather(&self.hub, Some(&home.participants));
-            let found = found.map_err(|error| unknown(&error))?;
-            let found = found.filter(|found| found.transaction == self.txn.to_string());
-            Ok(found.map(|found| Decided { found: Some(found), ..Decided::default() }))
+            let outcome_info = outcome.gather(&self.router, Some(&primary_terms.participants));
+            let outcome_info = outcome_info.map_err(|error| unknown_outcome_error(&error))?;
+            let outcome_info = outcome_info
+                .filter(|outcome_info| outcome_info.transaction == self.txn.to_string());
+            Ok(outcome_info.map(|outcome_info| DecidedTxn {
+                recovered_result: Some(outcome_info),
+                ..DecidedTxn::default()
+            }))
         };
-        let Some((own, staged)) = prepared.first_key_value() else {
-            return if is_unknown(failure) { result() } else { Ok(None) };
+        let Some((participant, staged)) = prepared.first_key_value() else {
+            return if is_unknown(failure) { fetch_result() } else { Ok(None) };
         };
         // Only the log of the primary may make the others drop their records, regardless of the error.
-        let asking = PreparedInfo {
-            terms: PrepareTerms { own: *own, ..home.clone() },
-            since_us: 0,
+        let prepared_info = PreparedInfo {
+            params: PrepareParams { local_shard: *participant, ..primary_terms.clone() },
+            prepared_at_us: 0,
             digest: staged.digest,
         };
         let (verdict, time_us) = self
-            .hub
-            .call(home.home, &Decide { asking, can_wait: false })
-            .map_err(|error| unknown(&error))?;
-        if verdict == Verdict::Abort {
+            .router
+            .call(primary_terms.primary, &Decide { asking: prepared_info, can_wait: false })
+            .map_err(|error| unknown_outcome_error(&error))?;
+        if verdict == TxnVerdict::Abort {
             return Ok(None);
         }
         self.post_verdict(prepared.keys().copied(), verdict, time_us);
-        result()?.ok_or_else(|| unknown(failure)).map(Some)
+        fetch_result()?.ok_or_else(|| unknown_outcome_error(failure)).map(Some)
     }
 
     /// Takes step 4. Waits for it only if the result needs the records. Then `writes` has the group of each write.
     pub(in crate::sharding) fn finish(
         &self,
-        decided: Decided,
+        decided: DecidedTxn,
         writes: Option<&[u32]>,
     ) -> Result<CommitInfo> {
-        let Decided { time_us, home, prepared, found } = decided;
-        if let Some(found) = found {
-            return Ok(found);
+        let DecidedTxn { time_us, primary_records, prepared, recovered_result: outcome_info } =
+            decided;
+        if let Some(outcome_info) = outcome_info {
+            return Ok(outcome_info);
         }
         let decided_us = time_us.unwrap_or_default();
         let timestamp = time_us.map(|time_us| Timestamp::from_micros(time_us).to_string());
         let info = CommitInfo { transaction: self.txn.to_string(), timestamp, records: Vec::new() };
         let Some(writes) = writes else {
             // Readers wait for prepared records, so they see the transaction from now on.
-            self.post_verdict(prepared.keys().copied(), Verdict::Commit, decided_us);
+            self.post_verdict(prepared.keys().copied(), TxnVerdict::Commit, decided_us);
             return Ok(info);
         };
-        let resolve = Resolve { decided: vec![(self.txn, Verdict::Commit, decided_us)] };
+        let resolve = Resolve { decided: vec![(self.txn, TxnVerdict::Commit, decided_us)] };
         let calls: Vec<_> = prepared.keys().map(|group| (*group, resolve.clone())).collect();
-        let resolved =
-            if calls.is_empty() { Vec::new() } else { self.hub.call_each(calls, LEADER_WITHIN) };
-        let mut records = BTreeMap::from([(home.0, home.1.into_iter())]);
+        let resolved = if calls.is_empty() {
+            Vec::new()
+        } else {
+            self.router.call_each(calls, LEADER_WAIT_TIMEOUT)
+        };
+        let mut records = BTreeMap::from([(primary_records.0, primary_records.1.into_iter())]);
         for ((group, mut staged), resolved) in prepared.into_iter().zip(resolved) {
             let resolved = resolved.map_err(|error| {
                 let detail = format!(
@@ -239,17 +251,19 @@ impl Coordinator {
             let first_seqs: BTreeMap<String, u64> =
                 staged.collections.into_iter().zip(first_seqs).collect();
             for record in &mut staged.records {
-                record.seq += first_seqs.get(&record.collection).ok_or_else(incomplete)?;
+                record.seq +=
+                    first_seqs.get(&record.collection).ok_or_else(incomplete_result_error)?;
             }
             records.insert(group, staged.records.into_iter());
         }
-        let next =
-            |group: &u32| records.get_mut(group).and_then(Iterator::next).ok_or_else(incomplete);
+        let next = |group: &u32| {
+            records.get_mut(group).and_then(Iterator::next).ok_or_else(incomplete_result_error)
+        };
         Ok(CommitInfo { records: writes.iter().map(next).collect::<Result<_>>()?, ..info })
     }
 }
 
-fn incomplete() -> Error {
+fn incomplete_result_error() -> Error {
     Error::new(
         Code::Internal,
         "the transaction is committed, but a group has not named all its records",

@@ -4,7 +4,7 @@
 pub(super) mod branch_calls;
 pub(super) mod branches;
 pub(super) mod commit;
+pub(super) mod consistent_snapshot;
 pub(super) mod coordinator;
-pub(super) mod cut;
-pub(super) mod outcome;
-pub(super) mod settling;
+pub(super) mod in_doubt;
+pub(super) mod request_outcome;

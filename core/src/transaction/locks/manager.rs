@@ -10,27 +10,27 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::cycle::{Exits, cycle_through};
-use super::owner::{Owner, Wanted};
-use super::predicates::{EntryRef, Predicates, SlotNumber};
-use super::running::Running;
-use super::table::{Answer, Entry, Table};
-use super::terms::{Deadline, Mode, OwnerId};
-use super::waiter::{Outcome, Waiter};
-use super::waits::{On, Queued, SharedWaits, Waits, Wish};
+use super::deadlock::{WaitEdges, cycle_through};
+use super::enclosing::EnclosingTransactions;
+use super::owner::{LockOwner, LockTarget};
+use super::predicates::{EntryRef, PredicateTable, SlotNumber};
+use super::table::{AcquireResult, LockEntry, LockTable};
+use super::types::{Deadline, LockMode, OwnerId};
+use super::wait_queues::{BlockedOn, QueuedRequest, WaitPurpose, WaitQueues, WaitsMutex};
+use super::waiter::{WaitOutcome, Waiter};
 use crate::error::{Code, Error, Result};
 use crate::host::suspension;
 use crate::host::sync::Mutex;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
-use crate::host::{Background, Clock, patience, supervision};
+use crate::host::{BackgroundMode, Clock, call_timeout, supervision};
 
 /// All locks of a shard. Clones share the same locks.
 #[derive(Clone, Debug)]
-pub struct LockManager(pub(super) Arc<Inner>);
+pub struct LockManager(pub(super) Arc<LockManagerInner>);
 
 /// Metrics of the lock manager. All are zero when no owner holds or waits for anything.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LockFigures {
+pub struct LockStats {
     /// Locks held, each counted once.
     pub locks: usize,
     /// Predicates, intents of waiting writers, and writes of prepared transactions.
@@ -47,16 +47,16 @@ pub struct LockFigures {
 
 /// The locks and predicates of an owner. They remain when the owner is detached from its handle.
 #[derive(Debug, Default)]
-pub(super) struct Holdings {
+pub(super) struct HeldLocks {
     /// Locks. A lock that was taken away and granted again occurs twice, which has no effect.
     pub locks: Vec<u64>,
     /// Slots that contain its predicates and intents, without duplicates.
     pub slots: Vec<SlotNumber>,
 }
 
-impl Holdings {
+impl HeldLocks {
     /// Records that the owner has entries in `slot`.
-    pub fn note_slot(&mut self, slot: SlotNumber) {
+    pub fn add_slot(&mut self, slot: SlotNumber) {
         if !self.slots.contains(&slot) {
             self.slots.push(slot);
         }
@@ -65,78 +65,78 @@ impl Holdings {
 
 /// Result of a request that the fast path could not grant.
 #[derive(Debug)]
-pub(super) enum Begun {
+pub(super) enum SlowPathResult {
     /// The owner is a new holder of the lock.
     Granted,
     /// The owner held the lock already.
-    Held,
+    AlreadyHeld,
     /// The owner has to wait.
-    Waits(Box<Wait>),
+    Waiting(Box<LockWait>),
 }
 
 /// A wait that has begun. Pass it to [`LockManagerInner::finish_wait`], or to [`LockManagerInner::abandon`].
 #[derive(Debug)]
-pub(super) struct Wait {
+pub(super) struct LockWait {
     /// Its target.
-    pub wanted: Wanted,
+    pub target: LockTarget,
     /// The lock that the owner gets. `None` if it waits for something else, or to upgrade a lock.
     pub lock: Option<u64>,
     waiter: Arc<Waiter>,
     deadline: Deadline,
     /// The transactions whose functions are suspended meanwhile.
-    running: Vec<OwnerId>,
+    enclosing: Vec<OwnerId>,
 }
 
 #[derive(Debug)]
-pub(super) struct Inner {
+pub(super) struct LockManagerInner {
     /// The holders of all locks. It has a mutex for each stripe, so the fast path does not need
     /// `waits`.
-    pub(super) table: Table,
+    pub(super) table: LockTable,
     /// The predicates of scans, and the intents of writers. They have a mutex for each slot.
-    pub(super) predicates: Predicates,
+    pub(super) predicates: PredicateTable,
     /// The monotonic clock of all deadlines.
     clock: Arc<dyn Clock>,
-    /// With `Background::Manual`, each wait fails at once, because no other thread could end it.
-    background: Background,
+    /// With `BackgroundMode::Manual`, each wait fails at once, because no other thread could end it.
+    background: BackgroundMode,
     /// The queues of waiting owners, in which deadlocks are detected. This mutex comes first in the
     /// lock order.
-    pub(super) waits: SharedWaits,
+    pub(super) waits: WaitsMutex,
     /// The id of the next owner. A higher id means a younger owner.
     pub(super) next_owner: AtomicU64,
     /// The locks of prepared transactions, which have no handle. It is locked after `waits`.
-    pub(super) detached: Mutex<HashMap<OwnerId, Holdings>>,
+    pub(super) detached: Mutex<HashMap<OwnerId, HeldLocks>>,
 }
 
 impl LockManager {
-    /// Creates a manager without locks, whose deadlines use `clock`. With [`Background::Manual`]
+    /// Creates a manager without locks, whose deadlines use `clock`. With [`BackgroundMode::Manual`]
     /// there is only one thread, so no other thread could release a lock. Each wait then fails at
     /// once with `lock_timeout`.
-    pub fn new(clock: Arc<dyn Clock>, background: Background) -> Self {
-        LockManager(Arc::new(Inner {
-            table: Table::new(),
-            predicates: Predicates::new(),
+    pub fn new(clock: Arc<dyn Clock>, background: BackgroundMode) -> Self {
+        LockManager(Arc::new(LockManagerInner {
+            table: LockTable::new(),
+            predicates: PredicateTable::new(),
             clock,
             background,
-            waits: SharedWaits::default(),
+            waits: WaitsMutex::default(),
             next_owner: AtomicU64::new(1),
             detached: Mutex::default(),
         }))
     }
 
     /// Creates an owner. It is younger than all earlier ones.
-    pub fn begin(&self) -> Owner {
+    pub fn begin(&self) -> LockOwner {
         let id = self.0.next_owner.fetch_add(1, Ordering::Relaxed);
-        Owner::new(self.0.clone(), OwnerId(id))
+        LockOwner::new(self.0.clone(), OwnerId(id))
     }
 
     /// The deadline `ms` milliseconds from now, or earlier if the caller of this thread waits less long.
     pub fn deadline_in_ms(&self, ms: u64) -> Deadline {
         let now_us = self.0.clock.monotonic_us();
-        Deadline::at_us(now_us.saturating_add(patience::limited(ms).saturating_mul(1000)))
+        Deadline::at_us(now_us.saturating_add(call_timeout::clamp_ms(ms).saturating_mul(1000)))
     }
 
     /// Ends all waits with `closed`, and refuses new ones. Locks can still be taken if they are free.
-    pub fn end_waits(&self) {
+    pub fn abort_waits(&self) {
         let mut waits = self.0.waits.lock();
         waits.is_closing = true;
         for owner in waits.owners() {
@@ -155,9 +155,9 @@ impl LockManager {
     }
 
     /// Counts all locks and waits.
-    pub fn figures(&self) -> LockFigures {
+    pub fn stats(&self) -> LockStats {
         let [waiting, queues, watched] = self.0.waits.lock().sizes();
-        LockFigures {
+        LockStats {
             locks: self.0.table.len(),
             predicates: self.0.predicates.len(),
             waiting,
@@ -168,30 +168,41 @@ impl LockManager {
     }
 }
 
-impl Inner {
+impl LockManagerInner {
     /// Requests a lock that the fast path reported as busy.
-    pub fn lock_slowly(&self, owner: OwnerId, lock: u64, mode: Mode, deadline: Deadline) -> Begun {
-        let running = Running::outside(self, owner);
+    pub fn lock_slow_path(
+        &self,
+        owner: OwnerId,
+        lock: u64,
+        mode: LockMode,
+        deadline: Deadline,
+    ) -> SlowPathResult {
+        let enclosing = EnclosingTransactions::blocked_by_call(self, owner);
         let mut waits = self.waits.lock();
-        let upgrade = match self.table.take_or_queue(owner, lock, mode) {
-            Answer::Granted => return Begun::Granted,
-            Answer::Held => return Begun::Held,
-            Answer::Busy { upgrade } => upgrade,
+        let upgrade = match self.table.acquire_or_queue(owner, lock, mode) {
+            AcquireResult::Granted => return SlowPathResult::Granted,
+            AcquireResult::AlreadyHeld => return SlowPathResult::AlreadyHeld,
+            AcquireResult::Busy { upgrade } => upgrade,
         };
-        let waiter = self.queue(&mut waits, lock, Queued { owner, mode, upgrade });
-        waits.suspend(&running, owner);
+        let waiter = self.enqueue(&mut waits, lock, QueuedRequest { owner, mode, upgrade });
+        waits.suspend(&enclosing, owner);
         self.break_cycles(&mut waits, owner);
         self.end_if_closing(&mut waits, owner);
-        let wanted = Wanted::Lock(lock);
+        let target = LockTarget::Lock(lock);
         let lock = (!upgrade).then_some(lock);
-        Begun::Waits(Box::new(Wait { wanted, lock, waiter, deadline, running }))
+        SlowPathResult::Waiting(Box::new(LockWait { target, lock, waiter, deadline, enclosing }))
     }
 
     /// Adds a request to the queue of a lock. It may be granted at once: an old reader can be first
     /// in the queue and compatible with the holders.
-    pub fn queue(&self, waits: &mut Waits, lock: u64, request: Queued) -> Arc<Waiter> {
-        let waiter = waits.queue(lock, request);
-        self.table.edit(lock, |entry| pass(waits, lock, entry));
+    pub fn enqueue(
+        &self,
+        waits: &mut WaitQueues,
+        lock: u64,
+        request: QueuedRequest,
+    ) -> Arc<Waiter> {
+        let waiter = waits.enqueue(lock, request);
+        self.table.edit(lock, |entry| grant_queued(waits, lock, entry));
         waiter
     }
 
@@ -200,11 +211,11 @@ impl Inner {
         &self,
         owner: OwnerId,
         mut entries: Vec<EntryRef>,
-        wish: Wish,
-        wanted: Wanted,
+        purpose: WaitPurpose,
+        target: LockTarget,
         deadline: Deadline,
-    ) -> Option<Box<Wait>> {
-        let running = Running::outside(self, owner);
+    ) -> Option<Box<LockWait>> {
+        let enclosing = EnclosingTransactions::blocked_by_call(self, owner);
         let mut waits = self.waits.lock();
         // A thread that removes a watched entry needs the `waits` mutex next, so it cannot miss the
         // watcher that is added below.
@@ -212,44 +223,44 @@ impl Inner {
         if entries.is_empty() {
             return None;
         }
-        let waiter = waits.watch(owner, entries, wish);
-        waits.suspend(&running, owner);
+        let waiter = waits.watch(owner, entries, purpose);
+        waits.suspend(&enclosing, owner);
         self.break_cycles(&mut waits, owner);
         self.end_if_closing(&mut waits, owner);
-        Some(Box::new(Wait { wanted, lock: None, waiter, deadline, running }))
+        Some(Box::new(LockWait { target, lock: None, waiter, deadline, enclosing }))
     }
 
     /// Sleeps until the wait of `owner` has ended, and removes it from `slot`. Returns true if the
     /// wait was optional and was cancelled. A call that can wait without a thread gets an error
     /// instead of sleeping, and its wait stays in `slot`.
-    pub fn finish(&self, owner: OwnerId, slot: &mut Option<Box<Wait>>) -> Result<bool> {
+    pub fn finish_wait(&self, owner: OwnerId, slot: &mut Option<Box<LockWait>>) -> Result<bool> {
         let wait = slot.take().expect("the owner waits");
-        let outcome = match (self.background, suspension::here()) {
-            (Background::Manual, _) => None,
-            (Background::Threads, None) => self.sleep(&wait),
-            (Background::Threads, Some(call)) => {
+        let outcome = match (self.background, suspension::current_call()) {
+            (BackgroundMode::Manual, _) => None,
+            (BackgroundMode::Threads, None) => self.sleep(&wait),
+            (BackgroundMode::Threads, Some(call)) => {
                 let outcome = wait.waiter.suspend(&call);
-                let left_us = wait.deadline.left_us(self.clock.monotonic_us());
-                if outcome.is_none() && left_us != Some(0) && !call.is_cancelled() {
+                let remaining_us = wait.deadline.remaining_us(self.clock.monotonic_us());
+                if outcome.is_none() && remaining_us != Some(0) && !call.is_cancelled() {
                     *slot = Some(wait);
-                    return Err(call.suspend(left_us.map(Duration::from_micros)));
+                    return Err(call.suspend(remaining_us.map(Duration::from_micros)));
                 }
                 outcome
             }
         };
-        let outcome = outcome.map_or_else(|| self.give_up(owner, &wait.waiter), Ok);
-        if !wait.running.is_empty() {
-            self.waits.lock().resume(&wait.running, owner);
+        let outcome = outcome.map_or_else(|| self.cancel_wait(owner, &wait.waiter), Ok);
+        if !wait.enclosing.is_empty() {
+            self.waits.lock().resume(&wait.enclosing, owner);
         }
         match outcome? {
-            Outcome::Granted => Ok(false),
-            Outcome::GoAhead => Ok(true),
-            Outcome::Victim(cycle) => Err(Error::new(Code::Deadlock, cycle)),
-            Outcome::Closing => {
+            WaitOutcome::Granted => Ok(false),
+            WaitOutcome::Skipped => Ok(true),
+            WaitOutcome::DeadlockVictim(cycle) => Err(Error::new(Code::Deadlock, cycle)),
+            WaitOutcome::Closing => {
                 let detail = "the database is closing, so the call waits no longer for a lock";
                 Err(Error::new(Code::Closed, detail))
             }
-            Outcome::Own(transaction) => Err(Error::invalid(format!(
+            WaitOutcome::SelfDeadlock(transaction) => Err(Error::invalid(format!(
                 "the call waits for transaction {transaction}, whose function made the call and cannot \
                  end before it returns; inside a transaction make all calls through its own handle \
                  (`tx`), not through the database or a collection of it"
@@ -259,12 +270,12 @@ impl Inner {
 
     /// Blocks the thread until the wait has an outcome. Returns `None` at its deadline, or when its caller has
     /// cancelled it.
-    fn sleep(&self, wait: &Wait) -> Option<Outcome> {
+    fn sleep(&self, wait: &LockWait) -> Option<WaitOutcome> {
         const CHECK_CALLER_US: u64 = 100_000;
-        supervision::rest();
+        supervision::release_cpu();
         let slice_us = if suspension::can_be_cancelled() { CHECK_CALLER_US } else { u64::MAX };
         loop {
-            suspension::check_wanted().ok()?;
+            suspension::check_not_cancelled().ok()?;
             let end = Deadline::at_us(self.clock.monotonic_us().saturating_add(slice_us));
             let outcome = wait.waiter.wait(&*self.clock, end.min(wait.deadline));
             if outcome.is_some() || wait.deadline <= end {
@@ -274,117 +285,122 @@ impl Inner {
     }
 
     /// Ends the wait of `owner` if the database is about to close.
-    fn end_if_closing(&self, waits: &mut Waits, owner: OwnerId) {
+    fn end_if_closing(&self, waits: &mut WaitQueues, owner: OwnerId) {
         if waits.is_closing
-            && let Some(on) = waits.end(owner, Outcome::Closing)
+            && let Some(blocked_on) = waits.end(owner, WaitOutcome::Closing)
         {
-            self.hand_on(waits, &on);
+            self.grant_next(waits, &blocked_on);
         }
     }
 
     /// Ends a wait that no call continues. Returns whether it was granted before.
-    pub fn abandon(&self, owner: OwnerId, wait: &Wait) -> bool {
-        let outcome = self.give_up(owner, &wait.waiter);
-        self.waits.lock().resume(&wait.running, owner);
-        matches!(outcome, Ok(Outcome::Granted))
+    pub fn abandon(&self, owner: OwnerId, wait: &LockWait) -> bool {
+        let outcome = self.cancel_wait(owner, &wait.waiter);
+        self.waits.lock().resume(&wait.enclosing, owner);
+        matches!(outcome, Ok(WaitOutcome::Granted))
     }
 
     /// Cancels a wait at its deadline, unless its outcome was delivered in the meantime.
-    pub fn give_up(&self, owner: OwnerId, waiter: &Waiter) -> Result<Outcome> {
+    pub fn cancel_wait(&self, owner: OwnerId, waiter: &Waiter) -> Result<WaitOutcome> {
         let mut waits = self.waits.lock();
         if let Some(outcome) = waiter.outcome() {
             return Ok(outcome);
         }
         let blockers = self.blockers(&waits, owner).unwrap_or_default().owners;
-        let Some((_, on)) = waits.remove(owner) else {
+        let Some((_, blocked_on)) = waits.remove(owner) else {
             unreachable!("a wait without an outcome is listed");
         };
-        self.hand_on(&mut waits, &on);
-        Err(self.too_late(owner, &on, &blockers))
+        self.grant_next(&mut waits, &blocked_on);
+        Err(self.timeout_error(owner, &blocked_on, &blockers))
     }
 
-    fn too_late(&self, owner: OwnerId, on: &On, blockers: &[OwnerId]) -> Error {
+    fn timeout_error(&self, owner: OwnerId, blocked_on: &BlockedOn, blockers: &[OwnerId]) -> Error {
         /// Blocking owners listed by id. The error gives only the number of the others.
-        const OWNERS_TOLD: usize = 4;
+        const OWNERS_LISTED_MAX: usize = 4;
         let detached = self.detached.lock();
         let others = || blockers.iter().filter(|blocker| **blocker != owner);
         let named: Vec<String> = others()
-            .take(OWNERS_TOLD)
+            .take(OWNERS_LISTED_MAX)
             .map(|blocker| match detached.contains_key(blocker) {
                 true => format!("{blocker} (prepared, undecided)"),
                 false => blocker.to_string(),
             })
             .collect();
-        let more = match others().count().saturating_sub(OWNERS_TOLD) {
+        let more = match others().count().saturating_sub(OWNERS_LISTED_MAX) {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
-        let what = on.told();
-        let whose = named.join(", ");
+        let resource = blocked_on.describe();
+        let holders = named.join(", ");
         Error::new(
             Code::LockTimeout,
-            format!("transaction {owner} timed out waiting for {what}, held by {whose}{more}"),
+            format!(
+                "transaction {owner} timed out waiting for {resource}, held by {holders}{more}"
+            ),
         )
     }
 
     /// Grants the lock to the next owners after a waiter has left its queue.
-    fn hand_on(&self, waits: &mut Waits, on: &On) {
-        if let On::Lock { lock, .. } = on {
-            self.table.edit(*lock, |entry| pass(waits, *lock, entry));
-            self.check_holders(waits, *lock);
+    fn grant_next(&self, waits: &mut WaitQueues, blocked_on: &BlockedOn) {
+        if let BlockedOn::Lock { lock, .. } = blocked_on {
+            self.table.edit(*lock, |entry| grant_queued(waits, *lock, entry));
+            self.break_holder_cycles(waits, *lock);
         }
     }
 
     /// Breaks the cycles that a grant of `lock` has closed. An owner does not wait when it gets a lock,
     /// but the function of its transaction can have made another call that waits, even for this lock.
-    fn check_holders(&self, waits: &mut Waits, lock: u64) {
+    fn break_holder_cycles(&self, waits: &mut WaitQueues, lock: u64) {
         if waits.has_suspended() {
-            for holder in self.table.look(lock, |held| held.owners().to_vec()) {
+            for holder in self.table.with_holders(lock, |holders| holders.owners().to_vec()) {
                 self.break_cycles(waits, holder);
             }
         }
     }
 
     /// Breaks all cycles that the new wait of `start` has closed.
-    fn break_cycles(&self, waits: &mut Waits, start: OwnerId) {
-        while let Some(cycle) = self.cycle(waits, start) {
+    fn break_cycles(&self, waits: &mut WaitQueues, start: OwnerId) {
+        while let Some(cycle) = self.find_cycle(waits, start) {
             self.break_cycle(waits, &cycle);
         }
     }
 
     /// Finds a cycle that contains the wait of `owner`.
-    pub fn cycle(&self, waits: &Waits, owner: OwnerId) -> Option<Vec<OwnerId>> {
-        cycle_through(owner, |owner| self.exits(waits, owner))
+    pub fn find_cycle(&self, waits: &WaitQueues, owner: OwnerId) -> Option<Vec<OwnerId>> {
+        cycle_through(owner, |owner| self.wait_edges(waits, owner))
     }
 
     /// Breaks a cycle by ending one wait. If a member's wait is optional, that wait is cancelled
     /// and no transaction fails. Otherwise the youngest waiting member is aborted. Members that do
     /// not wait themselves are transactions whose function made a call that waits.
-    pub fn break_cycle(&self, waits: &mut Waits, cycle: &[OwnerId]) {
-        let courteous = cycle
-            .iter()
-            .copied()
-            .find(|owner| matches!(waits.on(*owner), Some(On::Entries { wish: Wish::Yield, .. })));
-        let waiting = cycle.iter().copied().filter(|owner| waits.on(*owner).is_some());
+    pub fn break_cycle(&self, waits: &mut WaitQueues, cycle: &[OwnerId]) {
+        let yielding = cycle.iter().copied().find(|owner| {
+            matches!(
+                waits.blocked_on(*owner),
+                Some(BlockedOn::Entries { purpose: WaitPurpose::Yield, .. })
+            )
+        });
+        let waiting = cycle.iter().copied().filter(|owner| waits.blocked_on(*owner).is_some());
         let youngest = waiting.max().expect("a cycle contains a wait");
-        let own = cycle.iter().find(|owner| waits.suspended_by(**owner).contains(&youngest));
-        let ended = match (courteous, own.copied()) {
-            (Some(owner), _) => waits.end(owner, Outcome::GoAhead),
-            (None, Some(own)) => waits.end(youngest, Outcome::Own(own)),
+        let enclosing = cycle.iter().find(|owner| waits.suspended_by(**owner).contains(&youngest));
+        let ended = match (yielding, enclosing.copied()) {
+            (Some(owner), _) => waits.end(owner, WaitOutcome::Skipped),
+            (None, Some(enclosing)) => waits.end(youngest, WaitOutcome::SelfDeadlock(enclosing)),
             (None, None) => {
-                let told = waits.describe(cycle, youngest);
-                waits.end(youngest, Outcome::Victim(told))
+                let description = waits.describe(cycle, youngest);
+                waits.end(youngest, WaitOutcome::DeadlockVictim(description))
             }
         };
-        let on = ended.expect("the chosen member of the cycle waits");
-        self.hand_on(waits, &on);
+        let blocked_on = ended.expect("the chosen member of the cycle waits");
+        self.grant_next(waits, &blocked_on);
     }
 
     /// Returns the owners that must end before `owner` can end: its edges in the wait-for graph.
-    fn exits(&self, waits: &Waits, owner: OwnerId) -> Option<Exits> {
+    fn wait_edges(&self, waits: &WaitQueues, owner: OwnerId) -> Option<WaitEdges> {
         let blockers = self.blockers(waits, owner);
         // A call whose wait has ended stays in this list until its thread runs.
-        let calls = waits.suspended_by(owner).iter().filter(|call| waits.on(**call).is_some());
+        let calls =
+            waits.suspended_by(owner).iter().filter(|call| waits.blocked_on(**call).is_some());
         let calls: Vec<OwnerId> = calls.copied().collect();
         if calls.is_empty() {
             return blockers;
@@ -395,36 +411,37 @@ impl Inner {
         owners.extend(calls);
         owners.sort_unstable();
         owners.dedup();
-        Some(Exits { lock: None, owners, via: None })
+        Some(WaitEdges { lock: None, owners, via: None })
     }
 
     /// Returns the owners that hold what `owner` waits for.
-    fn blockers(&self, waits: &Waits, owner: OwnerId) -> Option<Exits> {
-        match waits.on(owner)? {
-            On::Lock { lock, mode } => {
-                let (owners, shared) =
-                    self.table.look(*lock, |held| (held.owners().to_vec(), held.are_shared()));
+    fn blockers(&self, waits: &WaitQueues, owner: OwnerId) -> Option<WaitEdges> {
+        match waits.blocked_on(owner)? {
+            BlockedOn::Lock { lock, mode } => {
+                let (owners, shared) = self.table.with_holders(*lock, |holders| {
+                    (holders.owners().to_vec(), holders.are_shared())
+                });
                 // A reader that waits for a shared lock queues behind a writer. This writer is
                 // always first in the queue, because a reader there would have been granted the
                 // lock.
-                let behind = *mode == Mode::Shared && shared;
-                let via = waits.first(*lock).map(|first| first.owner).filter(|_| behind);
-                Some(Exits { lock: Some(*lock), owners, via })
+                let is_behind_writer = *mode == LockMode::Shared && shared;
+                let via = waits.first(*lock).map(|first| first.owner).filter(|_| is_behind_writer);
+                Some(WaitEdges { lock: Some(*lock), owners, via })
             }
-            On::Entries { left, .. } => {
-                let mut owners: Vec<OwnerId> = left.iter().map(|entry| entry.owner).collect();
+            BlockedOn::Entries { remaining, .. } => {
+                let mut owners: Vec<OwnerId> = remaining.iter().map(|entry| entry.owner).collect();
                 owners.sort_unstable();
                 owners.dedup();
-                Some(Exits { lock: None, owners, via: None })
+                Some(WaitEdges { lock: None, owners, via: None })
             }
         }
     }
 
     /// Releases everything `owner` holds and grants it to waiting owners.
-    pub fn release(&self, owner: OwnerId, holdings: &mut Holdings) {
-        let watched = self.predicates.remove(owner, &holdings.slots, false);
-        holdings.locks.sort_unstable();
-        let contended = self.table.release_run(owner, &holdings.locks);
+    pub fn release(&self, owner: OwnerId, held_locks: &mut HeldLocks) {
+        let watched = self.predicates.remove(owner, &held_locks.slots, false);
+        held_locks.locks.sort_unstable();
+        let contended = self.table.release_sorted(owner, &held_locks.locks);
         if contended.is_empty() && watched.is_empty() {
             return;
         }
@@ -432,24 +449,24 @@ impl Inner {
         for lock in &contended {
             self.table.edit(*lock, |entry| {
                 entry.holders.remove(owner);
-                pass(&mut waits, *lock, entry);
+                grant_queued(&mut waits, *lock, entry);
             });
         }
-        watched.into_iter().for_each(|id| waits.entry_gone(id));
-        contended.into_iter().for_each(|lock| self.check_holders(&mut waits, lock));
+        watched.into_iter().for_each(|id| waits.on_entry_removed(id));
+        contended.into_iter().for_each(|lock| self.break_holder_cycles(&mut waits, lock));
     }
 
     /// Removes the intents that `owner` registered while it waited.
-    pub fn withdraw(&self, owner: OwnerId, slots: &[SlotNumber]) {
+    pub fn remove_intents(&self, owner: OwnerId, slots: &[SlotNumber]) {
         let watched = self.predicates.remove(owner, slots, true);
         if !watched.is_empty() {
             let mut waits = self.waits.lock();
-            watched.into_iter().for_each(|id| waits.entry_gone(id));
+            watched.into_iter().for_each(|id| waits.on_entry_removed(id));
         }
     }
 }
 
 /// Grants a lock to the first owners in its queue.
-fn pass(waits: &mut Waits, lock: u64, entry: &mut Entry) {
-    entry.queued = waits.grant(lock, &mut entry.holders);
+fn grant_queued(waits: &mut WaitQueues, lock: u64, entry: &mut LockEntry) {
+    entry.has_waiters = waits.grant(lock, &mut entry.holders);
 }

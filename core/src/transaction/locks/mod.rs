@@ -30,7 +30,7 @@
 //! - **Deadlocks are found when a wait begins.** Only then can a cycle close, with one exception
 //!   (`deadlock.rs`), so no timer is needed. Each cycle aborts one victim, the member that began last.
 //! - **The edges of the wait-for graph are computed, not stored.** While an owner waits for a lock,
-//!   the lock's holders and queue change only under the `waits` mutex. The search therefore sees a
+//!   the lock's holders and queue change only under the `wait_queues` mutex. The search therefore sees a
 //!   consistent state and reports no false cycles. This mutex is not used until an owner has to
 //!   wait.
 //! - **A function cannot deadlock with its own transaction.** While a transaction's function runs
@@ -44,13 +44,13 @@
 //!
 //! Rules for callers. The wait-for graph contains only locks and predicates, so the lock manager
 //! cannot check these rules:
-//! - Never wait here while holding a gate (`shard::open_collection::OpenCollection::gate`). The order is: locks on
+//! - Never wait here while holding a gate (`shard::open_collection::OpenCollection::collection_lock`). The order is: locks on
 //!   keys, then gates in ascending order of collection ids, then the check of predicates. A blocked owner releases all
 //!   gates before it waits, and acquires them again afterwards.
 //! - Register a predicate while holding the gate exclusively, and take the snapshot to read from
 //!   before releasing the gate. A writer holds the gate shared from its check until its commit is
 //!   visible. So each write is either in the snapshot or checked against the predicate. Then wait
-//!   for the transactions that are prepared in this snapshot (`Readers::after_prepared`), because they
+//!   for the transactions that are prepared in this snapshot (`Readers::wait_for_range`), because they
 //!   may be committed already.
 //! - If a transaction over several shards releases its gates between the check of its writes and its
 //!   prepare, it registers the writes with [`LockOwner::register_prepared_writes`] before. From the prepare on, scans
@@ -64,24 +64,24 @@
 //! Tests: besides the tests with real threads, `tests/schedules.rs` runs these files on shuttle's
 //! primitives (`host/sync`), in thousands of schedules per run.
 
-mod cycle;
+mod deadlock;
+mod enclosing;
 mod manager;
 mod owner;
 mod predicates;
 mod prepared;
-mod running;
-mod scanned;
+mod scan_predicate;
 mod table;
-mod terms;
+mod types;
+mod wait_queues;
 mod waiter;
-mod waits;
 
 #[cfg(test)]
 mod tests;
 
-pub use manager::{LockFigures, LockManager};
-pub use owner::{Blocked, Owner, Wanted};
-pub use predicates::{Predicate, Write};
-pub use running::Running;
-pub use scanned::Scanned;
-pub use terms::{Deadline, Mode, OwnerId, lock_of};
+pub use enclosing::EnclosingTransactions;
+pub use manager::{LockManager, LockStats};
+pub use owner::{LockOwner, LockTarget, PredicateConflict};
+pub use predicates::{PendingWrite, Predicate};
+pub use scan_predicate::ScanPredicate;
+pub use types::{Deadline, LockMode, OwnerId, key_lock};

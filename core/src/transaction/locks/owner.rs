@@ -3,33 +3,34 @@
 
 use std::sync::Arc;
 
-use super::manager::{Begun, Holdings, Inner, Wait};
+use super::manager::{HeldLocks, LockManagerInner, LockWait, SlowPathResult};
 use super::predicates::{
-    Covered, EntryRef, Intent, Overtaken, Predicate, SlotNumber, Write, intent_of,
+    BlockedWrites, EarlierWrites, EntryRef, PendingWrite, Predicate, SlotNumber, WriteIntent,
+    intent_of,
 };
-use super::terms::{Deadline, Mode, OwnerId};
-use super::waits::Wish;
+use super::types::{Deadline, LockMode, OwnerId};
+use super::wait_queues::WaitPurpose;
 use crate::collection::CollectionId;
 use crate::error::Result;
 
 /// An owner of locks. Dropping it releases them.
 #[derive(Debug)]
-pub struct Owner {
-    manager: Arc<Inner>,
+pub struct LockOwner {
+    manager: Arc<LockManagerInner>,
     id: OwnerId,
-    holdings: Holdings,
+    held: HeldLocks,
     /// Whether the next predicate is registered without waiting for earlier writers.
-    go_ahead: bool,
+    skips_intents: bool,
     /// The target of the last wait that failed.
-    missed: Option<Wanted>,
+    failed_target: Option<LockTarget>,
     /// The current wait. It outlasts a suspended call. The box keeps owners that never wait small, because each write
     /// moves one several times.
-    wait: Option<Box<Wait>>,
+    wait: Option<Box<LockWait>>,
 }
 
 /// The target of a wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum LockTarget {
     /// A lock.
     Lock(u64),
     /// Write permission for a key of a collection, which the predicates of other transactions
@@ -43,28 +44,28 @@ pub enum Wanted {
 /// [`LockOwner::wait_for`].
 #[derive(Debug)]
 #[must_use = "wait for the blocking entries, or end the transaction"]
-pub struct Blocked {
-    by: Vec<EntryRef>,
-    wish: Wish,
-    wanted: Wanted,
+pub struct PredicateConflict {
+    blockers: Vec<EntryRef>,
+    purpose: WaitPurpose,
+    target: LockTarget,
     /// The blocked writes, to be registered as an intent during the wait.
-    intent: Option<(CollectionId, Intent)>,
+    intent: Option<(CollectionId, WriteIntent)>,
 }
 
-impl Blocked {
+impl PredicateConflict {
     /// The blocking transactions, in ascending order.
     pub fn owners(&self) -> Vec<OwnerId> {
-        let mut owners: Vec<OwnerId> = self.by.iter().map(|entry| entry.owner).collect();
+        let mut owners: Vec<OwnerId> = self.blockers.iter().map(|entry| entry.owner).collect();
         owners.sort_unstable();
         owners.dedup();
         owners
     }
 }
 
-impl Owner {
-    pub(super) fn new(manager: Arc<Inner>, id: OwnerId) -> Self {
-        let holdings = Holdings::default();
-        Owner { manager, id, holdings, go_ahead: false, missed: None, wait: None }
+impl LockOwner {
+    pub(super) fn new(manager: Arc<LockManagerInner>, id: OwnerId) -> Self {
+        let held = HeldLocks::default();
+        LockOwner { manager, id, held, skips_intents: false, failed_target: None, wait: None }
     }
 
     /// Its id, which is also its position in the order of starts.
@@ -74,66 +75,73 @@ impl Owner {
 
     /// Number of locks it holds.
     pub fn held_count(&self) -> usize {
-        self.holdings.locks.len()
+        self.held.locks.len()
     }
 
     /// Its locks with their modes, in ascending order, for the log entry of a prepare. Those that were
     /// taken away (`prepared.rs`) are missing.
-    pub fn locks(&self) -> Vec<(u64, Mode)> {
-        let mode_of = |lock: &u64| self.manager.table.look(*lock, |held| held.mode_of(self.id));
-        let held = self.holdings.locks.iter().filter_map(|lock| Some((*lock, mode_of(lock)?)));
-        let mut held: Vec<(u64, Mode)> = held.collect();
+    pub fn locks(&self) -> Vec<(u64, LockMode)> {
+        let mode_of =
+            |lock: &u64| self.manager.table.with_holders(*lock, |held| held.mode_of(self.id));
+        let held = self.held.locks.iter().filter_map(|lock| Some((*lock, mode_of(lock)?)));
+        let mut held: Vec<(u64, LockMode)> = held.collect();
         held.sort_unstable_by_key(|(lock, _)| *lock);
         held
     }
 
     /// The target of the last wait that failed. The caller knows the names of keys and collections,
     /// and can add them to the error.
-    pub fn missed(&self) -> Option<&Wanted> {
-        self.missed.as_ref()
+    pub fn failed_target(&self) -> Option<&LockTarget> {
+        self.failed_target.as_ref()
     }
 
     /// Takes a lock, or upgrades a shared lock to exclusive. Does nothing if the owner holds the
     /// lock in this mode or a stronger one. Errors: `deadlock` if this owner was chosen to break a
     /// cycle, `lock_timeout` at `deadline`. After an error, the owner still holds its earlier
     /// locks.
-    pub fn lock(&mut self, lock: u64, mode: Mode, deadline: Deadline) -> Result<()> {
+    pub fn lock(&mut self, lock: u64, mode: LockMode, deadline: Deadline) -> Result<()> {
         self.lock_sorted(&[lock], mode, deadline)
     }
 
     /// Takes many locks, always in ascending order. Owners that take all their locks with one such
     /// call cannot deadlock with each other. Errors are those of [`LockOwner::lock`]. After an error,
     /// the locks taken so far stay held.
-    pub fn lock_all(&mut self, mut locks: Vec<u64>, mode: Mode, deadline: Deadline) -> Result<()> {
+    pub fn lock_all(
+        &mut self,
+        mut locks: Vec<u64>,
+        mode: LockMode,
+        deadline: Deadline,
+    ) -> Result<()> {
         locks.sort_unstable();
         locks.dedup();
-        if !self.holdings.locks.is_empty() {
+        if !self.held.locks.is_empty() {
             return self.lock_sorted(&locks, mode, deadline);
         }
         // The owner has no locks yet, so all of these are new, and the vector can be stored as it
         // is.
-        let done = self.manager.table.take_run(self.id, &locks, mode, |_| {});
-        let left = locks.split_off(done);
-        self.holdings.locks = locks;
-        self.lock_sorted(&left, mode, deadline)
+        let taken_count = self.manager.table.acquire_sorted(self.id, &locks, mode, |_| {});
+        let remaining = locks.split_off(taken_count);
+        self.held.locks = locks;
+        self.lock_sorted(&remaining, mode, deadline)
     }
 
-    fn lock_sorted(&mut self, locks: &[u64], mode: Mode, deadline: Deadline) -> Result<()> {
-        let mut left = locks;
+    fn lock_sorted(&mut self, locks: &[u64], mode: LockMode, deadline: Deadline) -> Result<()> {
+        let mut remaining = locks;
         loop {
-            let held = &mut self.holdings.locks;
-            let note = |lock| held.push(lock);
-            left = &left[self.manager.table.take_run(self.id, left, mode, note)..];
-            let Some((busy, rest)) = left.split_first() else { return Ok(()) };
-            match self.manager.lock_slowly(self.id, *busy, mode, deadline) {
-                Begun::Granted => self.holdings.locks.push(*busy),
-                Begun::Held => {}
-                Begun::Waits(wait) => {
+            let held = &mut self.held.locks;
+            let on_acquired = |lock| held.push(lock);
+            remaining = &remaining
+                [self.manager.table.acquire_sorted(self.id, remaining, mode, on_acquired)..];
+            let Some((busy, rest)) = remaining.split_first() else { return Ok(()) };
+            match self.manager.lock_slow_path(self.id, *busy, mode, deadline) {
+                SlowPathResult::Granted => self.held.locks.push(*busy),
+                SlowPathResult::AlreadyHeld => {}
+                SlowPathResult::Waiting(wait) => {
                     self.wait = Some(wait);
                     self.resume()?;
                 }
             }
-            left = rest;
+            remaining = rest;
         }
     }
 
@@ -142,20 +150,20 @@ impl Owner {
     pub fn resume(&mut self) -> Result<()> {
         let Some(wait) = &self.wait else { return Ok(()) };
         let lock = wait.lock;
-        let wanted = wait.wanted.clone();
-        let waited = self.manager.finish(self.id, &mut self.wait);
+        let target = wait.target.clone();
+        let result = self.manager.finish_wait(self.id, &mut self.wait);
         if self.wait.is_none() {
-            match &waited {
-                Ok(_) => self.holdings.locks.extend(lock),
+            match &result {
+                Ok(_) => self.held.locks.extend(lock),
                 Err(_) => {
-                    if !matches!(wanted, Wanted::Lock(_)) {
-                        self.manager.withdraw(self.id, &self.holdings.slots);
+                    if !matches!(target, LockTarget::Lock(_)) {
+                        self.manager.remove_intents(self.id, &self.held.slots);
                     }
-                    self.missed = Some(wanted);
+                    self.failed_target = Some(target);
                 }
             }
         }
-        self.go_ahead |= waited?;
+        self.skips_intents |= result?;
         Ok(())
     }
 
@@ -169,23 +177,28 @@ impl Owner {
         &mut self,
         collection: CollectionId,
         predicate: Arc<dyn Predicate>,
-    ) -> Result<(), Blocked> {
-        let go_ahead = std::mem::take(&mut self.go_ahead);
-        match self.manager.predicates.add(self.id, collection, predicate, go_ahead) {
+    ) -> Result<(), PredicateConflict> {
+        let skips_intents = std::mem::take(&mut self.skips_intents);
+        match self.manager.predicates.add(self.id, collection, predicate, skips_intents) {
             Ok(slot) => {
-                self.note_slot(slot);
+                self.add_slot(slot);
                 Ok(())
             }
-            Err(Overtaken { by, firm }) => {
-                let wish = if firm { Wish::Scan } else { Wish::Yield };
-                Err(Blocked { by, wish, wanted: Wanted::Scan(collection), intent: None })
+            Err(EarlierWrites { blockers, is_prepared }) => {
+                let purpose = if is_prepared { WaitPurpose::Scan } else { WaitPurpose::Yield };
+                Err(PredicateConflict {
+                    blockers,
+                    purpose,
+                    target: LockTarget::Scan(collection),
+                    intent: None,
+                })
             }
         }
     }
 
     /// Whether `collection` may have predicates. If not, [`LockOwner::check_writes`] always succeeds.
-    pub fn may_be_covered(&self, collection: CollectionId) -> bool {
-        self.manager.predicates.any(collection)
+    pub fn may_hit_predicates(&self, collection: CollectionId) -> bool {
+        self.manager.predicates.may_have_predicates(collection)
     }
 
     /// Checks `writes` to `collection` against the predicates of other transactions. When a write
@@ -198,14 +211,14 @@ impl Owner {
     pub fn check_writes<'a>(
         &self,
         collection: CollectionId,
-        writes: impl IntoIterator<Item = Write<'a>, IntoIter: Clone>,
-    ) -> Result<(), Blocked> {
-        match self.manager.predicates.covering(self.id, collection, writes) {
+        writes: impl IntoIterator<Item = PendingWrite<'a>, IntoIter: Clone>,
+    ) -> Result<(), PredicateConflict> {
+        match self.manager.predicates.find_covering(self.id, collection, writes) {
             None => Ok(()),
-            Some(Covered { by, key, intent }) => Err(Blocked {
-                by,
-                wish: Wish::Write,
-                wanted: Wanted::Write(collection, key),
+            Some(BlockedWrites { blockers, key, intent }) => Err(PredicateConflict {
+                blockers,
+                purpose: WaitPurpose::Write,
+                target: LockTarget::Write(collection, key),
                 intent: Some((collection, intent)),
             }),
         }
@@ -214,37 +227,37 @@ impl Owner {
     /// Registers `writes` to `collection` that are about to be prepared. Until this owner is
     /// released, scans that cover them wait for the decision. The caller has
     /// [checked](LockOwner::check_writes) the writes and still holds the collection's gate shared.
-    pub fn hold_writes<'a>(
+    pub fn register_prepared_writes<'a>(
         &mut self,
         collection: CollectionId,
-        writes: impl IntoIterator<Item = Write<'a>>,
+        writes: impl IntoIterator<Item = PendingWrite<'a>>,
     ) {
         let intent = intent_of(writes);
-        let slot = self.manager.predicates.intend(self.id, collection, intent, true);
-        self.note_slot(slot);
+        let slot = self.manager.predicates.register_writes(self.id, collection, intent, true);
+        self.add_slot(slot);
     }
 
     /// Waits until the blocking entries are removed. New ones may have been added in the meantime,
     /// so the caller has to check again. Must not be called while a gate is held. Errors are those
     /// of [`LockOwner::lock`].
-    pub fn wait_for(&mut self, blocked: Blocked, deadline: Deadline) -> Result<()> {
-        if let Some((collection, intent)) = blocked.intent {
-            let slot = self.manager.predicates.intend(self.id, collection, intent, false);
-            self.note_slot(slot);
+    pub fn wait_for(&mut self, conflict: PredicateConflict, deadline: Deadline) -> Result<()> {
+        if let Some((collection, intent)) = conflict.intent {
+            let slot = self.manager.predicates.register_writes(self.id, collection, intent, false);
+            self.add_slot(slot);
         }
-        let Blocked { by, wish, wanted, .. } = blocked;
-        self.wait = self.manager.watch_entries(self.id, by, wish, wanted, deadline);
+        let PredicateConflict { blockers, purpose, target, .. } = conflict;
+        self.wait = self.manager.watch_entries(self.id, blockers, purpose, target, deadline);
         self.resume()
     }
 
     /// Sets the held locks, for tests that take locks directly in the table.
     #[cfg(test)]
     pub(super) fn set_held(&mut self, held: Vec<u64>) {
-        self.holdings.locks = held;
+        self.held.locks = held;
     }
 
-    pub(super) fn note_slot(&mut self, slot: SlotNumber) {
-        self.holdings.note_slot(slot);
+    pub(super) fn add_slot(&mut self, slot: SlotNumber) {
+        self.held.add_slot(slot);
     }
 
     /// Releases everything, like dropping the owner.
@@ -254,25 +267,25 @@ impl Owner {
     /// run again. With its old id it becomes the oldest at some time, is then first in every queue,
     /// and is no longer chosen as a victim. A new owner would be the youngest each time.
     pub fn restart(&mut self) {
-        self.free();
-        self.holdings = Holdings::default();
-        self.go_ahead = false;
-        self.missed = None;
+        self.release_all();
+        self.held = HeldLocks::default();
+        self.skips_intents = false;
+        self.failed_target = None;
     }
 
     /// Ends the wait of a suspended call that does not run again.
-    pub fn abandon(&mut self) {
+    pub fn abandon_wait(&mut self) {
         if let Some(wait) = self.wait.take()
             && self.manager.abandon(self.id, &wait)
         {
-            self.holdings.locks.extend(wait.lock);
+            self.held.locks.extend(wait.lock);
         }
     }
 
-    fn free(&mut self) {
-        self.abandon();
-        if !self.holdings.locks.is_empty() || !self.holdings.slots.is_empty() {
-            self.manager.release(self.id, &mut self.holdings);
+    fn release_all(&mut self) {
+        self.abandon_wait();
+        if !self.held.locks.is_empty() || !self.held.slots.is_empty() {
+            self.manager.release(self.id, &mut self.held);
         }
     }
 
@@ -280,11 +293,12 @@ impl Owner {
     /// released. For a transaction that takes no more locks.
     pub fn detach_exclusive(mut self) -> OwnerId {
         let (exclusive, shared): (Vec<_>, Vec<_>) =
-            self.locks().into_iter().partition(|(_, mode)| *mode == Mode::Exclusive);
-        let locks_of = |held: Vec<(u64, Mode)>| held.into_iter().map(|(lock, _)| lock).collect();
-        let slots = std::mem::take(&mut self.holdings.slots);
-        self.manager.release(self.id, &mut Holdings { locks: locks_of(shared), slots });
-        self.holdings.locks = locks_of(exclusive);
+            self.locks().into_iter().partition(|(_, mode)| *mode == LockMode::Exclusive);
+        let locks_of =
+            |held: Vec<(u64, LockMode)>| held.into_iter().map(|(lock, _)| lock).collect();
+        let slots = std::mem::take(&mut self.held.slots);
+        self.manager.release(self.id, &mut HeldLocks { locks: locks_of(shared), slots });
+        self.held.locks = locks_of(exclusive);
         self.detach()
     }
 
@@ -293,14 +307,14 @@ impl Owner {
     /// detached owner waits for nothing, so it is never part of a deadlock. Other owners wait for
     /// it until it is released or their deadline passes.
     pub fn detach(mut self) -> OwnerId {
-        let holdings = std::mem::take(&mut self.holdings);
-        self.manager.detached.lock().insert(self.id, holdings);
+        let held = std::mem::take(&mut self.held);
+        self.manager.detached.lock().insert(self.id, held);
         self.id
     }
 }
 
-impl Drop for Owner {
+impl Drop for LockOwner {
     fn drop(&mut self) {
-        self.free();
+        self.release_all();
     }
 }

@@ -13,7 +13,7 @@
 
 use std::sync::Arc;
 
-use super::terms::OwnerId;
+use super::types::OwnerId;
 use crate::collection::CollectionId;
 use crate::document::Document;
 use crate::host::sync::Mutex;
@@ -43,35 +43,35 @@ impl<F: Fn(&[u8], &Document) -> bool + Send + Sync> Predicate for F {
 }
 
 /// A key and its document, as a predicate sees a write.
-pub type Write<'a> = (&'a [u8], &'a Document);
+pub type PendingWrite<'a> = (&'a [u8], &'a Document);
 
 /// All writes of a blocked call, kept until their transaction ends. This includes writes that no
 /// predicate covers yet: otherwise a later scan that covers one of them could block the call again.
-pub(super) type Intent = Arc<Vec<(Box<[u8]>, Document)>>;
+pub(super) type WriteIntent = Arc<Vec<(Box<[u8]>, Document)>>;
 
 /// Writes that are blocked by predicates.
 #[derive(Debug)]
-pub(super) struct Covered {
+pub(super) struct BlockedWrites {
     /// The blocking predicates.
-    pub by: Vec<EntryRef>,
+    pub blockers: Vec<EntryRef>,
     /// The first key that is covered.
     pub key: Box<[u8]>,
     /// The intent to register while waiting.
-    pub intent: Intent,
+    pub intent: WriteIntent,
 }
 
 /// Writes that must precede a new predicate.
 #[derive(Debug)]
-pub(super) struct Overtaken {
+pub(super) struct EarlierWrites {
     /// The entries of these writes.
-    pub by: Vec<EntryRef>,
+    pub blockers: Vec<EntryRef>,
     /// Whether the writes are prepared, so that the wait is mandatory.
-    pub firm: bool,
+    pub is_prepared: bool,
 }
 
-enum Kind {
+enum EntryKind {
     Predicate(Arc<dyn Predicate>),
-    Writes { intent: Intent, firm: bool },
+    Writes { intent: WriteIntent, is_prepared: bool },
 }
 
 /// A predicate, an intent or prepared writes, guarded by `Slot::entries`.
@@ -83,13 +83,13 @@ struct Entry {
     /// The owner that has registered it. Its own entries never block it.
     owner: OwnerId,
     /// An intent is replaced in place by the next one of its owner, and keeps its `id`.
-    kind: Kind,
+    kind: EntryKind,
     /// Whether an owner waits until this entry is removed.
-    watched: bool,
+    is_watched: bool,
 }
 
 impl Entry {
-    fn named(&self, slot: SlotNumber) -> EntryRef {
+    fn to_ref(&self, slot: SlotNumber) -> EntryRef {
         EntryRef { slot, id: self.id, owner: self.owner }
     }
 }
@@ -97,9 +97,9 @@ impl Entry {
 impl std::fmt::Debug for Entry {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let kind = match self.kind {
-            Kind::Predicate(_) => "predicate",
-            Kind::Writes { firm: false, .. } => "intent",
-            Kind::Writes { firm: true, .. } => "prepared writes",
+            EntryKind::Predicate(_) => "predicate",
+            EntryKind::Writes { is_prepared: false, .. } => "intent",
+            EntryKind::Writes { is_prepared: true, .. } => "prepared writes",
         };
         write!(f, "{kind} {} of {}", self.id, self.owner)
     }
@@ -119,70 +119,70 @@ pub(super) struct EntryRef {
 struct Slot {
     /// The number of predicates in `entries`. It changes under their lock, and writers read it
     /// without the lock.
-    predicates: AtomicUsize,
+    predicate_count: AtomicUsize,
     /// Predicates are cloned out of this list, so that they are evaluated without the lock.
     entries: Mutex<Vec<Entry>>,
 }
 
 /// All predicates, intents and prepared writes.
 #[derive(Debug)]
-pub(super) struct Predicates {
+pub(super) struct PredicateTable {
     /// A fixed number of slots, indexed by `slot_of`. A thread locks one of them at a time.
     slots: Vec<Slot>,
     /// The id of the next entry, in any slot.
     next_id: AtomicU64,
 }
 
-impl Predicates {
+impl PredicateTable {
     /// Creates an empty set.
     pub fn new() -> Self {
         let slots = (0..SLOTS).map(|_| Slot::default()).collect();
-        Predicates { slots, next_id: AtomicU64::new(0) }
+        PredicateTable { slots, next_id: AtomicU64::new(0) }
     }
 
     /// Whether `collection` may have predicates. Collections of the same slot can cause a false
     /// positive.
-    pub fn any(&self, collection: CollectionId) -> bool {
-        self.slots[slot_of(collection)].predicates.load(Ordering::Acquire) != 0
+    pub fn may_have_predicates(&self, collection: CollectionId) -> bool {
+        self.slots[slot_of(collection)].predicate_count.load(Ordering::Acquire) != 0
     }
 
     /// Finds the predicates of other owners that cover some of `writes`. The predicates are called
     /// without holding a mutex of the lock manager. If the owner of one ends meanwhile, the later
     /// wait finds its entry removed.
-    pub fn covering<'a>(
+    pub fn find_covering<'a>(
         &self,
         owner: OwnerId,
         collection: CollectionId,
-        writes: impl IntoIterator<Item = Write<'a>, IntoIter: Clone>,
-    ) -> Option<Covered> {
-        if !self.any(collection) {
+        writes: impl IntoIterator<Item = PendingWrite<'a>, IntoIter: Clone>,
+    ) -> Option<BlockedWrites> {
+        if !self.may_have_predicates(collection) {
             return None;
         }
         let slot = slot_of(collection);
-        let foreign = |entry: &&Entry| entry.owner != owner && entry.collection == collection;
+        let is_foreign = |entry: &&Entry| entry.owner != owner && entry.collection == collection;
         let predicates: Vec<(EntryRef, Arc<dyn Predicate>)> = self.slots[slot]
             .entries
             .lock()
             .iter()
-            .filter(foreign)
+            .filter(is_foreign)
             .filter_map(|entry| match &entry.kind {
-                Kind::Predicate(predicate) => Some((entry.named(slot), predicate.clone())),
-                Kind::Writes { .. } => None,
+                EntryKind::Predicate(predicate) => Some((entry.to_ref(slot), predicate.clone())),
+                EntryKind::Writes { .. } => None,
             })
             .collect();
         // The mutex is released here, because a predicate may take long.
         let writes = writes.into_iter();
-        let mut by = Vec::new();
-        let mut first = None;
+        let mut blockers = Vec::new();
+        let mut first_key = None;
         for (entry, predicate) in predicates {
             let mut writes = writes.clone();
             if let Some((key, _)) = writes.find(|(key, document)| predicate.covers(key, document)) {
-                first.get_or_insert(key);
-                by.push(entry);
+                first_key.get_or_insert(key);
+                blockers.push(entry);
             }
         }
-        let key = first?.into();
-        Some(Covered { by, key, intent: intent_of(writes) })
+        let key = first_key?.into();
+        Some(BlockedWrites { blockers, key, intent: intent_of(writes) })
     }
 
     /// Registers a predicate, unless it covers earlier writes of other owners. In that case it
@@ -193,128 +193,139 @@ impl Predicates {
         owner: OwnerId,
         collection: CollectionId,
         predicate: Arc<dyn Predicate>,
-        go_ahead: bool,
-    ) -> Result<SlotNumber, Overtaken> {
-        if let Some(overtaken) = self.overtaken(owner, collection, &*predicate, go_ahead) {
-            return Err(overtaken);
+        skips_intents: bool,
+    ) -> Result<SlotNumber, EarlierWrites> {
+        if let Some(earlier) =
+            self.find_earlier_writes(owner, collection, &*predicate, skips_intents)
+        {
+            return Err(earlier);
         }
         let slot = slot_of(collection);
         let mut entries = self.slots[slot].entries.lock();
-        self.slots[slot].predicates.fetch_add(1, Ordering::Release);
-        self.push(&mut entries, owner, collection, Kind::Predicate(predicate));
+        self.slots[slot].predicate_count.fetch_add(1, Ordering::Release);
+        self.push(&mut entries, owner, collection, EntryKind::Predicate(predicate));
         Ok(slot)
     }
 
     /// Finds the writes of other owners that must precede a new predicate. A writer that already
     /// waits for another predicate of `owner` is left out, because it has to wait for `owner`
     /// anyway.
-    fn overtaken(
+    fn find_earlier_writes(
         &self,
         owner: OwnerId,
         collection: CollectionId,
         predicate: &dyn Predicate,
-        go_ahead: bool,
-    ) -> Option<Overtaken> {
+        skips_intents: bool,
+    ) -> Option<EarlierWrites> {
         let slot = slot_of(collection);
         // Collect the writes that other owners have registered for this collection.
         let mut prepared = Vec::new();
         let mut waiting = Vec::new();
         for entry in self.slots[slot].entries.lock().iter() {
-            let foreign = entry.owner != owner && entry.collection == collection;
-            if let Kind::Writes { intent, firm } = &entry.kind
-                && foreign
+            let is_foreign = entry.owner != owner && entry.collection == collection;
+            if let EntryKind::Writes { intent, is_prepared } = &entry.kind
+                && is_foreign
             {
-                let words = if *firm { &mut prepared } else { &mut waiting };
-                words.push((entry.named(slot), intent.clone()));
+                let list = if *is_prepared { &mut prepared } else { &mut waiting };
+                list.push((entry.to_ref(slot), intent.clone()));
             }
         }
-        let covers = |predicate: &dyn Predicate, writes: &Intent| {
+        let covers = |predicate: &dyn Predicate, writes: &WriteIntent| {
             writes.iter().any(|(key, document)| predicate.covers(key, document))
         };
         // Prepared writes have to be waited for in any case.
         prepared.retain(|(_, writes)| covers(predicate, writes));
-        let firm = !prepared.is_empty();
-        let by = match firm {
+        let is_prepared = !prepared.is_empty();
+        let blockers = match is_prepared {
             true => prepared,
             false => {
                 // Waiting for other writes is optional, and useless if their owner already waits
                 // for this one.
-                waiting.retain(|(_, writes)| !go_ahead && covers(predicate, writes));
-                let own = match waiting.is_empty() {
+                waiting.retain(|(_, writes)| !skips_intents && covers(predicate, writes));
+                let own_predicates = match waiting.is_empty() {
                     true => Vec::new(),
                     false => self.predicates_of(owner, collection),
                 };
-                waiting.retain(|(_, writes)| !own.iter().any(|own| covers(&**own, writes)));
+                waiting.retain(|(_, writes)| {
+                    !own_predicates.iter().any(|own_predicates| covers(&**own_predicates, writes))
+                });
                 waiting
             }
         };
-        let by: Vec<EntryRef> = by.into_iter().map(|(entry, _)| entry).collect();
-        (!by.is_empty()).then_some(Overtaken { by, firm })
+        let blockers: Vec<EntryRef> = blockers.into_iter().map(|(entry, _)| entry).collect();
+        (!blockers.is_empty()).then_some(EarlierWrites { blockers, is_prepared })
     }
 
     fn predicates_of(&self, owner: OwnerId, collection: CollectionId) -> Vec<Arc<dyn Predicate>> {
         let entries = self.slots[slot_of(collection)].entries.lock();
-        let own = entries.iter().filter(|entry| entry.owner == owner);
-        own.filter(|entry| entry.collection == collection)
+        let own_entries = entries.iter().filter(|entry| entry.owner == owner);
+        own_entries
+            .filter(|entry| entry.collection == collection)
             .filter_map(|entry| match &entry.kind {
-                Kind::Predicate(predicate) => Some(predicate.clone()),
-                Kind::Writes { .. } => None,
+                EntryKind::Predicate(predicate) => Some(predicate.clone()),
+                EntryKind::Writes { .. } => None,
             })
             .collect()
     }
 
     /// Registers the writes of `owner` that wait, or with `is_prepared` those that are prepared. An earlier intent of
     /// the owner in this collection is replaced.
-    pub fn intend(
+    pub fn register_writes(
         &self,
         owner: OwnerId,
         collection: CollectionId,
-        intent: Intent,
-        firm: bool,
+        intent: WriteIntent,
+        is_prepared: bool,
     ) -> SlotNumber {
         let slot = slot_of(collection);
         let mut entries = self.slots[slot].entries.lock();
-        let before = entries.iter_mut().find(|entry| {
-            let own = entry.owner == owner && entry.collection == collection;
-            own && matches!(entry.kind, Kind::Writes { firm: false, .. })
+        let existing = entries.iter_mut().find(|entry| {
+            let is_own = entry.owner == owner && entry.collection == collection;
+            is_own && matches!(entry.kind, EntryKind::Writes { is_prepared: false, .. })
         });
-        let kind = Kind::Writes { intent, firm };
-        match before {
+        let kind = EntryKind::Writes { intent, is_prepared };
+        match existing {
             Some(entry) => entry.kind = kind,
             None => self.push(&mut entries, owner, collection, kind),
         }
         slot
     }
 
-    fn push(&self, entries: &mut Vec<Entry>, owner: OwnerId, collection: CollectionId, kind: Kind) {
+    fn push(
+        &self,
+        entries: &mut Vec<Entry>,
+        owner: OwnerId,
+        collection: CollectionId,
+        kind: EntryKind,
+    ) {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        entries.push(Entry { id, collection, owner, kind, watched: false });
+        entries.push(Entry { id, collection, owner, kind, is_watched: false });
     }
 
     /// Marks an entry as watched, so that its removal is reported. Returns false if it is already
     /// removed.
     pub fn watch(&self, entry: &EntryRef) -> bool {
         let mut entries = self.slots[entry.slot].entries.lock();
-        let found = entries.iter_mut().find(|known| known.id == entry.id);
-        found.map(|known| known.watched = true).is_some()
+        let found = entries.iter_mut().find(|candidate| candidate.id == entry.id);
+        found.map(|candidate| candidate.is_watched = true).is_some()
     }
 
     /// Removes the entries of `owner` in `slots`. With `only_intents`, only its intents are removed. Returns the ids
     /// of the removed entries that were watched.
-    pub fn remove(&self, owner: OwnerId, slots: &[SlotNumber], intents_alone: bool) -> Vec<u64> {
+    pub fn remove(&self, owner: OwnerId, slots: &[SlotNumber], only_intents: bool) -> Vec<u64> {
         let mut watched = Vec::new();
         for slot in slots {
             let slot = &self.slots[*slot];
             slot.entries.lock().retain(|entry| {
-                let is_predicate = matches!(entry.kind, Kind::Predicate(_));
-                let is_intent = matches!(entry.kind, Kind::Writes { firm: false, .. });
-                if entry.owner != owner || (intents_alone && !is_intent) {
+                let is_predicate = matches!(entry.kind, EntryKind::Predicate(_));
+                let is_intent = matches!(entry.kind, EntryKind::Writes { is_prepared: false, .. });
+                if entry.owner != owner || (only_intents && !is_intent) {
                     return true;
                 }
                 if is_predicate {
-                    slot.predicates.fetch_sub(1, Ordering::Release);
+                    slot.predicate_count.fetch_sub(1, Ordering::Release);
                 }
-                watched.extend(entry.watched.then_some(entry.id));
+                watched.extend(entry.is_watched.then_some(entry.id));
                 false
             });
         }
@@ -328,7 +339,7 @@ impl Predicates {
 }
 
 /// Copies `writes` into an intent.
-pub(super) fn intent_of<'a>(writes: impl IntoIterator<Item = Write<'a>>) -> Intent {
+pub(super) fn intent_of<'a>(writes: impl IntoIterator<Item = PendingWrite<'a>>) -> WriteIntent {
     let writes = writes.into_iter();
     Arc::new(writes.map(|(key, document)| (key.into(), document.clone())).collect())
 }

@@ -14,9 +14,9 @@
 //! their locks and have checked all their writes. The position of the transaction in the serial
 //! order is then fixed, and others may change what it has read.
 
-use super::manager::{Holdings, LockManager};
-use super::predicates::{Write, intent_of};
-use super::terms::{Mode, OwnerId};
+use super::manager::{HeldLocks, LockManager};
+use super::predicates::{PendingWrite, intent_of};
+use super::types::{LockMode, OwnerId};
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
@@ -29,7 +29,7 @@ impl LockManager {
     /// Fails without taking any lock if `id` is already adopted or another prepared transaction holds
     /// one of the locks. Two prepared transactions never hold the same lock, so such a conflict means
     /// that the log is wrong.
-    pub fn adopt(&self, id: OwnerId, locks: &[(u64, Mode)]) -> Result<()> {
+    pub fn adopt(&self, id: OwnerId, locks: &[(u64, LockMode)]) -> Result<()> {
         self.0.next_owner.fetch_max(id.0.saturating_add(1), Ordering::Relaxed);
         // The holders of contended locks change only under this mutex.
         let _waits = self.0.waits.lock();
@@ -39,11 +39,13 @@ impl LockManager {
             return Err(Error::new(Code::Internal, detail));
         }
         for (lock, mode) in locks {
-            let others = self.0.table.look(*lock, |held| match held.admit(id, *mode) {
-                true => Vec::new(),
-                false => held.owners().to_vec(),
+            let conflicting = self.0.table.with_holders(*lock, |holders| {
+                match holders.is_compatible(id, *mode) {
+                    true => Vec::new(),
+                    false => holders.owners().to_vec(),
+                }
             });
-            if others.iter().any(|owner| is_prepared(owner) || bug!("locks_of_old_epoch")) {
+            if conflicting.iter().any(|owner| is_prepared(owner) || bug!("locks_of_old_epoch")) {
                 return Err(Error::new(
                     Code::Internal,
                     format!(
@@ -52,13 +54,13 @@ impl LockManager {
                 ));
             }
         }
-        let mut holdings = Holdings::default();
+        let mut held_locks = HeldLocks::default();
         for (lock, mode) in locks {
-            if self.0.table.seize(id, *lock, *mode) {
-                holdings.locks.push(*lock);
+            if self.0.table.force_acquire(id, *lock, *mode) {
+                held_locks.locks.push(*lock);
             }
         }
-        self.0.detached.lock().insert(id, holdings);
+        self.0.detached.lock().insert(id, held_locks);
         Ok(())
     }
 
@@ -69,21 +71,26 @@ impl LockManager {
         &self,
         id: OwnerId,
         collection: CollectionId,
-        writes: impl IntoIterator<Item = Write<'a>>,
+        writes: impl IntoIterator<Item = PendingWrite<'a>>,
     ) -> bool {
         let mut detached = self.0.detached.lock();
-        let Some(holdings) = detached.get_mut(&id) else { return false };
-        holdings.note_slot(self.0.predicates.intend(id, collection, intent_of(writes), true));
+        let Some(held_locks) = detached.get_mut(&id) else { return false };
+        held_locks.add_slot(self.0.predicates.register_writes(
+            id,
+            collection,
+            intent_of(writes),
+            true,
+        ));
         true
     }
 
     /// Releases everything a detached owner holds. Returns false if there is no such owner, so that
     /// resolving a transaction twice has no effect.
     pub fn release_detached(&self, id: OwnerId) -> bool {
-        let found = self.0.detached.lock().remove(&id);
-        match found {
-            Some(mut holdings) => {
-                self.0.release(id, &mut holdings);
+        let removed = self.0.detached.lock().remove(&id);
+        match removed {
+            Some(mut held_locks) => {
+                self.0.release(id, &mut held_locks);
                 true
             }
             None => false,

@@ -13,59 +13,61 @@ use std::collections::hash_map::Entry as Place;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::ops::Range;
 
-use super::terms::{Mode, OwnerId};
+use super::types::{LockMode, OwnerId};
 use crate::host::sync::Mutex;
 
 const STRIPES: usize = 64;
 /// Capacity that an empty stripe keeps. The capacity that a large batch needed beyond that is
 /// freed.
-const STRIPE_PLACES_KEPT: usize = 256;
+const STRIPE_IDLE_CAPACITY: usize = 256;
 
 /// The holders of one lock.
 #[derive(Debug, Default)]
-pub(super) enum Holders {
+pub(super) enum LockHolders {
     /// No holder. Exists only until the lock is granted to the next owner or removed.
     #[default]
     Free,
     /// One holder.
-    One(OwnerId, Mode),
+    One(OwnerId, LockMode),
     /// Two or more shared holders in ascending order. The order makes the cycle search
     /// deterministic, and allows a binary search among thousands of readers of one key.
     Many(Vec<OwnerId>),
 }
 
-impl Holders {
+impl LockHolders {
     /// The mode in which `owner` holds the lock.
-    pub fn mode_of(&self, owner: OwnerId) -> Option<Mode> {
+    pub fn mode_of(&self, owner: OwnerId) -> Option<LockMode> {
         match self {
-            Holders::One(holder, mode) if *holder == owner => Some(*mode),
-            Holders::Many(holders) => holders.binary_search(&owner).ok().map(|_| Mode::Shared),
+            LockHolders::One(holder, mode) if *holder == owner => Some(*mode),
+            LockHolders::Many(holders) => {
+                holders.binary_search(&owner).ok().map(|_| LockMode::Shared)
+            }
             _ => None,
         }
     }
 
     /// Whether `owner` may hold the lock in `mode` together with the current holders.
-    pub fn admit(&self, owner: OwnerId, mode: Mode) -> bool {
+    pub fn is_compatible(&self, owner: OwnerId, mode: LockMode) -> bool {
         match self {
-            Holders::Free => true,
-            Holders::One(holder, held) => {
-                *holder == owner || (mode, *held) == (Mode::Shared, Mode::Shared)
+            LockHolders::Free => true,
+            LockHolders::One(holder, held_mode) => {
+                *holder == owner || (mode, *held_mode) == (LockMode::Shared, LockMode::Shared)
             }
-            Holders::Many(_) => mode == Mode::Shared,
+            LockHolders::Many(_) => mode == LockMode::Shared,
         }
     }
 
     /// Adds `owner`, which must be compatible with the holders, or upgrades its lock.
-    pub fn add(&mut self, owner: OwnerId, mode: Mode) {
+    pub fn add(&mut self, owner: OwnerId, mode: LockMode) {
         match self {
-            Holders::Free => *self = Holders::One(owner, mode),
-            Holders::One(holder, held) if *holder == owner => *held = mode,
-            Holders::One(holder, _) => {
-                *self = Holders::Many(vec![owner.min(*holder), owner.max(*holder)]);
+            LockHolders::Free => *self = LockHolders::One(owner, mode),
+            LockHolders::One(holder, held_mode) if *holder == owner => *held_mode = mode,
+            LockHolders::One(holder, _) => {
+                *self = LockHolders::Many(vec![owner.min(*holder), owner.max(*holder)]);
             }
-            Holders::Many(holders) => {
-                if let Err(place) = holders.binary_search(&owner) {
-                    holders.insert(place, owner);
+            LockHolders::Many(holders) => {
+                if let Err(index) = holders.binary_search(&owner) {
+                    holders.insert(index, owner);
                 }
             }
         }
@@ -74,11 +76,11 @@ impl Holders {
     /// Removes `owner` from the holders.
     pub fn remove(&mut self, owner: OwnerId) {
         match self {
-            Holders::One(holder, _) if *holder == owner => *self = Holders::Free,
-            Holders::Many(holders) => {
+            LockHolders::One(holder, _) if *holder == owner => *self = LockHolders::Free,
+            LockHolders::Many(holders) => {
                 holders.retain(|holder| *holder != owner);
                 if let [last] = holders[..] {
-                    *self = Holders::One(last, Mode::Shared);
+                    *self = LockHolders::One(last, LockMode::Shared);
                 }
             }
             _ => {}
@@ -88,35 +90,35 @@ impl Holders {
     /// All holders, in ascending order.
     pub fn owners(&self) -> &[OwnerId] {
         match self {
-            Holders::Free => &[],
-            Holders::One(holder, _) => std::slice::from_ref(holder),
-            Holders::Many(holders) => holders,
+            LockHolders::Free => &[],
+            LockHolders::One(holder, _) => std::slice::from_ref(holder),
+            LockHolders::Many(holders) => holders,
         }
     }
 
     /// Whether the lock is held in shared mode.
     pub fn are_shared(&self) -> bool {
-        matches!(self, Holders::One(_, Mode::Shared) | Holders::Many(_))
+        matches!(self, LockHolders::One(_, LockMode::Shared) | LockHolders::Many(_))
     }
 }
 
 /// One lock.
 #[derive(Debug, Default)]
-pub(super) struct Entry {
+pub(super) struct LockEntry {
     /// Its holders.
-    pub holders: Holders,
+    pub holders: LockHolders,
     /// Whether an owner waits for it.
-    pub queued: bool,
+    pub has_waiters: bool,
 }
 
 /// Result of a lock request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum AcquireResult {
     /// The owner is a new holder.
     Granted,
     /// The owner held the lock already. If it asked for a stronger mode, the lock was upgraded.
     /// There is nothing more to release later.
-    Held,
+    AlreadyHeld,
     /// The owner has to wait.
     Busy {
         /// Whether the owner holds the lock shared. Such a request goes before all others.
@@ -124,26 +126,30 @@ pub(super) enum Answer {
     },
 }
 
-impl Entry {
+impl LockEntry {
     /// Decides a request without carrying it out. If other owners wait, a new owner never gets the
     /// lock here, because its position in the queue is decided under the `waits` mutex.
-    fn answer(&self, owner: OwnerId, mode: Mode) -> Answer {
+    fn decide(&self, owner: OwnerId, mode: LockMode) -> AcquireResult {
         match self.holders.mode_of(owner) {
-            Some(held) if held == Mode::Exclusive || mode == Mode::Shared => Answer::Held,
-            Some(_) if self.holders.admit(owner, mode) => Answer::Held,
-            Some(_) => Answer::Busy { upgrade: true },
-            None if !self.queued && self.holders.admit(owner, mode) => Answer::Granted,
-            None => Answer::Busy { upgrade: false },
+            Some(held_mode) if held_mode == LockMode::Exclusive || mode == LockMode::Shared => {
+                AcquireResult::AlreadyHeld
+            }
+            Some(_) if self.holders.is_compatible(owner, mode) => AcquireResult::AlreadyHeld,
+            Some(_) => AcquireResult::Busy { upgrade: true },
+            None if !self.has_waiters && self.holders.is_compatible(owner, mode) => {
+                AcquireResult::Granted
+            }
+            None => AcquireResult::Busy { upgrade: false },
         }
     }
 
-    fn take(&mut self, owner: OwnerId, mode: Mode) -> Answer {
-        let answer = self.answer(owner, mode);
-        let stronger = mode == Mode::Exclusive || answer == Answer::Granted;
-        if stronger && !matches!(answer, Answer::Busy { .. }) {
+    fn try_acquire(&mut self, owner: OwnerId, mode: LockMode) -> AcquireResult {
+        let result = self.decide(owner, mode);
+        let may_change_holders = mode == LockMode::Exclusive || result == AcquireResult::Granted;
+        if may_change_holders && !matches!(result, AcquireResult::Busy { .. }) {
             self.holders.add(owner, mode);
         }
-        answer
+        result
     }
 }
 
@@ -166,7 +172,7 @@ impl Hasher for LockHasher {
     }
 }
 
-type Locks = HashMap<u64, Entry, BuildHasherDefault<LockHasher>>;
+type Locks = HashMap<u64, LockEntry, BuildHasherDefault<LockHasher>>;
 
 /// Aligned to a cache line, so that threads that use neighbouring stripes do not slow each other
 /// down (false sharing).
@@ -176,7 +182,7 @@ struct Stripe(Mutex<Locks>);
 
 /// All locks that are held, by stripe.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct LockTable {
     stripes: Vec<Stripe>,
 }
 
@@ -186,17 +192,17 @@ fn stripe_of(lock: u64) -> usize {
 
 /// Returns the range of consecutive locks from `start` on that are in the same stripe. `locks` is
 /// sorted.
-fn run(locks: &[u64], start: usize) -> Range<usize> {
+fn stripe_run(locks: &[u64], start: usize) -> Range<usize> {
     let stripe = stripe_of(locks[start]);
     let rest = &locks[start..];
     let count = rest.iter().take_while(|lock| stripe_of(**lock) == stripe).count();
     start..start + count
 }
 
-impl Table {
+impl LockTable {
     /// Creates an empty table.
     pub fn new() -> Self {
-        Table { stripes: (0..STRIPES).map(|_| Stripe::default()).collect() }
+        LockTable { stripes: (0..STRIPES).map(|_| Stripe::default()).collect() }
     }
 
     fn stripe(&self, lock: u64) -> &Mutex<Locks> {
@@ -205,29 +211,29 @@ impl Table {
 
     /// Takes the locks of a sorted list until one is busy. Calls `on_acquired` for each lock that the owner did not
     /// hold before. Returns the number of locks processed.
-    pub fn take_run(
+    pub fn acquire_sorted(
         &self,
         owner: OwnerId,
         locks: &[u64],
-        mode: Mode,
-        mut taken: impl FnMut(u64),
+        mode: LockMode,
+        mut on_acquired: impl FnMut(u64),
     ) -> usize {
         let mut done = 0;
         while done < locks.len() {
-            let run = run(locks, done);
+            let run = stripe_run(locks, done);
             let mut stripe = self.stripe(locks[done]).lock();
             stripe.reserve(run.len());
             for lock in &locks[run] {
                 match stripe.entry(*lock) {
-                    Place::Vacant(place) => {
-                        let holders = Holders::One(owner, mode);
-                        place.insert(Entry { holders, queued: false });
-                        taken(*lock);
+                    Place::Vacant(slot) => {
+                        let holders = LockHolders::One(owner, mode);
+                        slot.insert(LockEntry { holders, has_waiters: false });
+                        on_acquired(*lock);
                     }
-                    Place::Occupied(mut place) => match place.get_mut().take(owner, mode) {
-                        Answer::Granted => taken(*lock),
-                        Answer::Held => {}
-                        Answer::Busy { .. } => return done,
+                    Place::Occupied(mut slot) => match slot.get_mut().try_acquire(owner, mode) {
+                        AcquireResult::Granted => on_acquired(*lock),
+                        AcquireResult::AlreadyHeld => {}
+                        AcquireResult::Busy { .. } => return done,
                     },
                 }
                 done += 1;
@@ -237,52 +243,52 @@ impl Table {
     }
 
     /// Takes one lock, or marks it as queued. The caller holds the `waits` mutex.
-    pub fn take_or_queue(&self, owner: OwnerId, lock: u64, mode: Mode) -> Answer {
+    pub fn acquire_or_queue(&self, owner: OwnerId, lock: u64, mode: LockMode) -> AcquireResult {
         let mut stripe = self.stripe(lock).lock();
         let entry = stripe.entry(lock).or_default();
-        let answer = entry.take(owner, mode);
-        entry.queued |= matches!(answer, Answer::Busy { .. });
-        answer
+        let result = entry.try_acquire(owner, mode);
+        entry.has_waiters |= matches!(result, AcquireResult::Busy { .. });
+        result
     }
 
     /// Takes a lock without waiting. Holders that are not compatible lose it. Returns whether `owner` did not hold it
     /// before. The caller holds the `waits` mutex.
-    pub fn seize(&self, owner: OwnerId, lock: u64, mode: Mode) -> bool {
+    pub fn force_acquire(&self, owner: OwnerId, lock: u64, mode: LockMode) -> bool {
         let mut stripe = self.stripe(lock).lock();
         let holders = &mut stripe.entry(lock).or_default().holders;
-        let before = holders.mode_of(owner);
-        if before == Some(Mode::Exclusive) {
+        let old_mode = holders.mode_of(owner);
+        if old_mode == Some(LockMode::Exclusive) {
             return false;
         }
-        if !holders.admit(owner, mode) {
-            *holders = Holders::Free;
+        if !holders.is_compatible(owner, mode) {
+            *holders = LockHolders::Free;
         }
         holders.add(owner, mode);
-        before.is_none()
+        old_mode.is_none()
     }
 
     /// Releases the locks of a sorted list for which no owner waits. Returns the others.
-    pub fn release_run(&self, owner: OwnerId, locks: &[u64]) -> Vec<u64> {
+    pub fn release_sorted(&self, owner: OwnerId, locks: &[u64]) -> Vec<u64> {
         let mut contended = Vec::new();
         let mut done = 0;
         while done < locks.len() {
-            let run = run(locks, done);
+            let run = stripe_run(locks, done);
             done = run.end;
             let mut stripe = self.stripe(locks[run.start]).lock();
             for lock in &locks[run] {
-                let Place::Occupied(mut place) = stripe.entry(*lock) else { continue };
-                let entry = place.get_mut();
-                if entry.queued {
+                let Place::Occupied(mut slot) = stripe.entry(*lock) else { continue };
+                let entry = slot.get_mut();
+                if entry.has_waiters {
                     contended.push(*lock);
                     continue;
                 }
                 entry.holders.remove(owner);
-                if matches!(entry.holders, Holders::Free) {
-                    place.remove();
+                if matches!(entry.holders, LockHolders::Free) {
+                    slot.remove();
                 }
             }
-            if stripe.is_empty() && stripe.capacity() > STRIPE_PLACES_KEPT {
-                stripe.shrink_to(STRIPE_PLACES_KEPT);
+            if stripe.is_empty() && stripe.capacity() > STRIPE_IDLE_CAPACITY {
+                stripe.shrink_to(STRIPE_IDLE_CAPACITY);
             }
         }
         contended
@@ -290,19 +296,19 @@ impl Table {
 
     /// Changes one lock, and removes it if it has no holder afterwards. The caller holds the
     /// `waits` mutex.
-    pub fn edit(&self, lock: u64, change: impl FnOnce(&mut Entry)) {
+    pub fn edit(&self, lock: u64, change: impl FnOnce(&mut LockEntry)) {
         let mut stripe = self.stripe(lock).lock();
-        let Place::Occupied(mut place) = stripe.entry(lock) else { return };
-        change(place.get_mut());
-        if matches!(place.get().holders, Holders::Free) {
-            place.remove();
+        let Place::Occupied(mut slot) = stripe.entry(lock) else { return };
+        change(slot.get_mut());
+        if matches!(slot.get().holders, LockHolders::Free) {
+            slot.remove();
         }
     }
 
     /// Calls `inspect` with the holders of one lock.
-    pub fn look<T>(&self, lock: u64, look: impl FnOnce(&Holders) -> T) -> T {
+    pub fn with_holders<T>(&self, lock: u64, inspect: impl FnOnce(&LockHolders) -> T) -> T {
         let stripe = self.stripe(lock).lock();
-        look(stripe.get(&lock).map_or(&Holders::Free, |entry| &entry.holders))
+        inspect(stripe.get(&lock).map_or(&LockHolders::Free, |entry| &entry.holders))
     }
 
     /// Number of locks held.

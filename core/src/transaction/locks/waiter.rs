@@ -5,24 +5,24 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use super::terms::{Deadline, OwnerId};
+use super::types::{Deadline, OwnerId};
 use crate::host::Clock;
 use crate::host::bugs::bug;
-use crate::host::suspension::Resumable;
+use crate::host::suspension::ResumableCall;
 use crate::host::sync::{Condvar, Mutex};
 
 /// The result of a wait that ended before its deadline.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum WaitOutcome {
     /// The owner got what it waited for.
     Granted,
     /// The wait was optional and was cancelled to break a deadlock. The owner continues without it.
-    GoAhead,
+    Skipped,
     /// The owner was chosen to break a deadlock. The text describes the cycle.
-    Victim(String),
+    DeadlockVictim(String),
     /// The call waits for a transaction whose function made this call. That function cannot end
     /// before the call returns.
-    Own(OwnerId),
+    SelfDeadlock(OwnerId),
     /// The database is about to close.
     Closing,
 }
@@ -31,19 +31,19 @@ pub(super) enum Outcome {
 #[derive(Debug, Default)]
 pub(super) struct Waiter {
     /// Set at most once, by a thread that holds the `waits` mutex.
-    outcome: Mutex<Option<Outcome>>,
+    outcome: Mutex<Option<WaitOutcome>>,
     /// Wakes the sleeping thread after `outcome` was set.
     signal: Condvar,
     /// The suspended call to wake. `suspend` sets it before it reads `outcome`, and `deliver` takes
     /// it after it has set `outcome`. So no wakeup is lost.
-    call: Mutex<Option<Weak<Resumable>>>,
+    call: Mutex<Option<Weak<ResumableCall>>>,
 }
 
 impl Waiter {
     /// Ends the wait. Called at most once, under the `waits` mutex. Returns the suspended call, which
     /// the caller wakes after it has released this mutex.
     #[must_use]
-    pub fn deliver(&self, outcome: Outcome) -> Option<Weak<Resumable>> {
+    pub fn deliver(&self, outcome: WaitOutcome) -> Option<Weak<ResumableCall>> {
         *self.outcome.lock() = Some(outcome);
         self.signal.notify_one();
         let call = self.call.lock().take();
@@ -54,28 +54,28 @@ impl Waiter {
     }
 
     /// The outcome, if one was delivered.
-    pub fn outcome(&self) -> Option<Outcome> {
+    pub fn outcome(&self) -> Option<WaitOutcome> {
         self.outcome.lock().clone()
     }
 
     /// Wakes `call` instead of a thread. Returns the outcome if it was already delivered.
-    pub fn suspend(&self, call: &Arc<Resumable>) -> Option<Outcome> {
+    pub fn suspend(&self, call: &Arc<ResumableCall>) -> Option<WaitOutcome> {
         *self.call.lock() = Some(Arc::downgrade(call));
         // An outcome that is delivered from here on also wakes the call.
         self.outcome()
     }
 
     /// Sleeps until the outcome is delivered. Returns `None` if the deadline passes first.
-    pub fn wait(&self, clock: &dyn Clock, deadline: Deadline) -> Option<Outcome> {
+    pub fn wait(&self, clock: &dyn Clock, deadline: Deadline) -> Option<WaitOutcome> {
         let mut outcome = self.outcome.lock();
         loop {
             if outcome.is_some() {
                 return outcome.clone();
             }
-            match deadline.left_us(clock.monotonic_us()) {
+            match deadline.remaining_us(clock.monotonic_us()) {
                 Some(0) => return None,
-                Some(left_us) => {
-                    self.signal.wait_for(&mut outcome, Duration::from_micros(left_us));
+                Some(remaining_us) => {
+                    self.signal.wait_for(&mut outcome, Duration::from_micros(remaining_us));
                 }
                 None => self.signal.wait(&mut outcome),
             }

@@ -7,7 +7,7 @@
 //!   insert, put   exclusive locks, staged here ───┘   others ─► log ─► apply ─► release locks
 //! ```
 //!
-//! A gate is the lock of a collection (`OpenCollection::gate`). A rejected call leaves the transaction open.
+//! A gate is the lock of a collection (`OpenCollection::collection_lock`). A rejected call leaves the transaction open.
 //! A deadlock, a timeout or a conflict rolls it back.
 //!
 //! Serializability comes from strict two-phase locking:
@@ -22,7 +22,7 @@
 //! A read-only transaction takes no locks. It reads a snapshot taken at its beginning.
 //!
 //! A transaction that exceeds its timeout is rolled back by its next call or by the sealer
-//! (`shard/sessions.rs`), whichever comes first. Dropping the handle rolls an open transaction
+//! (`shard/open_transactions.rs`), whichever comes first. Dropping the handle rolls an open transaction
 //! back.
 
 mod options;
@@ -34,18 +34,20 @@ use std::sync::{Arc, Weak};
 use crate::collection::CollectionId;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::host::supervision;
-use crate::host::suspension::{self, Resumable};
+use crate::host::suspension::{self, ResumableCall};
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::sync::{Condvar, Mutex, MutexGuard};
 use crate::limits::TRANSACTION_LOCKS_MAX;
 use crate::shard::Shard;
 use crate::shard::entry::Actor;
-use crate::shard::epoch::Permit;
-use crate::shard::sessions::{Ending, Expire, SessionKey};
-use crate::shard::state::{ShardState, View};
-use crate::transaction::locks::{Deadline, LockManager, Mode, Owner, OwnerId, Scanned, lock_of};
-use crate::transaction::staged::Parts;
-use crate::transaction::write::is_refusal;
+use crate::shard::epoch::WritePermit;
+use crate::shard::open_transactions::{Expirable, SessionKey, SessionOutcome};
+use crate::shard::state::{CollectionView, ShardState};
+use crate::transaction::locks::{
+    Deadline, LockManager, LockMode, LockOwner, OwnerId, ScanPredicate, key_lock,
+};
+use crate::transaction::write::is_item_rejection;
+use crate::transaction::write_set::WriteSet;
 
 pub use options::TransactionOptions;
 
@@ -61,60 +63,60 @@ pub enum TransactionState {
 }
 
 /// One transaction on a shard.
-pub struct Session {
+pub struct TransactionSession {
     /// A UUIDv7, which is stored in the records of the transaction.
     pub(super) id: [u8; 16],
     pub(super) shard: Arc<Shard>,
     /// The write permit from the beginning of the transaction.
-    pub(super) permit: Permit,
+    pub(super) permit: WritePermit,
     /// The principal that is recorded as the author of the records.
     pub(super) actor: Actor,
     pub(super) locks: LockManager,
     /// The id under which the locks are held.
-    owner: OwnerId,
+    owner_id: OwnerId,
     /// How long one call waits for a lock. Any thread can change it, without the mutex.
     lock_timeout_ms: AtomicU64,
     /// The wall time of the beginning, since the epoch.
-    begun_us: i64,
+    start_time_us: i64,
     /// When the transaction expires, which is `timeout_ms` after its beginning.
     deadline: Deadline,
     timeout_ms: u64,
     /// Its entry in the shard's list of open transactions.
-    key: SessionKey,
+    registration: SessionKey,
     /// The snapshot of a read-only transaction.
     snapshot: Option<Arc<ShardState>>,
     /// Locked for the whole of each call, so that the calls of a transaction run one at a time.
-    pub(super) inner: Mutex<Inner>,
+    pub(super) inner: Mutex<SessionInner>,
     /// Notified when a suspended call continues.
     resumed: Condvar,
 }
 
 /// The state of a transaction that its calls change, guarded by `TransactionSession::inner`.
-pub(super) struct Inner {
+pub(super) struct SessionInner {
     pub state: TransactionState,
     /// The error that ended the transaction, if the caller did not end it.
     failure: Option<Error>,
     /// Holds the locks and the predicates.
-    pub owner: Owner,
+    pub owner: LockOwner,
     /// The uncommitted writes.
-    pub parts: Parts,
+    pub write_set: WriteSet,
     /// The journals whose positions the transaction revises in other groups.
     pub journals: Vec<String>,
     /// The ranges and filters that it has registered as predicates.
-    readings: Vec<(CollectionId, Arc<Scanned>)>,
+    predicates: Vec<(CollectionId, Arc<ScanPredicate>)>,
     /// The collections that it has read, if they can move to another group.
-    movable: Vec<View>,
+    movable_reads: Vec<CollectionView>,
     /// The number of uncommitted records.
     records: u64,
     /// Their estimated size in a log entry.
     bytes: usize,
     /// The call that waits without a thread (`host/suspension.rs`), with the remarks for the error of its wait.
-    suspended: Option<(Weak<Resumable>, Vec<String>)>,
+    suspended: Option<(Weak<ResumableCall>, Vec<String>)>,
     /// Calls without a thread that wait for the end of this call.
-    behind: Vec<Weak<Resumable>>,
+    queued_calls: Vec<Weak<ResumableCall>>,
 }
 
-impl std::fmt::Debug for Session {
+impl std::fmt::Debug for TransactionSession {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Session")
             .field("id", &uuid::Uuid::from_bytes(self.id))
@@ -122,7 +124,7 @@ impl std::fmt::Debug for Session {
     }
 }
 
-impl Session {
+impl TransactionSession {
     /// Begins a transaction. When a transaction is retried after a deadlock, `owner` is that of the
     /// failed attempt. The new attempt keeps its age, so it has priority over younger transactions.
     pub fn begin(
@@ -130,58 +132,61 @@ impl Session {
         locks: &LockManager,
         options: TransactionOptions,
         actor: Actor,
-        owner: Option<Owner>,
-    ) -> Result<Arc<Session>> {
-        Session::begin_as(None, shard, locks, options, actor, owner)
+        owner: Option<LockOwner>,
+    ) -> Result<Arc<TransactionSession>> {
+        TransactionSession::begin_with_id(None, shard, locks, options, actor, owner)
     }
 
     /// [`TransactionSession::begin`] with the id `id`, which the parts of a transaction over several groups share.
-    pub fn begin_as(
+    pub fn begin_with_id(
         id: Option<[u8; 16]>,
         shard: &Arc<Shard>,
         locks: &LockManager,
         options: TransactionOptions,
         actor: Actor,
-        owner: Option<Owner>,
-    ) -> Result<Arc<Session>> {
+        owner: Option<LockOwner>,
+    ) -> Result<Arc<TransactionSession>> {
         options.check()?;
         let host = &shard.env.host;
         let deadline_us = host.clock.monotonic_us() + options.timeout_ms * 1000;
-        let begun_us = host.clock.wall_us();
+        let start_time_us = host.clock.wall_us();
         let random: [u8; 10] = host.random.array();
-        let millis = (begun_us / 1000).max(0) as u64;
+        let millis = (start_time_us / 1000).max(0) as u64;
         let (snapshot, permit) = match options.read_only {
-            true => (Some(shard.readers().settled_snapshot(deadline_us)?), Permit::to_read()),
-            false => (None, shard.permit()?),
+            true => (
+                Some(shard.prepared_barrier().resolved_snapshot(deadline_us)?),
+                WritePermit::read_only(),
+            ),
+            false => (None, shard.write_permit()?),
         };
-        let new = || uuid::Builder::from_unix_timestamp_millis(millis, &random).into_uuid();
-        let id = id.unwrap_or_else(|| new().into_bytes());
+        let new_id = || uuid::Builder::from_unix_timestamp_millis(millis, &random).into_uuid();
+        let id = id.unwrap_or_else(|| new_id().into_bytes());
         let owner = owner.unwrap_or_else(|| locks.begin());
-        Ok(Arc::new_cyclic(|session: &Weak<Session>| Session {
+        Ok(Arc::new_cyclic(|session: &Weak<TransactionSession>| TransactionSession {
             id,
             shard: shard.clone(),
             permit,
             actor,
             locks: locks.clone(),
-            owner: owner.id(),
+            owner_id: owner.id(),
             lock_timeout_ms: AtomicU64::new(options.lock_timeout_ms),
-            begun_us,
+            start_time_us,
             deadline: Deadline::at_us(deadline_us),
             timeout_ms: options.timeout_ms,
-            key: shard.sessions.open(&shard.env, deadline_us, session.clone()),
+            registration: shard.sessions.open(&shard.env, deadline_us, session.clone()),
             snapshot,
-            inner: Mutex::new(Inner {
+            inner: Mutex::new(SessionInner {
                 state: TransactionState::Active,
                 failure: None,
                 owner,
-                parts: Parts::default(),
-                readings: Vec::new(),
-                movable: Vec::new(),
+                write_set: WriteSet::default(),
+                predicates: Vec::new(),
+                movable_reads: Vec::new(),
                 journals: Vec::new(),
                 records: 0,
                 bytes: 0,
                 suspended: None,
-                behind: Vec::new(),
+                queued_calls: Vec::new(),
             }),
             resumed: Condvar::new(),
         }))
@@ -193,8 +198,8 @@ impl Session {
     }
 
     /// Start time, microseconds since the epoch.
-    pub fn begun_us(&self) -> i64 {
-        self.begun_us
+    pub fn start_time_us(&self) -> i64 {
+        self.start_time_us
     }
 
     /// The current state.
@@ -208,7 +213,7 @@ impl Session {
     }
 
     /// Returns the collection called `name` as the transaction sees it.
-    pub fn view(&self, name: &str) -> Result<View> {
+    pub fn view(&self, name: &str) -> Result<CollectionView> {
         match &self.snapshot {
             Some(snapshot) => snapshot.by_name(name).cloned(),
             None => self.shard.snapshot().by_name(name).cloned(),
@@ -216,7 +221,7 @@ impl Session {
     }
 
     /// Returns the collection in its newest state, or in the snapshot of a read-only transaction.
-    fn now(&self, view: &View) -> Result<View> {
+    fn current_view(&self, view: &CollectionView) -> Result<CollectionView> {
         if self.snapshot.is_some() {
             return Ok(view.clone());
         }
@@ -227,55 +232,57 @@ impl Session {
     /// [`TransactionSession::leave`], calls on this thread that do not use the transaction are rejected if
     /// they would wait for its locks.
     pub fn enter(&self) {
-        self.locks.enter(self.owner);
+        self.locks.enter(self.owner_id);
     }
 
     /// Records that the function has returned.
     pub fn leave(&self) {
-        self.locks.leave(self.owner);
+        self.locks.leave(self.owner_id);
     }
 
     /// Rolls the transaction back and releases all its locks. Does nothing if it has ended already.
     pub fn rollback(&self) {
         let mut inner = self.inner.lock();
         if inner.state == TransactionState::Active {
-            self.end(&mut inner, Ending::RolledBack);
+            self.end(&mut inner, SessionOutcome::RolledBack);
         }
     }
 
     /// Takes the lock owner of an ended transaction, for the next attempt.
-    pub fn take_owner(&self) -> Owner {
+    pub fn take_owner(&self) -> LockOwner {
         std::mem::replace(&mut self.inner.lock().owner, self.locks.begin())
     }
 
     /// Runs a call on the open transaction. A rejected call leaves the transaction open. Any other
     /// error ends it.
-    pub(super) fn run<T>(&self, call: impl FnOnce(&mut Inner) -> Result<T>) -> Result<T> {
+    pub(super) fn run<T>(&self, call: impl FnOnce(&mut SessionInner) -> Result<T>) -> Result<T> {
         let mut inner = self.begin_call()?;
-        self.check(&mut inner)?;
+        self.check_active(&mut inner)?;
         let resumed = self.resume(&mut inner);
-        resumed.and_then(|()| call(&mut inner)).map_err(|error| self.judge(&mut inner, error))
+        resumed
+            .and_then(|()| call(&mut inner))
+            .map_err(|error| self.handle_error(&mut inner, error))
     }
 
     /// Locks the transaction for one call. While another call is suspended, this waits for its end.
-    pub(super) fn begin_call(&self) -> Result<MutexGuard<'_, Inner>> {
+    pub(super) fn begin_call(&self) -> Result<MutexGuard<'_, SessionInner>> {
         let mut inner = self.inner.try_lock().unwrap_or_else(|| {
             // Another call of the transaction is running, and may need the processor permit of this thread.
-            supervision::rest();
+            supervision::release_cpu();
             self.inner.lock()
         });
         while let Some((other, _)) = &inner.suspended {
             // A strong reference to the other call could be its last one, and be dropped under the mutex.
-            match (suspension::here(), other.strong_count() > 0) {
-                (Some(own), true) if Arc::as_ptr(&own) == other.as_ptr() => break,
-                (Some(own), true) => {
-                    inner.behind.push(Arc::downgrade(&own));
-                    return Err(own.suspend(None));
+            match (suspension::current_call(), other.strong_count() > 0) {
+                (Some(current), true) if Arc::as_ptr(&current) == other.as_ptr() => break,
+                (Some(current), true) => {
+                    inner.queued_calls.push(Arc::downgrade(&current));
+                    return Err(current.suspend(None));
                 }
                 (None, true) => self.resumed.wait(&mut inner),
                 // The call was dropped and will not run again.
                 (_, false) => {
-                    inner.owner.abandon();
+                    inner.owner.abandon_wait();
                     inner.suspended = None;
                 }
             }
@@ -284,40 +291,40 @@ impl Session {
     }
 
     /// Continues the wait of this call, if it was suspended.
-    pub(super) fn resume(&self, inner: &mut Inner) -> Result<()> {
+    pub(super) fn resume(&self, inner: &mut SessionInner) -> Result<()> {
         let Some((_, remarks)) = inner.suspended.take() else { return Ok(()) };
         self.wake_others(inner);
         inner.owner.resume().map_err(|error| remarks.iter().fold(error, Error::note))
     }
 
     /// Lets calls continue that wait for the end of a suspended one.
-    fn wake_others(&self, inner: &mut Inner) {
-        inner.behind.drain(..).filter_map(|call| call.upgrade()).for_each(|call| call.wake());
+    fn wake_others(&self, inner: &mut SessionInner) {
+        inner.queued_calls.drain(..).filter_map(|call| call.upgrade()).for_each(|call| call.wake());
         self.resumed.notify_all();
     }
 
     /// Ends the transaction unless `error` only rejects the current call.
-    pub(super) fn judge(&self, inner: &mut Inner, error: Error) -> Error {
-        if let Some(call) = suspension::here().filter(|_| suspension::is_suspended()) {
+    pub(super) fn handle_error(&self, inner: &mut SessionInner, error: Error) -> Error {
+        if let Some(call) = suspension::current_call().filter(|_| suspension::is_suspended()) {
             inner.suspended = Some((Arc::downgrade(&call), error.remarks().to_vec()));
             return error;
         }
-        if error.code() == Code::LockTimeout && suspension::check_wanted().is_err() {
+        if error.code() == Code::LockTimeout && suspension::check_not_cancelled().is_err() {
             return error;
         }
-        let refusal = is_refusal(&error)
+        let is_call_only = is_item_rejection(&error)
             || matches!(
                 error.code(),
                 Code::PreconditionFailed | Code::Unsupported | Code::CollectionNotFound
             );
-        if refusal || inner.state != TransactionState::Active {
+        if is_call_only || inner.state != TransactionState::Active {
             return error;
         }
-        let over = error.code() == Code::LockTimeout && self.is_over();
+        let is_expired = error.code() == Code::LockTimeout && self.is_expired();
         let (ending, error) = match error.code() {
-            _ if over => (Ending::Expired, self.expired()),
-            Code::Deadlock => (Ending::Deadlock, error),
-            _ => (Ending::Failed, error),
+            _ if is_expired => (SessionOutcome::Expired, self.expired_error()),
+            Code::Deadlock => (SessionOutcome::Deadlock, error),
+            _ => (SessionOutcome::Failed, error),
         };
         let error = error.note("the transaction was rolled back");
         inner.failure = Some(error.again());
@@ -326,10 +333,10 @@ impl Session {
     }
 
     /// Returns an error if the transaction has ended. Ends it if its timeout has passed.
-    pub(super) fn check(&self, inner: &mut Inner) -> Result<()> {
-        if inner.state == TransactionState::Active && self.is_over() {
-            inner.failure = Some(self.expired());
-            self.end(inner, Ending::Expired);
+    pub(super) fn check_active(&self, inner: &mut SessionInner) -> Result<()> {
+        if inner.state == TransactionState::Active && self.is_expired() {
+            inner.failure = Some(self.expired_error());
+            self.end(inner, SessionOutcome::Expired);
         }
         match (&inner.failure, inner.state) {
             (_, TransactionState::Active) => Ok(()),
@@ -346,7 +353,7 @@ impl Session {
     /// Fails with `conflict` if another node may have written since the transaction began, because that node did not
     /// know its locks.
     pub(super) fn check_permit(&self) -> Result<()> {
-        let is_valid = || self.shard.permit().is_ok_and(|permit| permit == self.permit);
+        let is_valid = || self.shard.write_permit().is_ok_and(|permit| permit == self.permit);
         match self.snapshot.is_some() || is_valid() {
             true => Ok(()),
             false => Err(Error::new(
@@ -357,21 +364,23 @@ impl Session {
     }
 
     /// Notes that the transaction reads a collection under locks.
-    fn note_read(&self, inner: &mut Inner, view: &View) {
-        let is_known = |known: &View| Arc::ptr_eq(&known.collection, &view.collection);
-        if self.shard.is_replica() && !inner.movable.iter().any(is_known) {
-            inner.movable.push(view.clone());
+    fn track_read(&self, inner: &mut SessionInner, view: &CollectionView) {
+        let is_known =
+            |tracked: &CollectionView| Arc::ptr_eq(&tracked.collection, &view.collection);
+        if self.shard.is_replica() && !inner.movable_reads.iter().any(is_known) {
+            inner.movable_reads.push(view.clone());
         }
     }
 
     /// Fails with `conflict` if a collection that the transaction has read has left the group. Its new group does not
     /// know the locks of the transaction.
-    pub(super) fn check_places(&self, inner: &Inner, state: &ShardState) -> Result<()> {
-        let has_left = |view: &&View| {
-            let now = state.collections.get(&view.collection.id);
-            view.collection.has_moved() || now.is_none_or(|now| !now.descriptor.status.is_own())
+    pub(super) fn check_not_moved(&self, inner: &SessionInner, state: &ShardState) -> Result<()> {
+        let has_moved = |view: &&CollectionView| {
+            let current = state.collections.get(&view.collection.id);
+            view.collection.has_moved()
+                || current.is_none_or(|current| !current.descriptor.status.is_owned_here())
         };
-        let Some(view) = inner.movable.iter().find(has_left) else { return Ok(()) };
+        let Some(view) = inner.movable_reads.iter().find(has_moved) else { return Ok(()) };
         let name = &view.descriptor.name;
         Err(Error::new(Code::Conflict, format!("collection {name:?} has moved to another group")))
     }
@@ -381,38 +390,44 @@ impl Session {
         self.lock_timeout_ms.store(lock_timeout_ms, Ordering::Relaxed);
     }
 
-    fn is_over(&self) -> bool {
-        self.deadline.left_us(self.shard.env.host.clock.monotonic_us()) == Some(0)
+    fn is_expired(&self) -> bool {
+        self.deadline.remaining_us(self.shard.env.host.clock.monotonic_us()) == Some(0)
     }
 
-    fn expired(&self) -> Error {
+    fn expired_error(&self) -> Error {
         let detail = format!("the transaction exceeded its timeout of {} ms", self.timeout_ms);
         Error::new(Code::TransactionExpired, detail)
     }
 
-    pub(super) fn end(&self, inner: &mut Inner, ending: Ending) {
+    pub(super) fn end(&self, inner: &mut SessionInner, ending: SessionOutcome) {
         inner.state = match ending {
-            Ending::Committed => TransactionState::Committed,
+            SessionOutcome::Committed => TransactionState::Committed,
             _ => TransactionState::RolledBack,
         };
         inner.owner.restart();
-        inner.parts = Parts::default();
-        inner.readings.clear();
-        inner.movable.clear();
+        inner.write_set = WriteSet::default();
+        inner.predicates.clear();
+        inner.movable_reads.clear();
         if let Some((call, _)) = inner.suspended.take() {
-            inner.behind.push(call);
+            inner.queued_calls.push(call);
         }
         self.wake_others(inner);
-        self.shard.sessions.close(self.key, ending);
+        self.shard.sessions.close(self.registration, ending);
     }
 
-    pub(super) fn wait_until(&self) -> Deadline {
+    pub(super) fn lock_deadline(&self) -> Deadline {
         self.deadline.min(self.locks.deadline_in_ms(self.lock_timeout_ms.load(Ordering::Relaxed)))
     }
 
-    fn lock(&self, inner: &mut Inner, view: &View, key: &[u8], mode: Mode) -> Result<()> {
-        self.note_read(inner, view);
-        let lock = lock_of(view.collection.id, key);
+    fn lock(
+        &self,
+        inner: &mut SessionInner,
+        view: &CollectionView,
+        key: &[u8],
+        mode: LockMode,
+    ) -> Result<()> {
+        self.track_read(inner, view);
+        let lock = key_lock(view.collection.id, key);
         self.lock_all(inner, vec![lock], mode).map_err(|error| {
             let key = String::from_utf8_lossy(key);
             error
@@ -420,36 +435,41 @@ impl Session {
         })
     }
 
-    pub(super) fn lock_all(&self, inner: &mut Inner, locks: Vec<u64>, mode: Mode) -> Result<()> {
+    pub(super) fn lock_all(
+        &self,
+        inner: &mut SessionInner,
+        locks: Vec<u64>,
+        mode: LockMode,
+    ) -> Result<()> {
         let held = inner.owner.held_count() + locks.len();
         check_limit(
             "the number of keys and unique values locked by a transaction",
             held,
             TRANSACTION_LOCKS_MAX,
         )?;
-        inner.owner.lock_all(locks, mode, self.wait_until())
+        inner.owner.lock_all(locks, mode, self.lock_deadline())
     }
 }
 
 /// Returns the collection of `view` as of `state`.
-fn view_in(state: &ShardState, view: &View) -> Result<View> {
+fn view_in(state: &ShardState, view: &CollectionView) -> Result<CollectionView> {
     state.view_of(&view.collection, &view.descriptor.name).cloned()
 }
 
-impl Expire for Session {
+impl Expirable for TransactionSession {
     fn expire(&self) -> bool {
         let Some(mut inner) = self.inner.try_lock() else { return false };
         // The check itself ends an expired transaction.
-        let _ = self.check(&mut inner);
+        let _ = self.check_active(&mut inner);
         true
     }
 }
 
-impl Drop for Session {
+impl Drop for TransactionSession {
     fn drop(&mut self) {
         let mut inner = self.inner.lock();
         if inner.state == TransactionState::Active {
-            self.end(&mut inner, Ending::RolledBack);
+            self.end(&mut inner, SessionOutcome::RolledBack);
         }
     }
 }

@@ -16,71 +16,88 @@ use crate::collection::CollectionId;
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::host::bugs::bug;
-use crate::ledger::{Slot, StoredLeaf};
-use crate::limits::TRANSACTION_READINGS_MAX;
+use crate::ledger::{BodySlot, StoredLeaf};
+use crate::limits::TRANSACTION_PREDICATES_MAX;
 use crate::shard::read::KeyRange;
-use crate::shard::read::find::{Query, encoded};
-use crate::shard::state::View;
-use crate::transaction::locks::{Mode, Predicate, Scanned};
-use crate::transaction::merged::{Merged, Order};
-use crate::transaction::session::{Inner, Session, view_in};
-use crate::transaction::staged::{Part, Staged};
+use crate::shard::read::find::{ShardQuery, query_record};
+use crate::shard::state::CollectionView;
+use crate::transaction::locks::{LockMode, Predicate, ScanPredicate};
+use crate::transaction::merged_reads::{MergeOrder, MergedRecords};
+use crate::transaction::session::{SessionInner, TransactionSession, view_in};
+use crate::transaction::write_set::{CollectionWrites, StagedWrite};
 
-impl Session {
+impl TransactionSession {
     /// Returns the newest revision of `key`, including the transaction's own writes. If the transaction will also
     /// write the key, `mode` should be exclusive. Two transactions with shared locks would wait for each other.
-    pub fn get(&self, view: &View, key: &str, mode: Mode) -> Result<Option<StoredLeaf>> {
-        if self.snapshot.is_some() && mode == Mode::Exclusive {
+    pub fn get(
+        &self,
+        view: &CollectionView,
+        key: &str,
+        mode: LockMode,
+    ) -> Result<Option<StoredLeaf>> {
+        if self.snapshot.is_some() && mode == LockMode::Exclusive {
             let detail =
                 "the transaction was begun read-only, so it cannot lock a key for an update";
             return Err(Error::new(Code::ReadOnly, detail));
         }
         self.run(|inner| {
-            if let Some(part) = inner.parts.get(view.collection.id)
+            if let Some(part) = inner.write_set.get(view.collection.id)
                 && let Some((_, staged)) = part.newest(key)
             {
-                return Ok(Some(self.own_leaf(part, staged)));
+                return Ok(Some(self.uncommitted_leaf(part, staged)));
             }
             if self.snapshot.is_none() && !bug!("read_without_lock") {
                 self.lock(inner, view, key.as_bytes(), mode)?;
             }
-            self.now(view)?.get(key.as_bytes(), None)
+            self.current_view(view)?.get(key.as_bytes(), None)
         })
     }
 
     /// Returns the newest revisions in a range of keys, sorted by key.
-    pub fn scan(&self, view: &View, range: &KeyRange, limit: Option<u64>) -> Result<Merged> {
+    pub fn scan(
+        &self,
+        view: &CollectionView,
+        range: &KeyRange,
+        limit: Option<u64>,
+    ) -> Result<MergedRecords> {
         self.run(|inner| {
-            let scanned = Scanned::range(range);
-            let view = self.read(inner, view, range, || scanned.clone())?;
-            let (own, written) = self.own_leaves(inner, &view, |staged| {
-                scanned.covers(staged.item.key.as_bytes(), &staged.item.document)
+            let predicate = ScanPredicate::range(range);
+            let view = self.lock_range(inner, view, range, || predicate.clone())?;
+            let (uncommitted, written_keys) = self.uncommitted_leaves(inner, &view, |staged| {
+                predicate.covers(staged.item.key.as_bytes(), &staged.item.document)
             });
-            let order = Order::Key { reverse: range.reverse };
-            Merged::new(view.scan(range), own, written, order, limit)
+            let order = MergeOrder::Key { reverse: range.reverse };
+            MergedRecords::new(view.scan(range), uncommitted, written_keys, order, limit)
         })
     }
 
     /// Returns the records that match a query.
-    pub fn find(&self, view: &View, query: &Query) -> Result<Merged> {
+    pub fn find(&self, view: &CollectionView, query: &ShardQuery) -> Result<MergedRecords> {
         self.run(|inner| {
-            let view = self.read_matching(inner, view, query)?;
-            let (own, written) = self.matching(inner, &view, query)?;
+            let view = self.lock_filter(inner, view, query)?;
+            let (uncommitted, written_keys) = self.uncommitted_matches(inner, &view, query)?;
             let mut committed = query.clone();
             // Own writes may replace up to that many committed records.
-            committed.limit = query.limit.map(|limit| limit.saturating_add(written.len() as u64));
-            let order = Order::Sort(query.sort.clone());
-            Merged::new(view.find(&committed)?, own, written, order, query.limit)
+            committed.limit =
+                query.limit.map(|limit| limit.saturating_add(written_keys.len() as u64));
+            let order = MergeOrder::Sort(query.sort.clone());
+            MergedRecords::new(
+                view.find(&committed)?,
+                uncommitted,
+                written_keys,
+                order,
+                query.limit,
+            )
         })
     }
 
     /// Returns the number of matching records.
-    pub fn count(&self, view: &View, query: &Query) -> Result<u64> {
+    pub fn count(&self, view: &CollectionView, query: &ShardQuery) -> Result<u64> {
         self.run(|inner| {
-            let view = self.read_matching(inner, view, query)?;
-            let (own, written) = self.matching(inner, &view, query)?;
-            let mut count = view.count(&query.filter)? + own.len() as u64;
-            for key in &written {
+            let view = self.lock_filter(inner, view, query)?;
+            let (uncommitted, written_keys) = self.uncommitted_matches(inner, &view, query)?;
+            let mut count = view.count(&query.filter)? + uncommitted.len() as u64;
+            for key in &written_keys {
                 let Some(leaf) = view.get(key, None)? else { continue };
                 count -= u64::from(matches(query, &leaf)?);
             }
@@ -89,106 +106,111 @@ impl Session {
     }
 
     /// Registers a filter that is about to be read, and returns the state to read it from.
-    fn read_matching(&self, inner: &mut Inner, view: &View, query: &Query) -> Result<View> {
-        let matching = || Scanned::everything().matching(query.filter.clone());
-        self.read(inner, view, &KeyRange::all(), matching)
+    fn lock_filter(
+        &self,
+        inner: &mut SessionInner,
+        view: &CollectionView,
+        query: &ShardQuery,
+    ) -> Result<CollectionView> {
+        let matching = || ScanPredicate::everything().matching(query.filter.clone());
+        self.lock_range(inner, view, &KeyRange::all(), matching)
     }
 
     /// Registers a range or filter that is about to be read, and returns the state to read it from.
     /// `range` contains all keys that it can cover.
-    fn read(
+    fn lock_range(
         &self,
-        inner: &mut Inner,
-        view: &View,
+        inner: &mut SessionInner,
+        view: &CollectionView,
         range: &KeyRange,
-        reading: impl FnOnce() -> Scanned,
-    ) -> Result<View> {
+        predicate: impl FnOnce() -> ScanPredicate,
+    ) -> Result<CollectionView> {
         if self.snapshot.is_some() || bug!("scan_without_predicate") {
-            return self.now(view);
+            return self.current_view(view);
         }
-        self.note_read(inner, view);
+        self.track_read(inner, view);
         let collection = &view.collection;
-        let reading = Arc::new(reading());
-        let known = |(id, known): &(CollectionId, Arc<Scanned>)| {
-            *id == collection.id && (known.is_everything() || *known == reading)
+        let predicate = Arc::new(predicate());
+        let registered = |(id, registered): &(CollectionId, Arc<ScanPredicate>)| {
+            *id == collection.id && (registered.is_everything() || *registered == predicate)
         };
-        if inner.readings.iter().any(known) {
-            return self.now(view);
+        if inner.predicates.iter().any(registered) {
+            return self.current_view(view);
         }
-        if inner.readings.len() >= TRANSACTION_READINGS_MAX {
+        if inner.predicates.len() >= TRANSACTION_PREDICATES_MAX {
             let limit = "the number of ranges and filters read by a transaction";
-            let found = inner.readings.len() as u64 + 1;
-            let error = Error::too_large(limit, found, TRANSACTION_READINGS_MAX as u64);
+            let count = inner.predicates.len() as u64 + 1;
+            let error = Error::too_large(limit, count, TRANSACTION_PREDICATES_MAX as u64);
             return Err(error.note("look up many values with one filter and $in, or by their keys"));
         }
-        let deadline = self.wait_until();
-        let note = |error: Error| {
+        let deadline = self.lock_deadline();
+        let with_context = |error: Error| {
             error.note(format!("while reading collection {:?}", view.descriptor.name))
         };
         loop {
-            let gate = collection.gate.write();
-            match inner.owner.add_predicate(collection.id, reading.clone()) {
+            let gate = collection.collection_lock.write();
+            match inner.owner.add_predicate(collection.id, predicate.clone()) {
                 Ok(()) => {
                     let mut state = self.shard.snapshot();
                     drop(gate);
                     if !bug!("scan_past_prepared") {
-                        let readers = self.shard.readers();
-                        let settled =
-                            readers.after_prepared(state, collection.id, range, deadline.us());
-                        state = settled.map_err(note)?;
+                        let readers = self.shard.prepared_barrier();
+                        let resolved =
+                            readers.wait_for_range(state, collection.id, range, deadline.as_us());
+                        state = resolved.map_err(with_context)?;
                     }
                     // Only now, because the next call does not wait again for a known range.
-                    inner.readings.push((collection.id, reading));
+                    inner.predicates.push((collection.id, predicate));
                     return view_in(&state, view);
                 }
-                Err(blocked) => {
+                Err(conflict) => {
                     drop(gate);
-                    inner.owner.wait_for(blocked, deadline).map_err(note)?;
+                    inner.owner.wait_for(conflict, deadline).map_err(with_context)?;
                 }
             }
         }
     }
 
-    fn own_leaf(&self, part: &Part, staged: &Staged) -> StoredLeaf {
-        let leaf = part.leaf(staged, self.begun_us, &Bytes::copy_from_slice(&self.id));
+    fn uncommitted_leaf(&self, part: &CollectionWrites, staged: &StagedWrite) -> StoredLeaf {
+        let leaf = part.leaf(staged, self.start_time_us, &Bytes::copy_from_slice(&self.id));
         StoredLeaf { actor: self.actor.as_deref().map(str::to_owned), ..leaf }
     }
 
     /// Returns the transaction's own newest records that `filter` accepts, and all keys it has written.
-    fn own_leaves(
+    fn uncommitted_leaves(
         &self,
-        inner: &Inner,
-        view: &View,
-        wanted: impl Fn(&Staged) -> bool,
+        inner: &SessionInner,
+        view: &CollectionView,
+        filter: impl Fn(&StagedWrite) -> bool,
     ) -> (Vec<StoredLeaf>, HashSet<Vec<u8>>) {
-        let Some(part) = inner.parts.get(view.collection.id) else { return Default::default() };
-        let own = part.all_newest().filter(|staged| wanted(staged));
-        let own = own.map(|staged| self.own_leaf(part, staged)).collect();
-        let key = |staged: &Staged| staged.item.key.as_bytes().to_vec();
-        (own, part.all_newest().map(key).collect())
+        let Some(part) = inner.write_set.get(view.collection.id) else { return Default::default() };
+        let uncommitted = part.all_newest().filter(|staged| filter(staged));
+        let uncommitted = uncommitted.map(|staged| self.uncommitted_leaf(part, staged)).collect();
+        let key = |staged: &StagedWrite| staged.item.key.as_bytes().to_vec();
+        (uncommitted, part.all_newest().map(key).collect())
     }
 
     /// Like [`TransactionSession::uncommitted_leaves`], for the records that match a query.
-    fn matching(
+    fn uncommitted_matches(
         &self,
-        inner: &Inner,
-        view: &View,
-        query: &Query,
+        inner: &SessionInner,
+        view: &CollectionView,
+        query: &ShardQuery,
     ) -> Result<(Vec<StoredLeaf>, HashSet<Vec<u8>>)> {
-        let (own, written) = self.own_leaves(inner, view, |_| true);
-        let mut matching = Vec::with_capacity(own.len());
-        for leaf in own {
+        let (uncommitted, written_keys) = self.uncommitted_leaves(inner, view, |_| true);
+        let mut matching = Vec::with_capacity(uncommitted.len());
+        for leaf in uncommitted {
             if matches(query, &leaf)? {
                 matching.push(leaf);
             }
         }
-        Ok((matching, written))
+        Ok((matching, written_keys))
     }
 }
 
 /// Whether a record matches a query.
-fn matches(query: &Query, leaf: &StoredLeaf) -> Result<bool> {
-    let Slot::Live { body, .. } = &leaf.slot else { return Ok(false) };
+fn matches(query: &ShardQuery, leaf: &StoredLeaf) -> Result<bool> {
+    let BodySlot::Live { body, .. } = &leaf.slot else { return Ok(false) };
     let document = Document::from_trusted(body.clone());
-    query.filter.check(&encoded(leaf, &document)?)
+    query.filter.check(&query_record(leaf, &document)?)
 }

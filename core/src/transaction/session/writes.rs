@@ -5,23 +5,28 @@
 //! use, so conclusions from the refusal stay true until the transaction ends.
 
 use crate::error::{Code, Error, Result, check_limit};
-use crate::host::suspension::check_wanted;
+use crate::host::suspension::check_not_cancelled;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX};
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 use crate::transaction::duplicates;
-use crate::transaction::expect::Expect;
-use crate::transaction::locks::Mode;
-use crate::transaction::prepare::{Item, Prepared, prepare};
-use crate::transaction::session::{Inner, Session};
-use crate::transaction::staged::{Part, Staged};
+use crate::transaction::locks::LockMode;
+use crate::transaction::precondition::KeyPrecondition;
+use crate::transaction::prepare::{PreparedRecord, WriteItem, prepare};
+use crate::transaction::session::{SessionInner, TransactionSession};
+use crate::transaction::write_set::{CollectionWrites, StagedWrite};
 
 /// Estimated size of a record in a log entry, without its key and document.
 const RECORD_HEAD_BYTES: usize = 64;
 
-impl Session {
+impl TransactionSession {
     /// Inserts a record or puts its next revision. The write is checked now and takes effect with
     /// the commit.
-    pub fn write(&self, view: &View, item: Item, expect: Expect) -> Result<()> {
+    pub fn write(
+        &self,
+        view: &CollectionView,
+        item: WriteItem,
+        expect: KeyPrecondition,
+    ) -> Result<()> {
         if self.snapshot.is_some() {
             return Err(Error::new(Code::ReadOnly, "the transaction was begun read-only"));
         }
@@ -29,41 +34,56 @@ impl Session {
     }
 
     /// Checks a write and keeps it until the commit.
-    fn stage(&self, inner: &mut Inner, view: &View, mut item: Item, expect: Expect) -> Result<()> {
+    fn stage(
+        &self,
+        inner: &mut SessionInner,
+        view: &CollectionView,
+        mut item: WriteItem,
+        expect: KeyPrecondition,
+    ) -> Result<()> {
         let collection = &view.collection;
         let records = inner.records + 1;
         check_limit("the number of records in a transaction", records, BATCH_RECORDS_MAX as u64)?;
         expect.check_settings(view)?;
         self.shard.env.check_healthy()?;
         let name = &view.descriptor.name;
-        let part = inner.parts.enter(collection, name);
+        let part = inner.write_set.get_or_insert(collection, name);
         let salt: [u8; 16] = self.shard.env.host.random.array();
         let prepared = prepare(collection, &part.model, &mut item, self.actor.as_deref(), salt)?;
         let bytes =
             inner.bytes + item.key.len() + item.document.as_bytes().len() + RECORD_HEAD_BYTES;
         check_limit("the size of a transaction in bytes", bytes, BATCH_BYTES_MAX)?;
         // Lock the key, then find its newest revision: an own write or the committed record.
-        self.lock(inner, view, item.key.as_bytes(), Mode::Exclusive)?;
-        let state = self.now(view)?;
-        let part = inner.parts.entered(collection.id);
-        let own = part.newest(&item.key).map(|(at, staged)| (at, staged.revision));
-        let newest = match own {
+        self.lock(inner, view, item.key.as_bytes(), LockMode::Exclusive)?;
+        let state = self.current_view(view)?;
+        let part = inner.write_set.existing(collection.id);
+        let uncommitted = part.newest(&item.key).map(|(index, staged)| (index, staged.revision));
+        let newest = match uncommitted {
             Some(_) => None,
-            None => collection.newest(item.key.as_bytes(), state.end_seq)?,
+            None => collection.newest_revision(item.key.as_bytes(), state.end_seq)?,
         };
-        let found = own.map_or(newest.as_ref().map_or(0, |hit| hit.rank), |(_, revision)| revision);
-        if expect == Expect::New && own.is_some() {
-            return Err(part.written_before(&item));
+        let current_revision =
+            uncommitted.map_or(newest.as_ref().map_or(0, |hit| hit.rank), |(_, revision)| revision);
+        if expect == KeyPrecondition::New && uncommitted.is_some() {
+            return Err(part.already_written_error(&item));
         }
-        expect.check(collection, &item, found, newest.as_ref())?;
-        self.take_values(inner, view, &item, &prepared)?;
+        expect.check(collection, &item, current_revision, newest.as_ref())?;
+        self.lock_unique_values(inner, view, &item, &prepared)?;
         // A cancelled write must not follow a later call. Its refusal leaves the transaction open.
-        check_wanted().map_err(|error| Error::new(Code::PreconditionFailed, error.detail()))?;
-        let prev_own = own.map(|(at, _)| at);
+        check_not_cancelled()
+            .map_err(|error| Error::new(Code::PreconditionFailed, error.detail()))?;
+        let prev_write = uncommitted.map(|(index, _)| index);
         let prev_seq = newest.map(|hit| hit.seq);
-        let number = inner.records;
-        let part = inner.parts.entered_mut(collection.id);
-        part.push(Staged { item, prepared, revision: found + 1, prev_seq, prev_own, number });
+        let ordinal = inner.records;
+        let part = inner.write_set.existing_mut(collection.id);
+        part.push(StagedWrite {
+            item,
+            prepared,
+            revision: current_revision + 1,
+            prev_seq,
+            prev_write,
+            ordinal,
+        });
         inner.records = records;
         inner.bytes = bytes;
         Ok(())
@@ -71,76 +91,86 @@ impl Session {
 
     /// Locks the record's values in unique indexes. Fails with `duplicate_key` if another record
     /// has one of them.
-    pub(in crate::transaction) fn take_values(
+    pub(in crate::transaction) fn lock_unique_values(
         &self,
-        inner: &mut Inner,
-        view: &View,
-        item: &Item,
-        prepared: &Prepared,
+        inner: &mut SessionInner,
+        view: &CollectionView,
+        item: &WriteItem,
+        prepared: &PreparedRecord,
     ) -> Result<()> {
         let collection = &view.collection;
-        let part = inner.parts.entered(collection.id);
+        let part = inner.write_set.existing(collection.id);
         let indexes = part.model.indexes.clone();
         for index in indexes.iter().filter(|index| index.unique) {
-            let own = prepared.keys.iter().filter(|(id, _)| *id == index.id);
-            for value in own.flat_map(|(_, keys)| &keys.keys) {
-                let lock = crate::shard::index::lock_of(collection.id, index.id, value);
-                self.lock_all(inner, vec![lock], Mode::Exclusive).map_err(|error| {
+            let index_keys = prepared.index_keys.iter().filter(|(id, _)| *id == index.id);
+            for value in index_keys.flat_map(|(_, keys)| &keys.keys) {
+                let lock =
+                    crate::shard::secondary_index::unique_lock_id(collection.id, index.id, value);
+                self.lock_all(inner, vec![lock], LockMode::Exclusive).map_err(|error| {
                     let index = &index.name;
                     let name = &view.descriptor.name;
                     error.note(format!(
                         "while locking a value of unique index {index:?} of collection {name:?}"
                     ))
                 })?;
-                self.check_value(inner, view, index, value, item)?;
+                self.check_unique_value(inner, view, index, value, item)?;
             }
         }
         Ok(())
     }
 
-    fn check_value(
+    fn check_unique_value(
         &self,
-        inner: &mut Inner,
-        view: &View,
-        index: &crate::shard::index::Index,
+        inner: &mut SessionInner,
+        view: &CollectionView,
+        index: &crate::shard::secondary_index::SecondaryIndex,
         value: &[u8],
-        item: &Item,
+        item: &WriteItem,
     ) -> Result<()> {
         let collection = &view.collection;
-        let refused = |other: &str| Err(duplicates::not_unique(index, item, other));
-        let mut locked: Option<String> = None;
+        let violation = |other_key: &str| Err(duplicates::unique_violation(index, item, other_key));
+        let mut locked_key: Option<String> = None;
         loop {
-            let part = inner.parts.entered(collection.id);
-            if let Some(other) = part.holder(index.id, value).filter(|other| *other != item.key) {
-                return refused(other);
+            let part = inner.write_set.existing(collection.id);
+            if let Some(other_key) =
+                part.key_with_value(index.id, value).filter(|other_key| *other_key != item.key)
+            {
+                return violation(other_key);
             }
-            let now = self.now(view)?;
-            let own = item.key.as_bytes();
-            let revisions = now.descriptor.settings.revisions;
-            let Some(seq) = index.conflict(collection, value, own, revisions, now.end_seq)? else {
+            let current = self.current_view(view)?;
+            let record_key = item.key.as_bytes();
+            let has_revisions = current.descriptor.settings.revisions;
+            let Some(seq) = index.find_duplicate(
+                collection,
+                value,
+                record_key,
+                has_revisions,
+                current.end_seq,
+            )?
+            else {
                 return Ok(());
             };
-            let other = collection.key_at(seq)?;
-            if part.holds(&other) {
+            let other_key = collection.key_at(seq)?;
+            if part.has_key(&other_key) {
                 // This transaction replaces that record, which frees the value. No other
                 // transaction can take it, because its lock is held here.
                 return Ok(());
             }
-            if locked.as_deref() == Some(&other) {
-                return refused(&other);
+            if locked_key.as_deref() == Some(&other_key) {
+                return violation(&other_key);
             }
             // The result depends on that record, so it must not change until the commit. Lock its
             // key shared and look again.
-            self.lock(inner, view, other.as_bytes(), Mode::Shared)?;
-            locked = Some(other);
+            self.lock(inner, view, other_key.as_bytes(), LockMode::Shared)?;
+            locked_key = Some(other_key);
         }
     }
 }
 
-impl Part {
-    fn written_before(&self, item: &Item) -> Error {
+impl CollectionWrites {
+    fn already_written_error(&self, item: &WriteItem) -> Error {
         let first = self.newest(&item.key).map(|(_, staged)| &staged.item.document);
-        duplicates::existing_key(
+        duplicates::key_exists_error(
             item,
             "is written in this transaction already,",
             first == Some(&item.document),

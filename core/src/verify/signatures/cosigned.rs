@@ -1,31 +1,33 @@
 //! Verifies the file with the checkpoint that witnesses have signed.
 
-use super::{KnownKeys, Promise};
+use super::{ExpectedRoot, KnownKeys};
 use crate::error::{Code, Result};
-use crate::shard::entry::signed::Signed;
+use crate::shard::entry::signed::TreeHead;
 use crate::shard::open_collection::cosigned;
-use crate::shard::state::View;
-use crate::verify::{Fault, Verification, VerifyReport, of_error};
+use crate::shard::state::CollectionView;
+use crate::verify::{Fault, Verification, VerifyReport, error_to_fault};
 
 impl Verification<'_> {
     /// Verifies the file of the cosigned checkpoint. Returns the root that it promises. Cosignatures are verified if
     /// the caller has given the keys of their witnesses.
-    pub(super) fn cosigned_promise(
+    pub(super) fn cosigned_root(
         &self,
-        view: &View,
+        view: &CollectionView,
         keys: &KnownKeys,
         faults: &mut Vec<Fault>,
         report: &mut VerifyReport,
-    ) -> Result<Option<Promise>> {
+    ) -> Result<Option<ExpectedRoot>> {
         // The writer can be ahead of the leaves that are visible here.
-        if self.shard.env.beside_writer {
+        if self.shard.env.has_external_writer {
             return Ok(None);
         }
         let file = cosigned::path(&view.collection.dir);
         let note = match cosigned::read(&self.shard.env, &view.collection.dir) {
             Ok(Some(note)) => note,
             Ok(None) => return Ok(None),
-            Err(error) if error.code() == Code::Corrupt && !self.database.is_untouched() => {
+            Err(error)
+                if error.code() == Code::Corrupt && !self.database.is_unchanged_since_close() =>
+            {
                 report.not_checked.push(format!(
                     "{}: damaged by a crash; the next cosignature replaces it",
                     file.display()
@@ -33,18 +35,18 @@ impl Verification<'_> {
                 return Ok(None);
             }
             Err(error) => {
-                faults.push(of_error(&view.descriptor.name, &file, error)?);
+                faults.push(error_to_fault(&view.descriptor.name, &file, error)?);
                 return Ok(None);
             }
         };
-        match self.verified(view, &note.text, keys) {
+        match self.verify_checkpoint(view, &note.text, keys) {
             Ok(_) => {
-                let Signed { size, root } = note.signed;
-                Ok(Some(Promise::new("the cosigned checkpoint", file, size, root)))
+                let TreeHead { size, root } = note.tree_head;
+                Ok(Some(ExpectedRoot::new("the cosigned checkpoint", file, size, root)))
             }
-            Err(_) if keys.unreadable && !keys.are_pinned => Ok(None),
+            Err(_) if keys.are_unreadable && !keys.are_pinned => Ok(None),
             Err(error) => {
-                faults.push(Fault::of_signature(view, file, &error));
+                faults.push(Fault::invalid_signature(view, file, &error));
                 Ok(None)
             }
         }

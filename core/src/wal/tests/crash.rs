@@ -8,16 +8,16 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::cases::{is_sampled, sample};
-use crate::disk::simulated::{CrashMode, Fault, SimDisk};
+use crate::disk::simulated::{CrashMode, DiskFault, SimDisk};
 
 fn replay_disk(
     disk: &SimDisk,
-    known_end: Option<Position>,
+    known_end: Option<WalPosition>,
     from: u64,
-) -> Result<(Recovered, Vec<u64>)> {
+) -> Result<(ReplayOutcome, Vec<u64>)> {
     let vfs: Arc<dyn Vfs> = Arc::new(disk.clone());
     let mut frames = Vec::new();
-    let recovered = crate::wal::replay(&vfs, dir(), DATABASE, known_end, from, &mut |frame| {
+    let recovered = crate::wal::replay(&vfs, dir(), DATABASE_ID, known_end, from, &mut |frame| {
         assert_eq!(frame.payload, payload(frame.index));
         frames.push(frame.index);
         Ok(())
@@ -25,73 +25,87 @@ fn replay_disk(
     Ok((recovered, frames))
 }
 
-fn open_disk(disk: &SimDisk, recovered: &Recovered) -> Result<LogWriter> {
-    LogWriter::open(Arc::new(disk.clone()), dir(), options(4096), Some(recovered))
+fn open_disk(disk: &SimDisk, recovered: &ReplayOutcome) -> Result<WalWriter> {
+    WalWriter::open(Arc::new(disk.clone()), dir(), options(4096), Some(recovered))
 }
 
 /// The state that a correct log must preserve, as the test knows it.
 #[derive(Default)]
-struct Truth {
+struct ExpectedState {
     acked: AtomicU64,
     appended: AtomicU64,
     /// The oldest segment still needed.
-    from: AtomicU64,
+    from_generation: AtomicU64,
     /// End of the log when segments were last retired; `base_index` is the next index at that time.
-    known: Mutex<Option<Position>>,
-    base: AtomicU64,
+    known_end: Mutex<Option<WalPosition>>,
+    base_index: AtomicU64,
 }
 
-impl Truth {
+impl ExpectedState {
     /// The index after the last frame found. If there are no frames, all of them were retired.
-    fn next(&self, frames: &[u64]) -> u64 {
-        frames.last().map_or(self.base.load(SeqCst), |last| last + 1)
+    fn next_index(&self, frames: &[u64]) -> u64 {
+        frames.last().map_or(self.base_index.load(SeqCst), |last| last + 1)
     }
 
-    fn copy(&self) -> Truth {
+    fn copy(&self) -> ExpectedState {
         let copy = |number: &AtomicU64| AtomicU64::new(number.load(SeqCst));
-        Truth {
+        ExpectedState {
             acked: copy(&self.acked),
             appended: copy(&self.appended),
-            from: copy(&self.from),
-            known: Mutex::new(*self.known.lock()),
-            base: copy(&self.base),
+            from_generation: copy(&self.from_generation),
+            known_end: Mutex::new(*self.known_end.lock()),
+            base_index: copy(&self.base_index),
         }
     }
 }
 
-fn check_image(image: &SimDisk, truth: &Truth, label: &str) -> (Recovered, Vec<u64>) {
-    let known = *truth.known.lock();
-    let (recovered, frames) = replay_disk(image, known, truth.from.load(SeqCst))
+fn check_image(
+    image: &SimDisk,
+    expected: &ExpectedState,
+    label: &str,
+) -> (ReplayOutcome, Vec<u64>) {
+    let known_end = *expected.known_end.lock();
+    let (recovered, frames) = replay_disk(image, known_end, expected.from_generation.load(SeqCst))
         .unwrap_or_else(|error| panic!("{label}: {error}"));
-    let next = truth.next(&frames);
+    let next = expected.next_index(&frames);
     assert!(frames.is_sorted_by(|a, b| a + 1 == *b), "{label}: {frames:?}");
-    let acked = truth.acked.load(SeqCst);
-    let appended = truth.appended.load(SeqCst);
+    let acked = expected.acked.load(SeqCst);
+    let appended = expected.appended.load(SeqCst);
     assert!(acked <= next, "{label}: {next} of {acked}");
     assert!(next <= appended, "{label}: {next} of {appended}");
     (recovered, frames)
 }
 
-fn check_recovery(image: &SimDisk, truth: &Truth, label: &str, deep: bool) {
-    let (recovered, frames) = check_image(image, truth, label);
-    let next = truth.next(&frames);
-    if deep {
+fn check_recovery(image: &SimDisk, expected: &ExpectedState, label: &str, crashes_again: bool) {
+    let (recovered, frames) = check_image(image, expected, label);
+    let next = expected.next_index(&frames);
+    if crashes_again {
         // Simulate another power loss at each step of the opening.
         let seeds = AtomicU64::new(0);
-        let twice = image.process_crash_image();
-        let seen = truth.copy();
+        let second_disk = image.process_crash_image();
+        let observer_expected = expected.copy();
         let name = label.to_owned();
-        twice.observe(Some(Arc::new(move |disk, op| {
+        second_disk.set_observer(Some(Arc::new(move |disk, op| {
             for mode in CrashMode::HONEST {
                 let seed = seeds.fetch_add(1, SeqCst);
                 let image = disk.crash_image(mode, seed);
-                check_recovery(&image, &seen, &format!("{name} / {mode:?} {seed} {op:?}"), false);
+                check_recovery(
+                    &image,
+                    &observer_expected,
+                    &format!("{name} / {mode:?} {seed} {op:?}"),
+                    false,
+                );
             }
             let killed = disk.process_crash_image();
-            check_recovery(&killed, &seen, &format!("{name} / killed at {op:?}"), false);
+            check_recovery(
+                &killed,
+                &observer_expected,
+                &format!("{name} / killed at {op:?}"),
+                false,
+            );
         })));
-        open_disk(&twice, &recovered).unwrap();
-        twice.observe(None);
+        open_disk(&second_disk, &recovered).unwrap();
+        second_disk.set_observer(None);
     }
     let mut log = open_disk(image, &recovered).unwrap_or_else(|e| panic!("{label}: {e}"));
     for index in next..next + 3 {
@@ -99,24 +113,26 @@ fn check_recovery(image: &SimDisk, truth: &Truth, label: &str, deep: bool) {
         log.write().unwrap();
     }
     log.sync().unwrap();
-    let lost = image.crash_image(CrashMode::M3, 1);
-    let (_, frames) = replay_disk(&lost, None, truth.from.load(SeqCst)).unwrap();
+    let after_power_loss = image.crash_image(CrashMode::M3, 1);
+    let (_, frames) =
+        replay_disk(&after_power_loss, None, expected.from_generation.load(SeqCst)).unwrap();
     assert_eq!(frames.last(), Some(&(next + 2)), "{label}");
     log.close().unwrap();
-    let (recovered, frames) = replay_disk(image, None, truth.from.load(SeqCst)).unwrap();
-    assert!(recovered.clean && frames.last() == Some(&(next + 2)), "{label}");
+    let (recovered, frames) =
+        replay_disk(image, None, expected.from_generation.load(SeqCst)).unwrap();
+    assert!(recovered.was_closed && frames.last() == Some(&(next + 2)), "{label}");
 }
 
 /// Runs a random workload and checks `images` crash images per operation and mode: of all operations in a soak, and of
 /// one in four otherwise. Returns the number of images in a soak.
-fn workload(seed: u64, fault: Option<(u64, Fault)>, images: u64) -> u64 {
+fn workload(seed: u64, fault: Option<(u64, DiskFault)>, images: u64) -> u64 {
     let disk = SimDisk::new();
     disk.write_file("db/x", b"");
-    let truth = Arc::new(Truth::default());
+    let expected = Arc::new(ExpectedState::default());
     let count = Arc::new(AtomicU64::new(0));
-    let seen = truth.clone();
+    let observer_expected = expected.clone();
     let counter = count.clone();
-    disk.observe(Some(Arc::new(move |disk, op| {
+    disk.set_observer(Some(Arc::new(move |disk, op| {
         let first = counter.fetch_add(CrashMode::HONEST.len() as u64 * images, SeqCst);
         if !is_sampled(4, op.index) {
             return;
@@ -126,37 +142,43 @@ fn workload(seed: u64, fault: Option<(u64, Fault)>, images: u64) -> u64 {
         for (n, (mode, image_seed)) in (first..).zip(modes) {
             let image = disk.crash_image(mode, seed * 1_000_003 + n + image_seed);
             let label = format!("workload {seed} {fault:?} {mode:?} {n} before {op:?}");
-            check_recovery(&image, &seen, &label, n % 61 == 0);
+            check_recovery(&image, &observer_expected, &label, n % 61 == 0);
         }
-        check_recovery(&disk.process_crash_image(), &seen, &format!("killed {op:?}"), false);
+        check_recovery(
+            &disk.process_crash_image(),
+            &observer_expected,
+            &format!("killed {op:?}"),
+            false,
+        );
     })));
-    if let Some((at, fault)) = fault {
-        disk.fail_at(at, fault);
+    if let Some((op_index, fault)) = fault {
+        disk.fail_at(op_index, fault);
     }
-    let mut dice = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
-    let mut roll = |below: u64| {
-        dice ^= dice << 13;
-        dice ^= dice >> 7;
-        dice ^= dice << 17;
-        dice % below
+    let mut rng = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
+    let mut random_below = |below: u64| {
+        rng ^= rng << 13;
+        rng ^= rng >> 7;
+        rng ^= rng << 17;
+        rng % below
     };
     let mut next = 0;
-    let mut log: Option<LogWriter> = None;
+    let mut log: Option<WalWriter> = None;
     for step in 0..70 {
         let Some(writer) = &mut log else {
-            let known = *truth.known.lock();
-            let (recovered, frames) = replay_disk(&disk, known, truth.from.load(SeqCst)).unwrap();
-            next = truth.next(&frames);
+            let known_end = *expected.known_end.lock();
+            let (recovered, frames) =
+                replay_disk(&disk, known_end, expected.from_generation.load(SeqCst)).unwrap();
+            next = expected.next_index(&frames);
             log = open_disk(&disk, &recovered).ok();
             if log.is_none() {
                 disk.clear_faults();
             } else {
-                truth.acked.store(next, SeqCst);
-                truth.appended.store(next, SeqCst);
+                expected.acked.store(next, SeqCst);
+                expected.appended.store(next, SeqCst);
             }
             continue;
         };
-        let result = match roll(20) {
+        let result = match random_below(20) {
             0 => {
                 let log = log.take().unwrap();
                 let _ = log.close();
@@ -167,43 +189,44 @@ fn workload(seed: u64, fault: Option<(u64, Fault)>, images: u64) -> u64 {
                 continue;
             }
             2..=4 => {
-                let known = writer.synced_end();
+                let known_end = writer.synced_end();
                 let current = writer.current_generation();
-                *truth.known.lock() = Some(known);
-                truth.base.store(next, SeqCst);
-                let before = current.saturating_sub(1).max(1).max(truth.from.load(SeqCst));
-                truth.from.store(before, SeqCst);
+                *expected.known_end.lock() = Some(known_end);
+                expected.base_index.store(next, SeqCst);
+                let before =
+                    current.saturating_sub(1).max(1).max(expected.from_generation.load(SeqCst));
+                expected.from_generation.store(before, SeqCst);
                 writer.retire(before)
             }
             _ => {
-                let frames = 1 + roll(if step % 9 == 0 { 40 } else { 9 });
-                let was = next;
+                let frames = 1 + random_below(if step % 9 == 0 { 40 } else { 9 });
+                let first_index = next;
                 for index in next..next + frames {
                     writer.append(&meta(index), &payload(index)).unwrap();
                 }
-                truth.appended.store(next + frames, SeqCst);
-                let wrote = writer.write();
-                match wrote {
+                expected.appended.store(next + frames, SeqCst);
+                let write_result = writer.write();
+                match write_result {
                     Ok(()) => {
                         next += frames;
-                        if roll(4) > 0 {
+                        if random_below(4) > 0 {
                             writer.sync().inspect(|()| {
-                                truth.acked.store(next, SeqCst);
+                                expected.acked.store(next, SeqCst);
                             })
-                        } else if roll(2) == 0 {
+                        } else if random_below(2) == 0 {
                             let handle = writer.sync_handle();
                             handle.sync().map(|end| {
-                                writer.note_synced(end);
-                                truth.acked.store(next, SeqCst);
+                                writer.mark_synced(end);
+                                expected.acked.store(next, SeqCst);
                             })
                         } else {
                             Ok(())
                         }
                     }
                     Err(error) => {
-                        next = was;
-                        if !writer.poisoned() {
-                            truth.appended.store(was, SeqCst);
+                        next = first_index;
+                        if !writer.is_poisoned() {
+                            expected.appended.store(first_index, SeqCst);
                         }
                         Err(error)
                     }
@@ -211,9 +234,9 @@ fn workload(seed: u64, fault: Option<(u64, Fault)>, images: u64) -> u64 {
             }
         };
         if let Err(error) = result {
-            if log.as_ref().unwrap().poisoned() {
+            if log.as_ref().unwrap().is_poisoned() {
                 // Such a fault ends the process but not the system, so the page cache survives.
-                check_recovery(&disk.process_crash_image(), &truth, "poisoned", true);
+                check_recovery(&disk.process_crash_image(), &expected, "poisoned", true);
                 disk.clear_faults();
                 log = None;
                 continue;
@@ -226,9 +249,9 @@ fn workload(seed: u64, fault: Option<(u64, Fault)>, images: u64) -> u64 {
 }
 
 /// Number of workloads per test. The environment variable SEEDS raises it.
-fn seeds(usual: u32) -> std::ops::RangeInclusive<u64> {
-    let usual = u64::from(crate::cases::cases(usual));
-    1..=std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(usual)
+fn seeds(default_count: u32) -> std::ops::RangeInclusive<u64> {
+    let default_count = u64::from(crate::cases::cases(default_count));
+    1..=std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(default_count)
 }
 
 #[test]
@@ -242,7 +265,7 @@ fn power_loss_after_a_very_large_group_loses_only_unsynced_ones() {
     let disk = SimDisk::new();
     disk.write_file("db/x", b"");
     let vfs = Arc::new(disk.clone());
-    let mut log = LogWriter::open(vfs, dir(), options(4 << 20), None).unwrap();
+    let mut log = WalWriter::open(vfs, dir(), options(4 << 20), None).unwrap();
     let mut append = |index, bytes, is_synced| {
         log.append(&meta(index), &vec![7; bytes]).unwrap();
         log.write().unwrap();
@@ -257,15 +280,15 @@ fn power_loss_after_a_very_large_group_loses_only_unsynced_ones() {
     for mode in CrashMode::HONEST {
         for seed in 0..u64::from(crate::cases::cases(40)) {
             let image: Arc<dyn Vfs> = Arc::new(disk.crash_image(mode, seed));
-            let mut found = Vec::new();
-            let replayed = crate::wal::replay(&image, dir(), DATABASE, None, 0, &mut |frame| {
-                found.push(frame.index);
+            let mut indexes = Vec::new();
+            let replayed = crate::wal::replay(&image, dir(), DATABASE_ID, None, 0, &mut |frame| {
+                indexes.push(frame.index);
                 Ok(())
             });
             replayed.unwrap_or_else(|error| panic!("{mode:?} {seed}: {error}"));
             let expected: [u64; 3] = [0, 1, 2];
-            let is_prefix = !found.is_empty() && expected.starts_with(&found);
-            assert!(is_prefix, "{mode:?} {seed}: {found:?}");
+            let is_prefix = !indexes.is_empty() && expected.starts_with(&indexes);
+            assert!(is_prefix, "{mode:?} {seed}: {indexes:?}");
         }
     }
 }
@@ -273,16 +296,16 @@ fn power_loss_after_a_very_large_group_loses_only_unsynced_ones() {
 #[test]
 fn faults_and_then_power_loss_lose_nothing_acknowledged() {
     let faults = [
-        Fault::NoSpace,
-        Fault::ShortWrite,
-        Fault::SyncErrorThenClean,
-        Fault::Once(std::io::ErrorKind::Other),
-        Fault::Once(std::io::ErrorKind::StorageFull),
+        DiskFault::NoSpace,
+        DiskFault::ShortWrite,
+        DiskFault::SyncErrorThenClean,
+        DiskFault::Once(std::io::ErrorKind::Other),
+        DiskFault::Once(std::io::ErrorKind::StorageFull),
     ];
     for seed in seeds(2) {
         for (number, fault) in sample(3, faults.into_iter().enumerate()) {
-            let at = 10 + seed * 7 + number as u64;
-            assert!(workload(1000 + seed, Some((at, fault)), 1) > 100);
+            let op_index = 10 + seed * 7 + number as u64;
+            assert!(workload(1000 + seed, Some((op_index, fault)), 1) > 100);
         }
     }
 }

@@ -1,21 +1,21 @@
 //! Tests of the log on an in-memory file system.
 
 mod crash;
-mod full;
-mod memory;
-mod torn;
-mod writing;
+mod disk_errors;
+mod memory_vfs;
+mod torn_tail;
+mod writer;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use self::memory::{Image, MemoryVfs};
+use self::memory_vfs::{MemoryVfs, VfsImage};
 use super::folder::segment_name;
-use super::{Frame, FrameKind, FrameMeta, LogOptions, LogWriter, Position, Recovered};
+use super::{FrameMeta, ReplayOutcome, WalFrame, WalFrameKind, WalOptions, WalPosition, WalWriter};
 use crate::disk::Vfs;
 use crate::error::{Code, Error, Result};
 
-const DATABASE: [u8; 16] = [7; 16];
+const DATABASE_ID: [u8; 16] = [7; 16];
 
 fn dir() -> &'static Path {
     Path::new("db/log")
@@ -25,19 +25,19 @@ fn path(generation: u64) -> PathBuf {
     dir().join(segment_name(generation))
 }
 
-fn options(segment_bytes: u64) -> LogOptions {
-    LogOptions { segment_bytes, ..LogOptions::new(DATABASE) }
+fn options(segment_bytes: u64) -> WalOptions {
+    WalOptions { segment_bytes, ..WalOptions::new(DATABASE_ID) }
 }
 
 fn replay_from(
     vfs: &Arc<MemoryVfs>,
-    known_end: Option<Position>,
+    known_end: Option<WalPosition>,
     from_generation: u64,
-) -> Result<(Recovered, Vec<Frame>)> {
+) -> Result<(ReplayOutcome, Vec<WalFrame>)> {
     let vfs: Arc<dyn Vfs> = vfs.clone();
     let mut frames = Vec::new();
     let recovered =
-        super::replay(&vfs, dir(), DATABASE, known_end, from_generation, &mut |frame| {
+        super::replay(&vfs, dir(), DATABASE_ID, known_end, from_generation, &mut |frame| {
             frames.push(frame);
             Ok(())
         })?;
@@ -45,31 +45,31 @@ fn replay_from(
     Ok((recovered, frames))
 }
 
-fn replay(vfs: &Arc<MemoryVfs>) -> Result<(Recovered, Vec<Frame>)> {
+fn replay(vfs: &Arc<MemoryVfs>) -> Result<(ReplayOutcome, Vec<WalFrame>)> {
     replay_from(vfs, None, 0)
 }
 
 /// Indexes of the frames that a replay returns.
-fn indexes(vfs: &Arc<MemoryVfs>) -> Vec<u64> {
+fn replayed_indexes(vfs: &Arc<MemoryVfs>) -> Vec<u64> {
     replay(vfs).unwrap().1.iter().map(|frame| frame.index).collect()
 }
 
-fn new_log(segment_bytes: u64) -> (Arc<MemoryVfs>, LogWriter) {
+fn new_log(segment_bytes: u64) -> (Arc<MemoryVfs>, WalWriter) {
     let vfs = Arc::new(MemoryVfs::default());
-    let log = LogWriter::open(vfs.clone(), dir(), options(segment_bytes), None).unwrap();
+    let log = WalWriter::open(vfs.clone(), dir(), options(segment_bytes), None).unwrap();
     (vfs, log)
 }
 
 /// Replays the log in `vfs` and opens it for writing.
-fn reopen(vfs: &Arc<MemoryVfs>, segment_bytes: u64) -> LogWriter {
+fn reopen(vfs: &Arc<MemoryVfs>, segment_bytes: u64) -> WalWriter {
     let (recovered, _) = replay(vfs).unwrap();
-    LogWriter::open(vfs.clone(), dir(), options(segment_bytes), Some(&recovered)).unwrap()
+    WalWriter::open(vfs.clone(), dir(), options(segment_bytes), Some(&recovered)).unwrap()
 }
 
 fn meta(index: u64) -> FrameMeta<'static> {
     FrameMeta {
         shard: (index % 3) as u32,
-        kind: FrameKind::Entry,
+        kind: WalFrameKind::Entry,
         term: 2,
         index,
         request_id: &b"request-0123"[..(index % 13) as usize],
@@ -84,11 +84,11 @@ fn payload(index: u64) -> Vec<u8> {
 }
 
 /// Writes and syncs one group with the entries `indexes`.
-fn commit(log: &mut LogWriter, indexes: std::ops::Range<u64>) {
+fn commit(log: &mut WalWriter, indexes: std::ops::Range<u64>) {
     try_commit(log, indexes).unwrap();
 }
 
-fn try_commit(log: &mut LogWriter, indexes: std::ops::Range<u64>) -> Result<()> {
+fn try_commit(log: &mut WalWriter, indexes: std::ops::Range<u64>) -> Result<()> {
     for index in indexes {
         log.append(&meta(index), &payload(index))?;
     }
@@ -96,7 +96,7 @@ fn try_commit(log: &mut LogWriter, indexes: std::ops::Range<u64>) -> Result<()> 
     log.sync()
 }
 
-fn check_frames(frames: &[Frame], expected: std::ops::Range<u64>) {
+fn check_frames(frames: &[WalFrame], expected: std::ops::Range<u64>) {
     assert_eq!(frames.iter().map(|f| f.index).collect::<Vec<_>>(), expected.collect::<Vec<_>>());
     for frame in frames {
         let meta = meta(frame.index);
@@ -113,8 +113,12 @@ fn corrupt_at(error: &Error) -> (PathBuf, u64) {
     (path.to_owned(), offset.expect("an offset"))
 }
 
-fn with_file(image: &Image, path: &Path, change: impl FnOnce(&mut Vec<u8>)) -> Arc<MemoryVfs> {
+fn with_edited_file(
+    image: &VfsImage,
+    path: &Path,
+    change: impl FnOnce(&mut Vec<u8>),
+) -> Arc<MemoryVfs> {
     let mut image = image.clone();
     change(image.get_mut(path).unwrap());
-    MemoryVfs::with(&image)
+    MemoryVfs::from_image(&image)
 }

@@ -69,13 +69,13 @@ impl MonitorOptions {
 
     /// Connects to the server, or opens the folder of the database for reading.
     pub fn open_database(&self) -> Result<Db> {
-        match self.is_of_server() {
+        match self.is_remote() {
             true => self.connect.connect(&self.url),
             false => self.open.clone().create(false).read_only(true).open(&self.url),
         }
     }
 
-    pub(super) fn is_of_server(&self) -> bool {
+    pub(super) fn is_remote(&self) -> bool {
         self.url.contains("://")
     }
 
@@ -91,7 +91,7 @@ impl MonitorOptions {
 
     /// Accepts the log after each one that was dropped on purpose. It need not continue the dropped one.
     pub(super) fn accept_successors(&mut self) -> Result<()> {
-        let successors = self.ignored_logs().map(|origin| successor(origin));
+        let successors = self.ignored_logs().map(|origin| successor_origin(origin));
         for origin in successors.collect::<Vec<_>>() {
             self.keys.accept(Acceptance::of(&origin))?;
         }
@@ -105,7 +105,7 @@ impl MonitorOptions {
 }
 
 /// The origin of the next log with the name of `origin`.
-pub(super) fn successor(origin: &str) -> String {
+pub(super) fn successor_origin(origin: &str) -> String {
     let log = LogName::of(origin);
     LogName { number: log.number.saturating_add(1), ..log }.to_string()
 }

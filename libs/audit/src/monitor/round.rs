@@ -1,9 +1,9 @@
-//! One round of a monitor: runs the [`Checker`] from the state in the folder. It runs on its own thread and sends
+//! One round of a monitor: runs the [`LogChecker`] from the state in the folder. It runs on its own thread and sends
 //! events to the monitor, because a server can delay its responses for ever.
 
-mod copying;
-mod explaining;
-mod remembering;
+mod diagnosis;
+mod log_tracking;
+mod mirror;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,28 +11,30 @@ use std::sync::mpsc::Sender;
 
 use blockdb::api::witnessed::WitnessWait;
 use blockdb::hosting::CollectionId;
-use blockdb::hosting::backups::{Finding, Mirror};
-use blockdb::hosting::checker::{Checker, Judge, Judged, SignedLog, Watches};
+use blockdb::hosting::backups::{BackupMirror, MapAuditResult};
+use blockdb::hosting::checker::{
+    CollectionWatches, LogChecker, RetentionAuditor, RetentionFindings, SignedLog,
+};
 use blockdb::{
     BackupReport, Code, CollectionInfo, Db, Error, Result, Timestamp, VerifyOptions, VerifyReport,
 };
 
-use self::remembering::Following;
+use self::log_tracking::CurrentLog;
 use super::MonitorOptions;
 
 /// An event that the thread of a round sends to the monitor.
 #[derive(Debug)]
-pub enum Found {
+pub enum RoundEvent {
     /// The server has responded to the request for a checkpoint.
-    Signed,
+    CheckpointReceived,
     /// The server also signs with a newer key than the trusted ones. `line` is that key, as the operator knows it.
     NewerKey { line: String },
     /// The server lists a collection that the user ignores.
     Ignored { collection: String },
     /// This log does not continue the verified one of its name.
-    Replacing { origin: String },
+    LogReplaced { origin: String },
     /// The server does not list the collection of this known log.
-    Missing { origin: String },
+    LogMissing { origin: String },
     /// A witness has signed a log at this time.
     Witnessed { time_us: i64 },
     /// This many bytes of leaves were received and verified.
@@ -42,123 +44,124 @@ pub enum Found {
     /// The newest state of a collection could not be verified.
     Failed { collection: String, error: Error },
     /// The list of collections cannot be verified, so the server could hide some. The text is the reason.
-    Limited(&'static str),
+    ListingUnverified(&'static str),
     /// The server has listed its collections, of which `watches` are new. Others were created after `time_us`.
-    Listed { watches: Watches, time_us: i64 },
+    CollectionsListed { watches: CollectionWatches, time_us: i64 },
     /// The erasures and drops in new leaves were checked against the retention rules and legal holds.
-    Judged(Judged),
+    RemovalsChecked(RetentionFindings),
     /// The copy has begun to retain removed documents. A restore of it at the time `state` has them.
-    Kept { copy: PathBuf, state: Timestamp },
+    CopyRetainsRemoved { copy: PathBuf, state: Timestamp },
     /// The copy keeps the audit log from before a restore, instead of the new one.
-    KeptAuditLog,
+    CopyRetainsAuditLog,
     /// The audit of the map commitments of a collection has made progress.
-    Auditing,
+    AuditProgress,
     /// The new map commitments of a collection were audited.
-    Audited { collection: String, findings: Vec<Finding> },
+    Audited { collection: String, findings: Vec<MapAuditResult> },
     /// A log has map commitments, which cannot be audited without a copy.
     Unaudited { collection: String },
     /// The copy contains everything that was verified.
     Copied(BackupReport),
     /// The progress of a full verification, in leaves.
-    Read { done: u64, total: u64 },
+    ScanProgress { done: u64, total: u64 },
     /// The report of a full verification.
-    Reported(Box<VerifyReport>),
+    ScanReport(Box<VerifyReport>),
     /// The end of the round, with the error if the server could not be asked.
     Ended(Result<()>),
 }
 
 /// The input of a round: the options, and a copy of the monitor's state.
-pub struct Task {
+pub struct RoundTask {
     /// With the verifier keys and the state file.
     pub options: MonitorOptions,
     /// Whether the folder is that of an auditor. The round then also follows the reserved logs, and keeps the roots of all.
-    pub is_of_auditor: bool,
+    pub has_auditor_folder: bool,
     /// The options of a full verification, which also reads the leaves that earlier rounds have verified.
-    pub whole: Option<VerifyOptions>,
+    pub full_scan: Option<VerifyOptions>,
     /// The number of verified leaves of each log, by origin.
-    pub sizes: BTreeMap<String, u64>,
-    /// Whether the state file exists. The checkpoints in `keys` can be older than `sizes`.
+    pub verified_sizes: BTreeMap<String, u64>,
+    /// Whether the state file exists. The checkpoints in `keys` can be older than `verified_sizes`.
     pub has_checkpoints: bool,
 
     /// The rules and the waiting removals of each collection.
-    pub watches: Watches,
+    pub watches: CollectionWatches,
     /// The time for which the copy keeps all removed documents.
-    pub delay_us: i64,
+    pub erasure_delay_us: i64,
     /// The time of the last [`RoundEvent::CollectionsListed`].
     pub listed_us: i64,
     /// When the round has begun.
-    pub begun_us: i64,
+    pub started_us: i64,
 }
 
 /// The working state of a round. Only the thread of the round uses it.
-struct Running<'a> {
-    task: &'a Task,
+struct RoundWorker<'a> {
+    task: &'a RoundTask,
     db: Db,
     /// The monitor's backup of the verified data, if it keeps one.
-    copy: Option<Mirror>,
+    copy: Option<BackupMirror>,
     /// Why the copy was not opened, or was closed without a change.
     copy_failure: Option<Error>,
     /// Checks erasures and drops against the retention rules and legal holds.
-    judge: Judge,
+    judge: RetentionAuditor,
     /// The ids of the collections that the server has listed, by name.
-    listed: BTreeMap<String, CollectionId>,
+    listed_ids: BTreeMap<String, CollectionId>,
     /// The origins of the checkpoints in the auditor's file that this database must have.
-    kept: Vec<String>,
+    required_origins: Vec<String>,
     /// The reserved logs that the witnesses should sign.
-    reserved: Vec<SignedLog>,
+    reserved_logs: Vec<SignedLog>,
     /// The wait for witnesses, which all logs share. It begins when all checkpoints are signed.
-    wait: Option<WitnessWait>,
+    witness_wait: Option<WitnessWait>,
     has_newer_key: bool,
     /// The log that is being read.
-    following: Option<Following>,
-    found: &'a Sender<Found>,
+    current_log: Option<CurrentLog>,
+    events: &'a Sender<RoundEvent>,
 }
 
-impl Task {
+impl RoundTask {
     /// Runs the round. It ends early when the receiver of its messages is gone.
-    pub fn run(&self, found: &Sender<Found>) {
+    pub fn run(&self, events: &Sender<RoundEvent>) {
         // The monitor may have abandoned this round.
-        let _ = found.send(Found::Ended(self.check(found)));
+        let _ = events.send(RoundEvent::Ended(self.check(events)));
     }
 
-    fn check(&self, found: &Sender<Found>) -> Result<()> {
+    fn check(&self, events: &Sender<RoundEvent>) -> Result<()> {
         let db = self.options.open_database()?;
-        let mut running = Running {
+        let mut worker = RoundWorker {
             task: self,
             db: db.clone(),
             copy: None,
             copy_failure: None,
-            judge: Judge {
+            judge: RetentionAuditor {
                 watches: self.watches.clone(),
-                delay_us: self.delay_us,
-                listed_us: self.listed_us,
+                removal_delay_us: self.erasure_delay_us,
+                last_listed_us: self.listed_us,
             },
-            listed: BTreeMap::new(),
-            kept: Vec::new(),
-            reserved: Vec::new(),
-            wait: None,
+            listed_ids: BTreeMap::new(),
+            required_origins: Vec::new(),
+            reserved_logs: Vec::new(),
+            witness_wait: None,
             has_newer_key: false,
-            following: None,
-            found,
+            current_log: None,
+            events,
         };
-        match &self.whole {
+        match &self.full_scan {
             Some(options) => {
                 // If the round was abandoned, sending the next event of another kind fails and ends it.
-                let progress = |done, total| drop(found.send(Found::Read { done, total }));
-                let whole = Checker::verify(&db, options, Some(&mut running), &progress)?;
-                running.report(Found::Reported(Box::new(whole)))?;
+                let progress =
+                    |done, total| drop(events.send(RoundEvent::ScanProgress { done, total }));
+                let scan_report = LogChecker::verify(&db, options, Some(&mut worker), &progress)?;
+                worker.emit(RoundEvent::ScanReport(Box::new(scan_report)))?;
             }
-            None => Checker::follow(&db, &mut running)?,
+            None => LogChecker::verify_incremental(&db, &mut worker)?,
         }
-        running.await_reserved()?;
-        running.report_missing()?;
-        running.end_copy()
+        worker.await_reserved_cosignatures()?;
+        worker.report_missing()?;
+        worker.finish_and_report_copy()
     }
 }
 
-impl Running<'_> {
-    fn report(&self, message: Found) -> Result<()> {
-        report(self.found, message)
+impl RoundWorker<'_> {
+    fn emit(&self, message: RoundEvent) -> Result<()> {
+        send_event(self.events, message)
     }
 
     fn is_ignored(&self, name: &str) -> bool {
@@ -166,19 +169,19 @@ impl Running<'_> {
     }
 
     /// Whether the monitor tracks the collection `name` in its state. Others are only read for the copy.
-    fn is_followed(&self, name: &str) -> bool {
-        self.listed.contains_key(name)
+    fn is_monitored(&self, name: &str) -> bool {
+        self.listed_ids.contains_key(name)
             && !self.is_ignored(name)
-            && (self.task.is_of_auditor || !name.starts_with('_'))
+            && (self.task.has_auditor_folder || !name.starts_with('_'))
     }
 }
 
-fn report(found: &Sender<Found>, message: Found) -> Result<()> {
+fn send_event(events: &Sender<RoundEvent>, message: RoundEvent) -> Result<()> {
     let abandoned = |_| Error::new(Code::Unavailable, "the monitor has given up this round");
-    found.send(message).map_err(abandoned)
+    events.send(message).map_err(abandoned)
 }
 
-fn id_of(info: &CollectionInfo) -> Result<CollectionId> {
+fn collection_id(info: &CollectionInfo) -> Result<CollectionId> {
     CollectionId::parse(&info.id).ok_or_else(|| {
         let detail = format!("the server has sent an invalid id of {:?}", info.name);
         Error::new(Code::Unavailable, detail)

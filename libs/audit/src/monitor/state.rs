@@ -3,15 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb::hosting::checker::Watches;
+use blockdb::hosting::checker::CollectionWatches;
 use blockdb::proof::{Assessment, LogName, Standing};
 use blockdb::{Code, Error, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The subject of failures that concern no single log. Names of collections have no spaces.
-pub const SERVER: &str = "the server";
+pub const SERVER_SUBJECT: &str = "the server";
 /// The failure of a log that was rolled back. Unlike a restore, this cannot be accepted.
-pub const OLDER_COPY: &str = "the database is an older copy, which lacks entries that you have verified; the operator must bring the newer data back";
+pub const ROLLBACK_MESSAGE: &str = "the database is an older copy, which lacks entries that you have verified; the operator must bring the newer data back";
 /// The version of the state file.
 pub const VERSION: u32 = 1;
 /// Limit of [`MonitoredLog::unchecked`].
@@ -20,21 +20,21 @@ const UNCHECKED_MAX: usize = 1000;
 /// The contents of the state file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct State {
+pub struct MonitorState {
     pub version: u32,
     /// The number of the next alarm.
     next_alarm: u64,
     /// All verified logs, by origin.
-    pub logs: BTreeMap<String, Log>,
+    pub logs: BTreeMap<String, MonitoredLog>,
     /// Current failures, by subject: an origin, the name of a collection that was never verified, or
     /// [`SERVER_SUBJECT`].
-    failures: BTreeMap<String, Failure>,
+    failures: BTreeMap<String, OngoingFailure>,
     /// Alarms that are open or not delivered.
     pub alarms: Vec<Alarm>,
     /// For each collection, its retention rules and the removals that the copy has not applied yet. If a collection is
     /// missing here, its log is read again.
     #[serde(default)]
-    pub watches: Watches,
+    pub watches: CollectionWatches,
     /// The last delay of erasures that the owner has set.
     #[serde(default)]
     pub delay_us: i64,
@@ -45,7 +45,7 @@ pub struct State {
 
 /// A verified log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Log {
+pub struct MonitoredLog {
     pub collection: String,
     /// All leaves before this one were verified.
     pub size: u64,
@@ -55,7 +55,7 @@ pub struct Log {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Failure {
+struct OngoingFailure {
     /// Microseconds since 1970.
     since_us: i64,
     why: String,
@@ -63,7 +63,7 @@ struct Failure {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum AlarmKind {
     /// The log contradicts itself or its signatures. Open until the user acknowledges it.
     Contradiction,
     /// An erasure or a drop has broken a rule, by the clock of the monitor. Open until the user acknowledges it.
@@ -80,7 +80,7 @@ pub enum Kind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alarm {
     pub id: u64,
-    pub kind: Kind,
+    pub kind: AlarmKind,
     pub subject: String,
     pub detail: String,
     /// The first failure that led to this alarm, RFC 3339.
@@ -94,38 +94,40 @@ pub struct Alarm {
 
 /// The results of one round.
 #[derive(Debug, Default)]
-pub struct Round {
+pub struct RoundResults {
     /// The logs that were verified up to their newest checkpoint: their origins, and the names of their collections.
     verified: BTreeSet<String>,
     failed: BTreeMap<String, Error>,
 }
 
-impl Default for State {
+impl Default for MonitorState {
     fn default() -> Self {
-        State {
+        MonitorState {
             version: VERSION,
             next_alarm: 1,
             logs: BTreeMap::new(),
             failures: BTreeMap::new(),
             alarms: Vec::new(),
-            watches: Watches::default(),
+            watches: CollectionWatches::default(),
             delay_us: 0,
             listed_us: 0,
         }
     }
 }
 
-impl State {
+impl MonitorState {
     /// Stores that the first `size` leaves of a log are verified. Other logs of its name are not expected any more: the
     /// round has proven that this one continues them, or the user has accepted it.
-    pub fn note_verified(&mut self, origin: &str, collection: &str, size: u64) {
+    pub fn record_verified(&mut self, origin: &str, collection: &str, size: u64) {
         if !self.logs.contains_key(origin) {
             let name = LogName::of(origin).name;
             self.logs.retain(|other, _| LogName::of(other).name != name);
         }
         let unchecked = self.logs.remove(origin).map(|log| log.unchecked).unwrap_or_default();
-        self.logs
-            .insert(origin.to_owned(), Log { collection: collection.to_owned(), size, unchecked });
+        self.logs.insert(
+            origin.to_owned(),
+            MonitoredLog { collection: collection.to_owned(), size, unchecked },
+        );
     }
 
     /// Whether the last round could not verify something.
@@ -134,8 +136,8 @@ impl State {
     }
 
     /// Whether the last round has found an older copy of the database.
-    pub fn has_older_copy(&self) -> bool {
-        self.failures.values().any(|it| it.why == OLDER_COPY)
+    pub fn has_rollback(&self) -> bool {
+        self.failures.values().any(|it| it.why == ROLLBACK_MESSAGE)
     }
 
     /// Whether the last round has verified the log `origin`.
@@ -145,30 +147,32 @@ impl State {
 
     /// Records that the map commitments at `seqs` could not be audited. The webhook gets a message, but no alarm stays
     /// open.
-    pub fn note_unchecked(&mut self, collection: &str, seqs: &[u64], why: String, now_us: i64) {
+    pub fn record_unchecked(&mut self, collection: &str, seqs: &[u64], why: String, now_us: i64) {
         let subject = self.subject_of(collection);
-        if let Some(Log { unchecked, .. }) = self.logs.get_mut(&subject) {
+        if let Some(MonitoredLog { unchecked, .. }) = self.logs.get_mut(&subject) {
             unchecked.extend(seqs);
             unchecked.drain(..unchecked.len().saturating_sub(UNCHECKED_MAX));
         }
-        self.raise(Kind::Unchecked, subject, why, now_us);
-        self.alarms.iter_mut().for_each(|alarm| alarm.is_open &= alarm.kind != Kind::Unchecked);
+        self.raise(AlarmKind::Unchecked, subject, why, now_us);
+        self.alarms
+            .iter_mut()
+            .for_each(|alarm| alarm.is_open &= alarm.kind != AlarmKind::Unchecked);
     }
 
     /// Stores a message for the webhook about removals that the copy follows after the delay.
-    pub fn note_delayed(&mut self, collection: String, detail: String, now_us: i64) {
-        self.raise(Kind::Erasure, collection, detail, now_us);
-        self.alarms.iter_mut().for_each(|alarm| alarm.is_open &= alarm.kind != Kind::Erasure);
+    pub fn record_delayed_removal(&mut self, collection: String, detail: String, now_us: i64) {
+        self.raise(AlarmKind::Erasure, collection, detail, now_us);
+        self.alarms.iter_mut().for_each(|alarm| alarm.is_open &= alarm.kind != AlarmKind::Erasure);
     }
 
     /// Raises the alarm about a removal from `collection`, also if the user ignores it. Each removal has its own.
-    pub fn note_broken_rule(
+    pub fn raise_broken_rule(
         &mut self,
         collection: String,
         detail: String,
         now_us: i64,
     ) -> Option<Alarm> {
-        self.raise(Kind::Retention, collection, detail, now_us)
+        self.raise(AlarmKind::Retention, collection, detail, now_us)
     }
 
     /// The subject of a failure of a collection: its log with the highest number, if one is known.
@@ -181,7 +185,7 @@ impl State {
 
     /// Raises the alarm for a contradiction at once. The rest of the round can take long, and a crash must not lose the alarm.
     /// Returns `None` for other errors, and if the alarm is open already.
-    pub fn note_contradiction(
+    pub fn raise_contradiction(
         &mut self,
         collection: &str,
         error: &Error,
@@ -193,35 +197,35 @@ impl State {
             return None;
         }
         let why = error.detail().to_owned();
-        let failure = Failure { since_us: now_us, why: why.clone() };
+        let failure = OngoingFailure { since_us: now_us, why: why.clone() };
         self.failures.entry(subject.clone()).or_insert(failure);
-        self.raise(Kind::Contradiction, subject, why, now_us)
+        self.raise(AlarmKind::Contradiction, subject, why, now_us)
     }
 
     /// Ends a round at the time `now_us`. `server_result` is an error if the server could not be queried. Logs and
     /// collections in `ignored` are not expected. Returns the new alarms.
-    pub fn conclude(
+    pub fn finish_round(
         &mut self,
-        round: Round,
-        answered: Result<(), Error>,
+        round: RoundResults,
+        server_result: Result<(), Error>,
         ignored: &[String],
-        patience_us: i64,
+        absence_timeout_us: i64,
         now_us: i64,
     ) -> Vec<Alarm> {
-        let Round { verified, mut failed } = round;
-        match answered {
-            Ok(()) => self.note_missing(&verified, &mut failed),
-            Err(error) => drop(failed.insert(SERVER.to_owned(), error)),
+        let RoundResults { verified, mut failed } = round;
+        match server_result {
+            Ok(()) => self.add_missing_logs(&verified, &mut failed),
+            Err(error) => drop(failed.insert(SERVER_SUBJECT.to_owned(), error)),
         }
-        let has_answered = !failed.contains_key(SERVER);
+        let is_reachable = !failed.contains_key(SERVER_SUBJECT);
         let is_ignored = |subject: &str| is_ignored(&self.logs, ignored, subject);
         // Remove the failures that are over.
         self.failures.retain(|subject, _| match subject.as_str() {
-            SERVER => !has_answered,
+            SERVER_SUBJECT => !is_reachable,
             // A collection that was never verified can disappear.
             _ => {
                 let is_known = self.logs.contains_key(subject) || failed.contains_key(subject);
-                !verified.contains(subject) && !is_ignored(subject) && (is_known || !has_answered)
+                !verified.contains(subject) && !is_ignored(subject) && (is_known || !is_reachable)
             }
         });
         // Add the failures of this round. An ongoing one keeps its start time.
@@ -237,34 +241,37 @@ impl State {
             let failure = self.failures.entry(subject);
             failure
                 .and_modify(|failure| failure.why.clone_from(&why))
-                .or_insert(Failure { since_us: now_us, why });
+                .or_insert(OngoingFailure { since_us: now_us, why });
         }
         // Close the absence alarms whose failure is over, and raise the new alarms.
         let failures = &self.failures;
         for alarm in &mut self.alarms {
-            alarm.is_open &= alarm.kind != Kind::Absence || failures.contains_key(&alarm.subject);
+            alarm.is_open &=
+                alarm.kind != AlarmKind::Absence || failures.contains_key(&alarm.subject);
         }
-        let overdue = |(_, failure): &(&String, &Failure)| {
-            now_us.saturating_sub(failure.since_us) >= patience_us
+        let overdue = |(_, failure): &(&String, &OngoingFailure)| {
+            now_us.saturating_sub(failure.since_us) >= absence_timeout_us
         };
         let absences: Vec<_> = self.failures.iter().filter(overdue).collect();
         let absences: Vec<_> = absences
             .into_iter()
             // While the server does not respond, its own alarm is enough.
-            .filter(|(subject, _)| has_answered || *subject == SERVER)
+            .filter(|(subject, _)| is_reachable || *subject == SERVER_SUBJECT)
             .map(|(subject, failure)| (subject.clone(), failure.why.clone()))
             .collect();
-        let mut raised = Vec::new();
-        for (kind, found) in [(Kind::Contradiction, contradictions), (Kind::Absence, absences)] {
-            for (subject, detail) in found {
-                raised.extend(self.raise(kind, subject, detail, now_us));
+        let mut new_alarms = Vec::new();
+        for (kind, problems) in
+            [(AlarmKind::Contradiction, contradictions), (AlarmKind::Absence, absences)]
+        {
+            for (subject, detail) in problems {
+                new_alarms.extend(self.raise(kind, subject, detail, now_us));
             }
         }
-        raised
+        new_alarms
     }
 
     /// Adds a failure for each known log that a reachable server has not shown.
-    fn note_missing(&self, verified: &BTreeSet<String>, failed: &mut BTreeMap<String, Error>) {
+    fn add_missing_logs(&self, verified: &BTreeSet<String>, failed: &mut BTreeMap<String, Error>) {
         for (origin, log) in &self.logs {
             if verified.contains(origin) || failed.contains_key(origin) {
                 continue;
@@ -281,13 +288,19 @@ impl State {
     }
 
     /// Adds an alarm, unless the same one is open or the failure already has one of a contradiction.
-    fn raise(&mut self, kind: Kind, subject: String, detail: String, now_us: i64) -> Option<Alarm> {
+    fn raise(
+        &mut self,
+        kind: AlarmKind,
+        subject: String,
+        detail: String,
+        now_us: i64,
+    ) -> Option<Alarm> {
         let is_known = |alarm: &Alarm| {
             alarm.is_open
                 && alarm.subject == subject
                 && match kind {
-                    Kind::Retention | Kind::Erasure => alarm.detail == detail,
-                    _ => alarm.kind == kind || alarm.kind == Kind::Contradiction,
+                    AlarmKind::Retention | AlarmKind::Erasure => alarm.detail == detail,
+                    _ => alarm.kind == kind || alarm.kind == AlarmKind::Contradiction,
                 }
         };
         if self.alarms.iter().any(is_known) {
@@ -307,7 +320,7 @@ impl State {
 
     /// Closes the alarms about contradictions and broken rules, which the user has examined. Returns their number.
     pub fn acknowledge(&mut self) -> usize {
-        let is_open = |alarm: &&mut Alarm| alarm.is_open && alarm.kind != Kind::Absence;
+        let is_open = |alarm: &&mut Alarm| alarm.is_open && alarm.kind != AlarmKind::Absence;
         let waiting = self.watches.values_mut().flat_map(|watch| &mut watch.waiting);
         waiting.for_each(|removal| removal.has_alarm = false);
         let mut closed = 0;
@@ -319,30 +332,32 @@ impl State {
     }
 
     /// Removes the alarms that are closed and delivered.
-    pub fn forget_settled(&mut self) {
+    pub fn prune_resolved_alarms(&mut self) {
         self.alarms.retain(|alarm| alarm.is_open || alarm.is_due);
     }
 
     /// Adds all open alarms and failures to `assessment`.
     pub fn assess(&self, assessment: &mut Assessment) {
-        let open = || self.alarms.iter().filter(|alarm| alarm.is_open);
-        for Alarm { kind, subject, detail, since, .. } in open() {
-            let (topic, standing) = match kind {
-                Kind::Contradiction => ("history", Standing::Failed),
-                Kind::Retention => ("rules", Standing::Failed),
-                Kind::Absence | Kind::Unchecked | Kind::Erasure => ("history", Standing::Open),
+        let open_alarms = || self.alarms.iter().filter(|alarm| alarm.is_open);
+        for Alarm { kind, subject, detail, since, .. } in open_alarms() {
+            let (topic, status) = match kind {
+                AlarmKind::Contradiction => ("history", Standing::Failed),
+                AlarmKind::Retention => ("rules", Standing::Failed),
+                AlarmKind::Absence | AlarmKind::Unchecked | AlarmKind::Erasure => {
+                    ("history", Standing::Open)
+                }
             };
-            let detail = match detail == OLDER_COPY && self.is_verified(subject) {
+            let detail = match detail == ROLLBACK_MESSAGE && self.is_verified(subject) {
                 true => {
                     "the database was an older copy then, and has had the newer data again since"
                 }
                 false => detail,
             };
             let subject = LogName::of(subject).collection();
-            assessment.require(topic, standing, format!("{subject}, noticed at {since}: {detail}"));
+            assessment.require(topic, status, format!("{subject}, noticed at {since}: {detail}"));
         }
         for (subject, failure) in &self.failures {
-            if open().all(|alarm| alarm.subject != *subject || alarm.detail != failure.why) {
+            if open_alarms().all(|alarm| alarm.subject != *subject || alarm.detail != failure.why) {
                 assessment.require(
                     "history",
                     Standing::Open,
@@ -357,15 +372,16 @@ impl State {
 
     /// The error with which the monitor ends: the worst open alarm, or else something that could not be done yet. `None` if
     /// everything is verified and delivered.
-    pub fn complaint(&self) -> Option<Error> {
+    pub fn worst_problem(&self) -> Option<Error> {
         for (kind, code) in [
-            (Kind::Contradiction, Code::IntegrityViolation),
-            (Kind::Retention, Code::IntegrityViolation),
-            (Kind::Absence, Code::NotFound),
+            (AlarmKind::Contradiction, Code::IntegrityViolation),
+            (AlarmKind::Retention, Code::IntegrityViolation),
+            (AlarmKind::Absence, Code::NotFound),
         ] {
-            let mut open = self.alarms.iter().filter(|alarm| alarm.is_open && alarm.kind == kind);
-            if let Some(first) = open.next() {
-                let more = match open.count() {
+            let mut open_alarms =
+                self.alarms.iter().filter(|alarm| alarm.is_open && alarm.kind == kind);
+            if let Some(first) = open_alarms.next() {
+                let more = match open_alarms.count() {
                     0 => String::new(),
                     more => format!("; and {more} more alarms of this kind"),
                 };
@@ -384,24 +400,24 @@ impl State {
 }
 
 /// Whether the user does not expect a log or a collection.
-fn is_ignored(logs: &BTreeMap<String, Log>, ignored: &[String], subject: &str) -> bool {
+fn is_ignored(logs: &BTreeMap<String, MonitoredLog>, ignored: &[String], subject: &str) -> bool {
     let collection = logs.get(subject).map_or(subject, |log| log.collection.as_str());
     ignored.iter().any(|name| name == subject || name == collection)
 }
 
-impl Round {
+impl RoundResults {
     /// Notes that a log was verified up to its newest checkpoint.
-    pub fn note_verified(&mut self, origin: String, collection: String) {
+    pub fn record_verified(&mut self, origin: String, collection: String) {
         self.verified.extend([origin, collection]);
     }
 
     /// Notes that the newest state of a collection could not be verified.
-    pub fn note_failure(&mut self, state: &State, collection: &str, error: Error) {
+    pub fn record_failure(&mut self, state: &MonitorState, collection: &str, error: Error) {
         self.failed.insert(state.subject_of(collection), error);
     }
 
     /// The number of verified logs.
-    pub fn logs(&self) -> usize {
+    pub fn verified_count(&self) -> usize {
         self.verified.len() / 2
     }
 }

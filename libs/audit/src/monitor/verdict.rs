@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::hosting::checker::{Event, Judged};
+use blockdb::hosting::checker::{RetentionEvent, RetentionFindings};
 use blockdb::proof::{Assessment, Standing};
 use blockdb::{Error, Result, Timestamp};
 
-use super::{Level, Monitor, Purpose};
+use super::{Monitor, MonitorLogLevel, RoundPurpose};
 
 /// Several removals from one collection, which share one message.
 struct RemovalSummary {
@@ -19,8 +19,8 @@ impl Monitor {
     /// The verdict of the last round, with the alarms that are still open.
     pub fn assessment(&self) -> Assessment {
         let mut assessment = Assessment::default();
-        self.memory.state.assess(&mut assessment);
-        assessment.requirements.extend(self.concluded.requirements.iter().cloned());
+        self.state_store.state.assess(&mut assessment);
+        assessment.requirements.extend(self.last_verdict.requirements.iter().cloned());
         assessment
     }
 
@@ -31,14 +31,14 @@ impl Monitor {
     /// - `unavailable`: something could not be verified yet, or the webhook has not received all alarms;
     /// - `unverified`: the last round could not check a statement or an erasure, or it was stopped.
     pub fn complaint(&self) -> Option<Error> {
-        let has_run = !self.concluded.requirements.is_empty();
-        let open = || self.concluded.to_result().err().filter(|_| has_run);
-        self.memory.state.complaint().or_else(open)
+        let has_run = !self.last_verdict.requirements.is_empty();
+        let unproven = || self.last_verdict.to_result().err().filter(|_| has_run);
+        self.state_store.state.worst_problem().or_else(unproven)
     }
 
     /// Ends the verdict of a round that has verified `logs` logs.
-    pub(super) fn conclude_verdict(&mut self, logs: usize, is_first: bool) -> Result<()> {
-        let mut verdict = std::mem::take(&mut self.found);
+    pub(super) fn finish_verdict(&mut self, logs: usize, is_first: bool) -> Result<()> {
+        let mut verdict = std::mem::take(&mut self.findings);
         let keys = &self.options.keys;
         let has_losses = self
             .settings
@@ -64,136 +64,147 @@ impl Monitor {
                 "the required witnesses ({required}) have signed the collections{}",
                 last.unwrap_or_default()
             );
-            if !self.memory.state.has_failures() {
+            if !self.state_store.state.has_failures() {
                 verdict.require("witnesses", Standing::Proven, text);
             }
         } else if keys.witness_count() > 0 {
             let text = "the witnesses in your file were not checked; add the line `witnesses 1` to require one";
             verdict.mention("witnesses", Standing::Open, text);
         }
-        let waiting: usize = self.memory.state.watches.values().map(|it| it.waiting.len()).sum();
-        if waiting > 0 && self.options.copy.is_some() {
+        let delayed_count: usize =
+            self.state_store.state.watches.values().map(|it| it.waiting.len()).sum();
+        if delayed_count > 0 && self.options.copy.is_some() {
             let text = format!(
-                "{waiting} erasures or drops have not reached the copy, because of a rule or your delay"
+                "{delayed_count} erasures or drops have not reached the copy, because of a rule or your delay"
             );
             verdict.limit("erasures", Standing::Proven, text);
         }
-        if self.memory.state.watches.values().flat_map(|it| &it.waiting).any(|it| it.has_alarm) {
-            let how = if self.settings.is_some() {
+        if self.state_store.state.watches.values().flat_map(|it| &it.waiting).any(|it| it.has_alarm)
+        {
+            let advice = if self.settings.is_some() {
                 "run `blockdb auditor accept`"
             } else {
                 "add --acknowledge once"
             };
-            let text = format!("a reported removal is still open; examine it, and then {how}");
+            let text = format!("a reported removal is still open; examine it, and then {advice}");
             verdict.require("erasures", Standing::Open, text);
         }
-        let state = &self.memory.state;
+        let state = &self.state_store.state;
         for watch in state.watches.values().filter(|it| state.is_verified(&it.origin)) {
             watch.assess_replacement(&watch.origin, keys, &mut verdict);
         }
         if let Some(settings) = &mut self.settings {
-            settings.sift(&mut verdict);
-            if self.purpose != Purpose::Check {
+            settings.remove_accepted_warnings(&mut verdict);
+            if self.purpose != RoundPurpose::Check {
                 settings.store(&self.options.folder)?;
             }
         }
         // A monitor that keeps running prints no verdict, so its log names each replaced log once.
         for warning in verdict
             .warnings()
-            .filter(|it| it.topic == "restores" && !self.concluded.requirements.contains(it))
+            .filter(|it| it.topic == "restores" && !self.last_verdict.requirements.contains(it))
         {
-            self.log(Level::Warning, &warning.text);
+            self.log(MonitorLogLevel::Warning, &warning.text);
         }
-        self.concluded = verdict;
+        self.last_verdict = verdict;
         Ok(())
     }
 
     /// Stores the result of checking erasures and drops, logs them, and raises an alarm for each collection with a
     /// broken rule.
-    pub(super) fn note_judged(&mut self, Judged { watches, events }: Judged) -> Result<()> {
-        self.memory.state.watches.extend(watches);
-        let mut raised = Vec::new();
-        let is_urgent = !events.is_empty();
-        let mut broken = BTreeMap::new();
-        let mut lawful = BTreeMap::new();
+    pub(super) fn handle_removals(
+        &mut self,
+        RetentionFindings { watches, events }: RetentionFindings,
+    ) -> Result<()> {
+        self.state_store.state.watches.extend(watches);
+        let mut new_alarms = Vec::new();
+        let has_events = !events.is_empty();
+        let mut violations = BTreeMap::new();
+        let mut permitted = BTreeMap::new();
         for (name, event) in events {
             match event {
-                Event::Happened(text) | Event::Released(text) => {
-                    self.log(Level::Info, &format!("{name}: {text}"));
-                    self.found.limit("erasures", Standing::Proven, format!("{name}: {text}"));
-                    lawful
+                RetentionEvent::Removal(text) | RetentionEvent::HoldReleased(text) => {
+                    self.log(MonitorLogLevel::Info, &format!("{name}: {text}"));
+                    self.findings.limit("erasures", Standing::Proven, format!("{name}: {text}"));
+                    permitted
                         .entry(name)
                         .or_insert(RemovalSummary { detail: text, count: 0 })
                         .count += 1;
                 }
-                Event::Shortened(text) => {
-                    self.log(Level::Info, &format!("{name}: {text}"));
-                    self.found.limit("retention", Standing::Proven, format!("{name}: {text}"));
+                RetentionEvent::RetentionShortened(text) => {
+                    self.log(MonitorLogLevel::Info, &format!("{name}: {text}"));
+                    self.findings.limit("retention", Standing::Proven, format!("{name}: {text}"));
                 }
-                Event::Broken(text) => {
-                    broken.entry(name).or_insert(RemovalSummary { detail: text, count: 0 }).count +=
-                        1
+                RetentionEvent::Violation(text) => {
+                    violations
+                        .entry(name)
+                        .or_insert(RemovalSummary { detail: text, count: 0 })
+                        .count += 1
                 }
-                Event::Unchecked(topic, text) => {
-                    let now_us = self.memory.now_us();
-                    self.memory.state.note_unchecked(&name, &[], text.clone(), now_us);
-                    self.note_open(topic, format!("{name}: {text}"), true)
+                RetentionEvent::Unchecked(topic, text) => {
+                    let now_us = self.state_store.now_us();
+                    self.state_store.state.record_unchecked(&name, &[], text.clone(), now_us);
+                    self.report_unproven(topic, format!("{name}: {text}"), true)
                 }
-                Event::Doubtful(topic, text) => {
-                    self.note_open(topic, format!("{name}: {text}"), false)
+                RetentionEvent::Suspicious(topic, text) => {
+                    self.report_unproven(topic, format!("{name}: {text}"), false)
                 }
             }
         }
-        let now_us = self.memory.now_us();
-        let delay_us = self.memory.state.delay_us;
-        lawful.retain(|name, _| {
-            delay_us > 0 && self.options.copy.is_some() && !broken.contains_key(name)
+        let now_us = self.state_store.now_us();
+        let delay_us = self.state_store.state.delay_us;
+        permitted.retain(|name, _| {
+            delay_us > 0 && self.options.copy.is_some() && !violations.contains_key(name)
         });
-        for (name, RemovalSummary { mut detail, count }) in lawful {
+        for (name, RemovalSummary { mut detail, count }) in permitted {
             if count > 1 {
                 detail += &format!("; the log of the monitor has {} more", count - 1);
             }
             let end = Timestamp::from_micros(now_us.saturating_add(delay_us));
             detail += &format!("; the copy keeps removed documents at least until {end}");
-            self.memory.state.note_delayed(name, detail, now_us);
+            self.state_store.state.record_delayed_removal(name, detail, now_us);
         }
-        for (name, RemovalSummary { mut detail, count }) in broken {
+        for (name, RemovalSummary { mut detail, count }) in violations {
             if count > 1 {
                 detail += &format!("; {} later removals break a rule too", count - 1);
             }
-            raised.extend(self.memory.state.note_broken_rule(name, detail, self.memory.now_us()));
+            new_alarms.extend(self.state_store.state.raise_broken_rule(
+                name,
+                detail,
+                self.state_store.now_us(),
+            ));
         }
-        if is_urgent { self.announce(&raised) } else { Ok(()) }
+        if has_events { self.publish_alarms(&new_alarms) } else { Ok(()) }
     }
 
     /// Warns once in a round that the copy does not follow the audit log any more.
-    pub(super) fn note_kept_audit_log(&mut self) {
+    pub(super) fn warn_retained_audit_log(&mut self) {
         let text = "a restore has lost events of _audit; the copy keeps them, so only a new copy gets the later events";
-        if self.found.warnings().all(|it| it.text != text) {
-            self.found.mention("restores", Standing::Open, text);
+        if self.findings.warnings().all(|it| it.text != text) {
+            self.findings.mention("restores", Standing::Open, text);
         }
     }
 
     /// Warns of a key rotation. `line` is the new key.
-    pub(super) fn note_newer_key(&mut self, line: &str) {
-        let how = if self.settings.is_some() {
+    pub(super) fn warn_newer_key(&mut self, line: &str) {
+        let advice = if self.settings.is_some() {
             " with `blockdb auditor init --verifier-key KEY`"
         } else {
             ""
         };
         let text = format!(
             "the server also signs with the key {line}, which is not in your verifier keys: it has begun a \
-             key rotation; confirm the new key with its operator, and add it{how} before the old one stops signing"
+             key rotation; confirm the new key with its operator, and add it{advice} before the old one stops signing"
         );
-        self.note_open("keys", text, false);
+        self.report_unproven("keys", text, false);
     }
 
     /// Logs something that the round has not proven. It prevents success if it `is_required`.
-    pub(super) fn note_open(&mut self, topic: &str, text: String, is_required: bool) {
-        self.log(Level::Warning, &text);
+    pub(super) fn report_unproven(&mut self, topic: &str, text: String, is_required: bool) {
+        self.log(MonitorLogLevel::Warning, &text);
         match is_required {
-            true => self.found.require(topic, Standing::Open, text),
-            false => self.found.mention(topic, Standing::Open, text),
+            true => self.findings.require(topic, Standing::Open, text),
+            false => self.findings.mention(topic, Standing::Open, text),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use blockdb::{Code, Error, Result};
-use blockdb_storage::https::{Sender, Uri, parse_url};
+use blockdb_storage::https::{PostClient, Uri, parse_url};
 use blockdb_storage::runtime::block_on;
 use hyper::header::HeaderValue;
 use percent_encoding::percent_decode_str;
@@ -30,15 +30,16 @@ impl Webhook {
     /// 299.
     pub fn post(&self, json: String) -> Result<()> {
         // A connection belongs to the runtime of one message, so it is not kept.
-        let sender = Sender::new(self.timeout)?.with_authorization(basic_credentials(&self.url));
-        let failed = |why: String| Error::new(Code::Unavailable, format!("the webhook: {why}"));
+        let sender =
+            PostClient::new(self.timeout)?.with_authorization(basic_credentials(&self.url));
+        let to_error = |why: String| Error::new(Code::Unavailable, format!("the webhook: {why}"));
         let exchange = || async move {
             // Only the status of the response matters.
-            sender.exchange(&self.url, "application/json", json.into(), 0).await.map_err(failed)
+            sender.post(&self.url, "application/json", json.into(), 0).await.map_err(to_error)
         };
         match block_on(exchange)? {
             (200..=299, _) => Ok(()),
-            (status, _) => Err(failed(format!("status {status}"))),
+            (status, _) => Err(to_error(format!("status {status}"))),
         }
     }
 }

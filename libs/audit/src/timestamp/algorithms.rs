@@ -21,7 +21,7 @@ const RSA_FOR_PSS: AlgorithmIdentifier =
     AlgorithmIdentifier::from_slice(b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0a");
 
 /// Verifies an ECDSA signature. The arguments are the key, the hash of the message, and the signature in DER.
-type Curve = fn(&[u8], &[u8], &[u8]) -> ecdsa::Result<()>;
+type EcdsaVerifyFn = fn(&[u8], &[u8], &[u8]) -> ecdsa::Result<()>;
 
 macro_rules! curve {
     ($curve:ty) => {
@@ -34,7 +34,7 @@ macro_rules! curve {
 
 /// The to-be-signed part of a certificate that was patched, so that webpki accepts it.
 #[derive(Debug)]
-pub struct Original {
+pub struct PatchedTbs {
     /// The bytes that webpki gets.
     pub patched: Vec<u8>,
     /// The bytes that the issuer has signed.
@@ -43,37 +43,37 @@ pub struct Original {
 
 /// One kind of key with one kind of signature.
 #[derive(Debug)]
-pub struct Algorithm<'a> {
+pub struct SignatureAlgorithm<'a> {
     key: AlgorithmIdentifier,
     signature: AlgorithmIdentifier,
     verifier: Verifier,
-    originals: &'a [Original],
+    patches: &'a [PatchedTbs],
 }
 
 #[derive(Debug)]
 enum Verifier {
     Ring(&'static dyn SignatureVerificationAlgorithm),
-    Ecdsa(Curve, &'static digest::Algorithm),
+    Ecdsa(EcdsaVerifyFn, &'static digest::Algorithm),
 }
 
 /// All supported algorithms. For a message in `patches`, they verify the original bytes instead of the patched ones.
-pub fn supported(originals: &[Original]) -> Vec<Algorithm<'_>> {
-    let of_ring = |key, algorithm: &'static dyn SignatureVerificationAlgorithm| {
+pub fn supported_algorithms(patches: &[PatchedTbs]) -> Vec<SignatureAlgorithm<'_>> {
+    let from_ring = |key, algorithm: &'static dyn SignatureVerificationAlgorithm| {
         let signature = algorithm.signature_alg_id();
         let verifier = Verifier::Ring(algorithm);
-        Algorithm { key, signature, verifier, originals }
+        SignatureAlgorithm { key, signature, verifier, patches }
     };
-    let mut all: Vec<_> =
-        ALL_VERIFICATION_ALGS.iter().map(|it| of_ring(it.public_key_alg_id(), *it)).collect();
+    let mut algorithms: Vec<_> =
+        ALL_VERIFICATION_ALGS.iter().map(|it| from_ring(it.public_key_alg_id(), *it)).collect();
     for pss in [
         provided::RSA_PSS_2048_8192_SHA256_LEGACY_KEY,
         provided::RSA_PSS_2048_8192_SHA384_LEGACY_KEY,
         provided::RSA_PSS_2048_8192_SHA512_LEGACY_KEY,
     ] {
         // A key for PSS can also name the parameters of its signatures.
-        all.extend([RSA_FOR_PSS, pss.signature_alg_id()].map(|key| of_ring(key, pss)));
+        algorithms.extend([RSA_FOR_PSS, pss.signature_alg_id()].map(|key| from_ring(key, pss)));
     }
-    let curves: [(AlgorithmIdentifier, Curve); 5] = [
+    let curves: [(AlgorithmIdentifier, EcdsaVerifyFn); 5] = [
         (alg_id::ECDSA_P256, curve!(p256::NistP256)),
         (alg_id::ECDSA_P384, curve!(p384::NistP384)),
         (alg_id::ECDSA_P521, curve!(p521::NistP521)),
@@ -87,27 +87,27 @@ pub fn supported(originals: &[Original]) -> Vec<Algorithm<'_>> {
     ];
     for (key, curve) in curves {
         for (signature, hash) in hashes {
-            if !all.iter().any(|known| known.key == key && known.signature == signature) {
-                all.push(Algorithm {
+            if !algorithms.iter().any(|known| known.key == key && known.signature == signature) {
+                algorithms.push(SignatureAlgorithm {
                     key,
                     signature,
                     verifier: Verifier::Ecdsa(curve, hash),
-                    originals,
+                    patches,
                 });
             }
         }
     }
-    all
+    algorithms
 }
 
-impl SignatureVerificationAlgorithm for Algorithm<'_> {
+impl SignatureVerificationAlgorithm for SignatureAlgorithm<'_> {
     fn verify_signature(
         &self,
         key: &[u8],
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
-        let original = self.originals.iter().find(|it| it.patched.as_slice() == message);
+        let original = self.patches.iter().find(|it| it.patched.as_slice() == message);
         let message = original.map_or(message, |it| it.signed.as_slice());
         match self.verifier {
             Verifier::Ring(algorithm) => algorithm.verify_signature(key, message, signature),

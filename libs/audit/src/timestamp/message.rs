@@ -13,7 +13,7 @@ use super::{invalid, malformed};
 
 const ID_SIGNED_DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.2");
 /// The tag of the content of a message, of its certificates, and of the signed attributes.
-const FIRST_OPTION: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber::N0 };
+const CONTEXT_TAG_0: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber::N0 };
 
 /// The bits of `PKIFailureInfo`.
 const FAILURES: [(usize, &str); 8] = [
@@ -29,7 +29,7 @@ const FAILURES: [(usize, &str); 8] = [
 
 /// A signed message with one signer.
 #[derive(Debug)]
-pub struct Message<'a> {
+pub struct SignedMessage<'a> {
     pub content: EncapsulatedContentInfo,
     /// The X.509 certificates in DER.
     pub certificates: Vec<Vec<u8>>,
@@ -57,18 +57,18 @@ pub fn sequence(der: &[u8]) -> Result<Vec<AnyRef<'_>>> {
     members(outer)
 }
 
-fn incomplete() -> Error {
+fn missing_part() -> Error {
     invalid("it is malformed: a part is missing")
 }
 
 /// Returns the token of a response. Fails unless the status is 0 (granted) or 1 (granted with modifications).
-pub fn token_of(answer: &[u8]) -> Result<Vec<u8>> {
-    let answer = sequence(answer)?;
-    let info = members(*answer.first().ok_or_else(incomplete)?)?;
-    let (status, details) = info.split_first().ok_or_else(incomplete)?;
+pub fn token_from_response(response: &[u8]) -> Result<Vec<u8>> {
+    let response = sequence(response)?;
+    let info = members(*response.first().ok_or_else(missing_part)?)?;
+    let (status, details) = info.split_first().ok_or_else(missing_part)?;
     let status: u8 = status.decode_as().map_err(malformed)?;
     if status <= 1 {
-        return answer.get(1).ok_or_else(incomplete)?.to_der().map_err(malformed);
+        return response.get(1).ok_or_else(missing_part)?.to_der().map_err(malformed);
     }
     let mut why = format!("the authority refuses the request with the status {status}");
     for detail in details {
@@ -85,20 +85,20 @@ pub fn token_of(answer: &[u8]) -> Result<Vec<u8>> {
     Err(Error::new(Code::Unsupported, why))
 }
 
-impl<'a> Message<'a> {
+impl<'a> SignedMessage<'a> {
     pub fn parse(token: &'a [u8]) -> Result<Self> {
-        let [kind, content] = sequence(token)?[..] else { return Err(incomplete()) };
+        let [kind, content] = sequence(token)?[..] else { return Err(missing_part()) };
         if kind.decode_as::<ObjectIdentifier>() != Ok(ID_SIGNED_DATA)
-            || content.tag() != FIRST_OPTION
+            || content.tag() != CONTEXT_TAG_0
         {
             return Err(invalid("it is not a signed message"));
         }
         let data = sequence(content.value())?;
         let [_version, _digests, content, ref options @ .., signers] = data[..] else {
-            return Err(incomplete());
+            return Err(missing_part());
         };
         let mut certificates = Vec::new();
-        for set in options.iter().filter(|option| option.tag() == FIRST_OPTION) {
+        for set in options.iter().filter(|option| option.tag() == CONTEXT_TAG_0) {
             // Other kinds of certificates have other tags.
             for certificate in members(*set)?.iter().filter(|it| it.tag() == Tag::Sequence) {
                 certificates.push(certificate.to_der().map_err(malformed)?);
@@ -111,8 +111,8 @@ impl<'a> Message<'a> {
         let [_version, _id, digest, attributes, algorithm, signature, ..] = signer[..] else {
             return Err(invalid("it has no signed attributes"));
         };
-        attributes.tag().assert_eq(FIRST_OPTION).map_err(malformed)?;
-        Ok(Message {
+        attributes.tag().assert_eq(CONTEXT_TAG_0).map_err(malformed)?;
+        Ok(SignedMessage {
             content: content.decode_as().map_err(malformed)?,
             certificates,
             digest: digest.decode_as().map_err(malformed)?,
@@ -126,7 +126,7 @@ impl<'a> Message<'a> {
     pub fn attribute(&self, oid: ObjectIdentifier) -> Result<Vec<u8>> {
         let mut values = Vec::new();
         for attribute in &self.attributes {
-            let [kind, set] = members(*attribute)?[..] else { return Err(incomplete()) };
+            let [kind, set] = members(*attribute)?[..] else { return Err(missing_part()) };
             if kind.decode_as::<ObjectIdentifier>() == Ok(oid) {
                 values.extend(members(set)?);
             }
@@ -138,14 +138,14 @@ impl<'a> Message<'a> {
     }
 
     /// The bytes that the signer may have signed: the attributes as they were received, and sorted as DER requires.
-    pub fn signed_forms(&self) -> Result<Vec<Vec<u8>>> {
-        let each = self.attributes.iter().map(Encode::to_der);
-        let mut each = each.collect::<der::Result<Vec<_>>>().map_err(malformed)?;
-        let set = |each: &[Vec<u8>]| AnyRef::new(Tag::Set, &each.concat())?.to_der();
-        let mut forms = vec![set(&each).map_err(malformed)?];
-        if !each.is_sorted() {
-            each.sort();
-            forms.push(set(&each).map_err(malformed)?);
+    pub fn attribute_encodings(&self) -> Result<Vec<Vec<u8>>> {
+        let encoded = self.attributes.iter().map(Encode::to_der);
+        let mut encoded = encoded.collect::<der::Result<Vec<_>>>().map_err(malformed)?;
+        let set = |encoded: &[Vec<u8>]| AnyRef::new(Tag::Set, &encoded.concat())?.to_der();
+        let mut forms = vec![set(&encoded).map_err(malformed)?];
+        if !encoded.is_sorted() {
+            encoded.sort();
+            forms.push(set(&encoded).map_err(malformed)?);
         }
         Ok(forms)
     }

@@ -55,7 +55,7 @@ impl Authority {
     /// The second half of [`check`], for a caller that has verified the receipt. Also returns the name in the signer's
     /// certificate.
     pub fn confirm(&self, receipt: &Receipt) -> Result<(Timestamp, String)> {
-        let advised = |error: Error| {
+        let with_advice = |error: Error| {
             match error.code() {
             Code::IntegrityViolation => error.note(
                 "the record is proven, but not its time; ask the operator which authority stamps the log, and get \
@@ -64,7 +64,7 @@ impl Authority {
             _ => error,
         }
         };
-        self.existed_before(&TlogProof::parse(&receipt.proof)?).map_err(advised)?.ok_or_else(|| {
+        self.existed_before(&TlogProof::parse(&receipt.proof)?).map_err(with_advice)?.ok_or_else(|| {
             let detail = "the receipt is valid, but it has no time stamp; request a new one after the server has \
                           received a time stamp";
             Error::new(Code::Unverified, detail)
@@ -76,24 +76,24 @@ impl Authority {
     /// verified the proof. Returns `None` if it has no time stamp, and the error of the first one if none is valid.
     pub fn existed_before(&self, proof: &TlogProof) -> Result<Option<(Timestamp, String)>> {
         let note = Note::parse(&proof.checkpoint)?;
-        let shown = Checkpoint::parse_text(note.text())?;
-        let time_of = |line: &NoteSignature| {
+        let checkpoint = Checkpoint::parse_text(note.text())?;
+        let verify_line = |line: &NoteSignature| {
             if is_timestamp(line) {
-                return self.open(&line.signature, note.text().as_bytes()).map(Some);
+                return self.verify_token(&line.signature, note.text().as_bytes()).map(Some);
             }
             let Some(earlier) = EarlierStamp::of_line(line)? else { return Ok(None) };
-            earlier.check_contains(&shown, proof.index)?;
-            self.open(&earlier.token, earlier.text.as_bytes()).map(Some)
+            earlier.check_contains(&checkpoint, proof.index)?;
+            self.verify_token(&earlier.token, earlier.text.as_bytes()).map(Some)
         };
         let mut times = Vec::new();
-        let mut refusal = None;
+        let mut first_error = None;
         for line in note.signatures() {
-            match time_of(line) {
-                Ok(opened) => times.extend(opened.map(|opened| (opened.time, opened.signer))),
-                Err(error) => refusal = refusal.or(Some(error)),
+            match verify_line(line) {
+                Ok(token) => times.extend(token.map(|token| (token.time, token.signer))),
+                Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        match (times.into_iter().min_by_key(|(time, _)| time.micros()), refusal) {
+        match (times.into_iter().min_by_key(|(time, _)| time.micros()), first_error) {
             (None, Some(error)) => Err(error),
             (earliest, _) => Ok(earliest),
         }

@@ -2,20 +2,20 @@
 
 use std::path::Path;
 
-use blockdb::hosting::system::{Host, Readers, Replacement, read_found};
+use blockdb::hosting::system::{FileReaders, FileReplacement, Host, read_if_exists};
 use blockdb::proof::WitnessKey;
 use blockdb::{Error, Result};
 use zeroize::Zeroizing;
 
 /// The name of the file in the witness's folder.
-const NAME: &str = "witness.key";
+const KEY_FILE: &str = "witness.key";
 /// A key has about 400 bytes at most.
 const BYTES_MAX: usize = 4 << 10;
 
 /// Reads the key in the folder `dir`. Returns `None` if there is none, and an error if the witness is not called `name`.
 pub fn read(host: &Host, dir: &Path, name: Option<&str>) -> Result<Option<WitnessKey>> {
-    let path = dir.join(NAME);
-    let Some(bytes) = read_found(&*host.vfs, &path, BYTES_MAX)? else { return Ok(None) };
+    let path = dir.join(KEY_FILE);
+    let Some(bytes) = read_if_exists(&*host.vfs, &path, BYTES_MAX)? else { return Ok(None) };
     let bytes = Zeroizing::new(bytes);
     let text = String::from_utf8_lossy(&bytes);
     // The error of the parser contains no part of the secret.
@@ -31,7 +31,7 @@ pub fn read(host: &Host, dir: &Path, name: Option<&str>) -> Result<Option<Witnes
 }
 
 /// Reads the key in the folder `dir`, whose lock the caller holds. A new witness gets a new key with the name `name`.
-pub fn open(host: &Host, dir: &Path, name: Option<&str>) -> Result<WitnessKey> {
+pub fn read_or_create(host: &Host, dir: &Path, name: Option<&str>) -> Result<WitnessKey> {
     if let Some(key) = read(host, dir, name)? {
         return Ok(key);
     }
@@ -41,9 +41,9 @@ pub fn open(host: &Host, dir: &Path, name: Option<&str>) -> Result<WitnessKey> {
     let mut seed = Zeroizing::new([0_u8; 32]);
     host.random.fill_unique(seed.as_mut_slice());
     let key = WitnessKey::from_seed(name, &seed)?;
-    let path = dir.join(NAME);
+    let path = dir.join(KEY_FILE);
     let line = Zeroizing::new([key.to_text().as_bytes(), b"\n"].concat());
-    let file = Replacement::of(&path).through(path.with_extension("tmp"));
-    file.readers(Readers::Owner).write(&*host.vfs, &line)?;
+    let file = FileReplacement::new(&path).temp_path(path.with_extension("tmp"));
+    file.readers(FileReaders::Owner).write(&*host.vfs, &line)?;
     Ok(key)
 }

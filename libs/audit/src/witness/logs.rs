@@ -14,17 +14,17 @@ use blockdb::{Error, Result};
 
 /// The accepted logs and their keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Logs {
+pub struct AcceptedLogs {
     /// Keys for all origins that they cover.
     keys: VerifierKeys,
     /// Keys for one origin each.
-    named: Vec<(String, VerifierKey)>,
+    keys_by_origin: Vec<(String, VerifierKey)>,
 }
 
-impl Logs {
+impl AcceptedLogs {
     /// Parses the text of the file. Errors name the line.
     pub fn parse(text: &str) -> Result<Self> {
-        let mut logs = Logs::default();
+        let mut logs = AcceptedLogs::default();
         for (number, line) in text.lines().enumerate() {
             let line = line.trim_start_matches('\u{FEFF}').trim();
             if line.is_empty() || line.starts_with('#') {
@@ -35,7 +35,7 @@ impl Logs {
             })?;
         }
         let has_keys = logs.keys.iter().any(|key| key.kind() == KeyKind::Log);
-        match has_keys || !logs.named.is_empty() {
+        match has_keys || !logs.keys_by_origin.is_empty() {
             true => Ok(logs),
             false => Err(Error::invalid("no log found; write the verifier key of a log per line")),
         }
@@ -51,7 +51,7 @@ impl Logs {
         if let Some(Ok(key)) = first.map(VerifierKey::parse) {
             if key.kind() == KeyKind::Witness {
                 // Logs can sign with the keys of witnesses too (C2SP tlog-checkpoint).
-                self.named.push((key.name().to_owned(), key));
+                self.keys_by_origin.push((key.name().to_owned(), key));
                 return Ok(());
             }
             return VerifierKeys::parse(line)?
@@ -64,21 +64,21 @@ impl Logs {
             return Err(Error::invalid("a key for COSE receipts does not sign checkpoints"));
         }
         let origin = line.strip_suffix(last).unwrap_or_default().trim_end();
-        self.named.push((origin.to_owned(), key));
+        self.keys_by_origin.push((origin.to_owned(), key));
         Ok(())
     }
 
     /// The keys that may sign checkpoints of `origin`; empty if the log is unknown.
     pub fn keys(&self, origin: &str) -> Vec<VerifierKey> {
-        let named = self.named.iter().filter(|(name, _)| name == origin);
+        let exact_matches = self.keys_by_origin.iter().filter(|(name, _)| name == origin);
         let mut keys = self.keys.logs(origin);
-        keys.extend(named.map(|(_, key)| key.clone()));
+        keys.extend(exact_matches.map(|(_, key)| key.clone()));
         keys
     }
 
     /// The keys and accepted logs, if `origin` is a log of a database. `None` if only lines with exactly this origin name the
     /// log: the owner of the witness has then chosen this very log, and a `~` in its origin may mean anything.
-    pub fn of_database(&self, origin: &str) -> Option<&VerifierKeys> {
+    pub fn database_keys(&self, origin: &str) -> Option<&VerifierKeys> {
         let mut keys = self.keys.iter().filter(|key| key.kind() == KeyKind::Log);
         keys.any(|key| key.name() != origin && key.covers(origin)).then_some(&self.keys)
     }
@@ -96,12 +96,12 @@ mod tests {
     #[test]
     fn a_key_accepts_the_logs_below_its_name_or_the_one_that_is_named() {
         let text = format!("# logs\n{KEY} until 9\n\ngo.sum database tree {KEY}\n{WITNESS}\n");
-        let logs = Logs::parse(&text).unwrap();
+        let logs = AcceptedLogs::parse(&text).unwrap();
         let below = logs.keys("blockdb.example/orders/2");
         assert_eq!((below.len(), below[0].name()), (1, "blockdb.example/orders/2"));
         assert_eq!(below[0].until(), Some(9));
-        let named = logs.keys("go.sum database tree");
-        assert_eq!((named.len(), named[0].name()), (1, "blockdb.example/orders"));
+        let exact_matches = logs.keys("go.sum database tree");
+        assert_eq!((exact_matches.len(), exact_matches[0].name()), (1, "blockdb.example/orders"));
         assert_eq!(logs.keys("witness.example/w1").len(), 1);
         assert!(logs.keys("witness.example/w1/below").is_empty());
         assert!(logs.keys("blockdb.example").is_empty());
@@ -110,9 +110,9 @@ mod tests {
     #[test]
     fn a_wrong_line_is_named() {
         for text in ["", "# nothing\n"] {
-            assert!(Logs::parse(text).unwrap_err().detail().contains("no log found"));
+            assert!(AcceptedLogs::parse(text).unwrap_err().detail().contains("no log found"));
         }
-        let error = Logs::parse(&format!("{KEY}\nlog.example notakey\n")).unwrap_err();
+        let error = AcceptedLogs::parse(&format!("{KEY}\nlog.example notakey\n")).unwrap_err();
         assert!(error.detail().starts_with("line 2: "), "{error}");
     }
 }

@@ -11,8 +11,8 @@
 //! It needs no TLS and no tokens, because requests and responses are signed.
 
 mod key;
+mod lineage;
 mod logs;
-mod names;
 mod service;
 mod store;
 
@@ -43,21 +43,21 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt;
 
-pub use logs::Logs;
-use service::{Service, router};
-pub use store::Store;
+pub use logs::AcceptedLogs;
+use service::{WitnessService, router};
+pub use store::WitnessStore;
 
 /// Open connections. Further ones are closed.
 const CONNECTIONS_MAX: usize = 1024;
 /// Time from the end of a response, or from the beginning of a connection, to the end of the next header.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time from the end of a header to the response.
-const REQUEST: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time after which a connection is closed, once its current request is complete. A client that does not read its
 /// responses would otherwise hold it for ever.
-const CONNECTION: Duration = Duration::from_secs(600);
+const CONNECTION_LIFETIME: Duration = Duration::from_secs(600);
 /// Pause after a failed accept, for example because the process has no free file descriptors.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Size of the file with the accepted logs.
 const LOGS_BYTES_MAX: u64 = 1 << 20;
 
@@ -78,11 +78,11 @@ pub struct WitnessOptions {
 #[derive(Debug)]
 pub struct Witness {
     address: SocketAddr,
-    service: Arc<Service>,
-    file: String,
+    service: Arc<WitnessService>,
+    logs_path: String,
     /// The content of the file with the logs.
-    text: Vec<u8>,
-    serving: JoinHandle<()>,
+    logs_text: Vec<u8>,
+    accept_task: JoinHandle<()>,
 }
 
 /// Returns the public keys of the witness in `dir`, Ed25519 first. Creates a new witness if there is none.
@@ -93,9 +93,9 @@ pub fn verifier_keys(dir: &Path, name: Option<&str>) -> Result<Vec<VerifierKey>>
 impl Witness {
     /// Starts a witness on the current runtime.
     pub async fn start(options: &WitnessOptions, host: &Host) -> Result<Witness> {
-        let text = read_logs(&options.logs)?;
-        let logs = parse(&options.logs, &text)?;
-        let store = Store::open(host, &options.dir, options.name.as_deref())?;
+        let logs_text = read_logs(&options.logs)?;
+        let logs = parse_logs(&options.logs, &logs_text)?;
+        let store = WitnessStore::open(host, &options.dir, options.name.as_deref())?;
         let listen = &options.listen;
         let listener = TcpListener::bind(listen).await.map_err(|error| {
             Error::new(Code::Unavailable, format!("cannot listen on {listen}: {error}"))
@@ -103,9 +103,9 @@ impl Witness {
         let address = listener.local_addr().map_err(|error| {
             Error::new(Code::Unavailable, format!("cannot listen on {listen}: {error}"))
         })?;
-        let service = Arc::new(Service { store, logs: ArcSwap::from_pointee(logs) });
-        let serving = tokio::spawn(accept(listener, router(service.clone())));
-        Ok(Witness { address, service, file: options.logs.clone(), text, serving })
+        let service = Arc::new(WitnessService { store, logs: ArcSwap::from_pointee(logs) });
+        let accept_task = tokio::spawn(accept(listener, router(service.clone())));
+        Ok(Witness { address, service, logs_path: options.logs.clone(), logs_text, accept_task })
     }
 
     /// The address on which it listens.
@@ -120,9 +120,9 @@ impl Witness {
 
     /// Closes the port and all connections, and waits until the folder is released.
     pub async fn stop(mut self) {
-        self.serving.abort();
+        self.accept_task.abort();
         // The task ends by the abort, which is not a failure.
-        let _ = (&mut self.serving).await;
+        let _ = (&mut self.accept_task).await;
         while Arc::strong_count(&self.service) > 1 {
             sleep(Duration::from_millis(1)).await;
         }
@@ -131,48 +131,49 @@ impl Witness {
     /// Reads the file with the logs again, if it has changed. After an error the earlier logs stay in use.
     pub fn reload(&mut self) {
         // A file that is being replaced can be missing for a moment.
-        let Ok(text) = read_logs(&self.file) else { return };
-        if text == self.text {
+        let Ok(text) = read_logs(&self.logs_path) else { return };
+        if text == self.logs_text {
             return;
         }
-        match parse(&self.file, &text) {
+        match parse_logs(&self.logs_path, &text) {
             Ok(logs) => {
                 self.service.logs.store(Arc::new(logs));
                 tracing::info!("the accepted logs were read again");
             }
             Err(error) => tracing::error!(%error, "the earlier logs stay in use"),
         }
-        self.text = text;
+        self.logs_text = text;
     }
 }
 
 impl Drop for Witness {
     fn drop(&mut self) {
-        self.serving.abort();
+        self.accept_task.abort();
     }
 }
 
 /// Reads the file with the accepted logs.
 #[allow(clippy::disallowed_methods, reason = "a file of the operator's, not the witness's")]
 fn read_logs(path: &str) -> Result<Vec<u8>> {
-    let refuse = |error| Error::invalid(format!("logs: the file {path:?} cannot be read: {error}"));
+    let to_error =
+        |error| Error::invalid(format!("logs: the file {path:?} cannot be read: {error}"));
     let mut bytes = Vec::new();
-    let file = File::open(path).map_err(refuse)?;
-    file.take(LOGS_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(refuse)?;
+    let file = File::open(path).map_err(to_error)?;
+    file.take(LOGS_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(to_error)?;
     match bytes.len() as u64 > LOGS_BYTES_MAX {
         true => Err(Error::too_large("logs", bytes.len() as u64, LOGS_BYTES_MAX)),
         false => Ok(bytes),
     }
 }
 
-fn parse(file: &str, text: &[u8]) -> Result<Logs> {
-    let logs = blockdb::hosting::text::decode(text).and_then(|text| Logs::parse(&text));
+fn parse_logs(file: &str, text: &[u8]) -> Result<AcceptedLogs> {
+    let logs = blockdb::hosting::text::decode(text).and_then(|text| AcceptedLogs::parse(&text));
     logs.map_err(|error| Error::invalid(format!("{file}: {}", error.detail())))
 }
 
 /// Accepts connections until the future is dropped, which closes all of them.
 async fn accept(listener: TcpListener, router: Router) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -184,46 +185,46 @@ async fn accept(listener: TcpListener, router: Router) {
             Ok((stream, _)) => stream,
             Err(error) => {
                 tracing::warn!(%error, "a connection could not be accepted");
-                sleep(ACCEPT_AGAIN).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
-        let Ok(place) = places.clone().try_acquire_owned() else {
+        let Ok(permit) = permits.clone().try_acquire_owned() else {
             tracing::warn!("too many connections; one was closed");
             continue;
         };
         let router = router.clone();
         connections.spawn(async move {
             serve(stream, router).await;
-            drop(place);
+            drop(permit);
         });
     }
 }
 
 /// Serves one connection to its end.
 async fn serve(stream: TcpStream, router: Router) {
-    let answering = service_fn(move |request: Request<Incoming>| {
-        let answering = router.clone().oneshot(request.map(Body::new));
+    let handler = service_fn(move |request: Request<Incoming>| {
+        let handler = router.clone().oneshot(request.map(Body::new));
         async move {
-            let response = match timeout(REQUEST, answering).await {
-                Ok(answered) => answered.unwrap_or_else(|never| match never {}),
+            let response = match timeout(REQUEST_TIMEOUT, handler).await {
+                Ok(outcome) => outcome.unwrap_or_else(|never| match never {}),
                 Err(_) => StatusCode::REQUEST_TIMEOUT.into_response(),
             };
             Ok::<_, Infallible>(response)
         }
     });
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(IDLE);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), answering));
-    let ended = match timeout(CONNECTION, connection.as_mut()).await {
-        Ok(ended) => ended,
+    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), handler));
+    let result = match timeout(CONNECTION_LIFETIME, connection.as_mut()).await {
+        Ok(result) => result,
         Err(_) => {
             connection.as_mut().graceful_shutdown();
             // A client that does not read its response is disconnected.
-            timeout(REQUEST, connection).await.unwrap_or(Ok(()))
+            timeout(REQUEST_TIMEOUT, connection).await.unwrap_or(Ok(()))
         }
     };
-    if let Err(error) = ended {
+    if let Err(error) = result {
         tracing::debug!(%error, "a connection failed");
     }
 }

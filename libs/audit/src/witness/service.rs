@@ -16,21 +16,21 @@ use blockdb::proof::{Refusal, Submission};
 use blockdb::{Code, Error, Result};
 use tokio::task::spawn_blocking;
 
-use super::logs::Logs;
-use super::store::Store;
+use super::logs::AcceptedLogs;
+use super::store::WitnessStore;
 
-const TEXT: &str = "text/plain; charset=utf-8";
+const TEXT_PLAIN: &str = "text/plain; charset=utf-8";
 
 /// The state that all requests share.
 #[derive(Debug)]
-pub struct Service {
+pub struct WitnessService {
     /// The folder of the witness.
-    pub store: Store,
+    pub store: WitnessStore,
     /// The accepted logs.
-    pub logs: ArcSwap<Logs>,
+    pub logs: ArcSwap<AcceptedLogs>,
 }
 
-impl Service {
+impl WitnessService {
     fn add_checkpoint(&self, body: &[u8]) -> Result<Result<String, Refusal>> {
         let Ok(body) = std::str::from_utf8(body) else {
             return Ok(Err(Refusal::Malformed(Error::invalid("the request is not UTF-8"))));
@@ -44,7 +44,7 @@ impl Service {
 }
 
 /// The routes of a witness.
-pub fn router(service: Arc<Service>) -> Router {
+pub fn router(service: Arc<WitnessService>) -> Router {
     Router::new()
         .route(&format!("/{ADD_CHECKPOINT}"), post(add_checkpoint))
         .route("/{hash}/checkpoint", get(checkpoint))
@@ -52,9 +52,9 @@ pub fn router(service: Arc<Service>) -> Router {
         .with_state(service)
 }
 
-async fn add_checkpoint(State(service): State<Arc<Service>>, body: Bytes) -> Response {
+async fn add_checkpoint(State(service): State<Arc<WitnessService>>, body: Bytes) -> Response {
     match blocking(move || service.add_checkpoint(&body)).await {
-        Ok(Ok(lines)) => ([(CONTENT_TYPE, TEXT)], lines).into_response(),
+        Ok(Ok(lines)) => ([(CONTENT_TYPE, TEXT_PLAIN)], lines).into_response(),
         Ok(Err(refusal)) => {
             tracing::debug!(
                 status = refusal.status(),
@@ -65,28 +65,31 @@ async fn add_checkpoint(State(service): State<Arc<Service>>, body: Bytes) -> Res
             let status = status.unwrap_or(StatusCode::BAD_REQUEST);
             (status, [(CONTENT_TYPE, refusal.media_type())], refusal.to_string()).into_response()
         }
-        Err(error) => failed(&error),
+        Err(error) => internal_error_response(&error),
     }
 }
 
-async fn checkpoint(State(service): State<Arc<Service>>, Path(hash): Path<String>) -> Response {
+async fn checkpoint(
+    State(service): State<Arc<WitnessService>>,
+    Path(hash): Path<String>,
+) -> Response {
     match blocking(move || service.store.checkpoint(&hash)).await {
-        Ok(Some(note)) => ([(CONTENT_TYPE, TEXT)], note).into_response(),
+        Ok(Some(note)) => ([(CONTENT_TYPE, TEXT_PLAIN)], note).into_response(),
         Ok(None) => StatusCode::NOT_FOUND.into_response(),
-        Err(error) => failed(&error),
+        Err(error) => internal_error_response(&error),
     }
 }
 
 /// Runs `task` on a thread that may wait for the disk. It completes even if the client disconnects.
 async fn blocking<T: Send + 'static>(
-    act: impl FnOnce() -> Result<T> + Send + 'static,
+    task: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let ended = spawn_blocking(act).await;
-    ended.unwrap_or_else(|_| Err(Error::new(Code::Internal, "the request ended in a panic")))
+    let result = spawn_blocking(task).await;
+    result.unwrap_or_else(|_| Err(Error::new(Code::Internal, "the request ended in a panic")))
 }
 
 /// The response if the state cannot be read or stored. File names go only to the log, and not to the client.
-fn failed(error: &Error) -> Response {
+fn internal_error_response(error: &Error) -> Response {
     tracing::error!(%error, "a request failed; nothing was signed");
     (StatusCode::INTERNAL_SERVER_ERROR, "the witness cannot respond now\n").into_response()
 }

@@ -18,7 +18,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use blockdb::api::trust::keep_evidence;
 use blockdb::hosting::limits::NOTE_BYTES_MAX;
-use blockdb::hosting::system::{Host, Mutex, Vfs, VfsLock, list_found, read_found, replace_file};
+use blockdb::hosting::system::{
+    Host, Mutex, Vfs, VfsLock, list_if_exists, read_if_exists, replace_file,
+};
 use blockdb::hosting::text::hex;
 use blockdb::proof::history::second_history;
 use blockdb::proof::{Checkpoint, LogName, Note, Refusal, Submission, VerifierKey, WitnessKey};
@@ -26,73 +28,73 @@ use blockdb::{Code, Error, Result};
 use ring::digest::{SHA256, digest};
 
 use super::key;
-use super::logs::Logs;
-use super::names::Names;
+use super::lineage::CosignedLineages;
+use super::logs::AcceptedLogs;
 
 /// Logs that a witness remembers. The owner of a key can create any number of logs.
 const LOGS_MAX: usize = 100_000;
 /// Number of locks over which the names of logs are hashed. Requests for different logs rarely share one.
-const TURNS: usize = 64;
+const NAME_LOCKS: usize = 64;
 /// The length of a log's hash in hexadecimal.
 const HASH_CHARS: usize = 64;
 
 /// The state of a witness.
 #[derive(Debug)]
-pub struct Store {
+pub struct WitnessStore {
     host: Host,
     /// The folder with one checkpoint file for each log. The lock of the log's name guards writes to its file.
-    logs: PathBuf,
+    logs_dir: PathBuf,
     key: WitnessKey,
     /// The public keys of `key`.
     verifiers: [VerifierKey; 2],
     /// Held from the comparison with the last checkpoint of a name until the new one is stored.
-    turns: [Mutex<()>; TURNS],
+    name_locks: [Mutex<()>; NAME_LOCKS],
     /// The number of stored logs. No common lock guards it, so concurrent requests can slightly exceed `LOGS_MAX`.
-    count: AtomicUsize,
+    log_count: AtomicUsize,
     /// The cosigned logs of each name. It has its own mutex, which is taken after the lock of the name.
-    names: Names,
+    lineages: CosignedLineages,
     _lock: Box<dyn VfsLock>,
 }
 
 /// The last cosigned checkpoint of a log.
-struct Held {
+struct StoredCheckpoint {
     note: String,
     checkpoint: Checkpoint,
 }
 
-impl Store {
+impl WitnessStore {
     /// Opens the folder `dir`, and creates it if it is missing. A new witness is called `name`. Errors: `locked` if it
     /// runs already.
-    pub fn open(host: &Host, dir: &Path, name: Option<&str>) -> Result<Store> {
+    pub fn open(host: &Host, dir: &Path, name: Option<&str>) -> Result<WitnessStore> {
         let vfs = &*host.vfs;
-        let logs = dir.join("logs");
+        let logs_dir = dir.join("logs");
         let lock = lock(vfs, dir)?;
-        create_folder(vfs, &logs)?;
-        let key = key::open(host, dir, name)?;
+        create_folder(vfs, &logs_dir)?;
+        let key = key::read_or_create(host, dir, name)?;
         vfs.sync_dir(dir).map_err(|error| Error::storage("sync folder", dir, error))?;
-        let known = list_found(vfs, &logs)?;
+        let entries = list_if_exists(vfs, &logs_dir)?;
         let mut count = 0;
-        let names = Names::default();
-        for entry in known.iter().filter(|entry| entry.name.len() == HASH_CHARS) {
+        let lineages = CosignedLineages::default();
+        for entry in entries.iter().filter(|entry| entry.name.len() == HASH_CHARS) {
             count += 1;
-            let path = logs.join(&entry.name);
-            let note = read_found(vfs, &path, NOTE_BYTES_MAX + 1)?.unwrap_or_default();
+            let path = logs_dir.join(&entry.name);
+            let note = read_if_exists(vfs, &path, NOTE_BYTES_MAX + 1)?.unwrap_or_default();
             let note = String::from_utf8_lossy(&note);
             match note.lines().next().filter(|origin| file_name(origin) == entry.name) {
-                Some(origin) => names.note(origin),
+                Some(origin) => lineages.record(origin),
                 None => {
                     tracing::error!(file = %path.display(), "damaged: the origin of this checkpoint is unknown")
                 }
             }
         }
-        Ok(Store {
+        Ok(WitnessStore {
             host: host.clone(),
-            logs,
+            logs_dir,
             verifiers: key.verifiers(),
             key,
-            turns: [(); TURNS].map(Mutex::new),
-            count: AtomicUsize::new(count),
-            names,
+            name_locks: [(); NAME_LOCKS].map(Mutex::new),
+            log_count: AtomicUsize::new(count),
+            lineages,
             _lock: lock,
         })
     }
@@ -104,28 +106,35 @@ impl Store {
 
     /// Cosigns a checkpoint if it continues the last one of its history. Returns the signature lines. If it does not, keeps both
     /// signed notes as evidence. An error means that the state cannot be read or stored; then nothing is signed.
-    pub fn cosign(&self, submission: &Submission, logs: &Logs) -> Result<Result<String, Refusal>> {
+    pub fn cosign(
+        &self,
+        submission: &Submission,
+        logs: &AcceptedLogs,
+    ) -> Result<Result<String, Refusal>> {
         let origin = &submission.checkpoint.origin;
         let log = LogName::of(origin);
-        let path = self.logs.join(file_name(origin));
-        let turn = digest(&SHA256, log.name.as_bytes()).as_ref()[0];
-        let _turn = self.turns[usize::from(turn) % TURNS].lock();
+        let path = self.logs_dir.join(file_name(origin));
+        let lock_index = digest(&SHA256, log.name.as_bytes()).as_ref()[0];
+        let _guard = self.name_locks[usize::from(lock_index) % NAME_LOCKS].lock();
         // Compare with the last checkpoint of this log, or with that of its predecessor if the log is new.
-        let held = self.held(&path)?;
-        let earlier = match logs.of_database(origin).map(|keys| self.names.predecessor(log, keys)) {
-            Some(Err(error)) => {
-                tracing::error!(origin, "refused: {}", error.detail());
-                return Ok(Err(Refusal::Inconsistent(error)));
-            }
-            Some(Ok(Some(earlier))) if held.is_none() => {
-                self.held(&self.logs.join(file_name(&earlier.to_string())))?
-            }
-            _ => None,
-        };
-        if let Err(refusal) = self.compare(submission, &path, held.as_ref().or(earlier.as_ref())) {
+        let previous = self.read_stored(&path)?;
+        let predecessor =
+            match logs.database_keys(origin).map(|keys| self.lineages.predecessor(log, keys)) {
+                Some(Err(error)) => {
+                    tracing::error!(origin, "refused: {}", error.detail());
+                    return Ok(Err(Refusal::Inconsistent(error)));
+                }
+                Some(Ok(Some(predecessor))) if previous.is_none() => {
+                    self.read_stored(&self.logs_dir.join(file_name(&predecessor.to_string())))?
+                }
+                _ => None,
+            };
+        if let Err(refusal) =
+            self.check_continuity(submission, &path, previous.as_ref().or(predecessor.as_ref()))
+        {
             return Ok(Err(refusal));
         }
-        if held.is_none() && self.count.load(Ordering::Relaxed) >= LOGS_MAX {
+        if previous.is_none() && self.log_count.load(Ordering::Relaxed) >= LOGS_MAX {
             let found = LOGS_MAX as u64 + 1;
             return Err(Error::too_large(
                 "the number of logs of a witness",
@@ -140,16 +149,16 @@ impl Store {
         for line in &lines {
             note.put(line.clone())?;
         }
-        let stored = replace_file(&*self.host.vfs, &path, note.to_string().as_bytes());
+        let write_result = replace_file(&*self.host.vfs, &path, note.to_string().as_bytes());
         // After an error the file may exist too, and the next request would find it.
-        if stored.is_ok() || !matches!(self.held(&path), Ok(None)) {
-            self.names.note(origin);
+        if write_result.is_ok() || !matches!(self.read_stored(&path), Ok(None)) {
+            self.lineages.record(origin);
         }
-        stored?;
-        if held.is_none() {
-            self.count.fetch_add(1, Ordering::Relaxed);
+        write_result?;
+        if previous.is_none() {
+            self.log_count.fetch_add(1, Ordering::Relaxed);
             if log.number > 1 {
-                let continues = earlier.map(|earlier| earlier.checkpoint.origin);
+                let continues = predecessor.map(|predecessor| predecessor.checkpoint.origin);
                 tracing::info!(origin, continues, "cosigned the first checkpoint of a later log");
             }
         }
@@ -162,12 +171,12 @@ impl Store {
         if hash.len() != HASH_CHARS || !hash.bytes().all(is_hex) {
             return Ok(None);
         }
-        Ok(self.held(&self.logs.join(hash))?.map(|held| held.note))
+        Ok(self.read_stored(&self.logs_dir.join(hash))?.map(|previous| previous.note))
     }
 
     /// Reads a checkpoint. A damaged file is an error: the witness could otherwise sign another history.
-    fn held(&self, path: &Path) -> Result<Option<Held>> {
-        let Some(bytes) = read_found(&*self.host.vfs, path, NOTE_BYTES_MAX + 1)? else {
+    fn read_stored(&self, path: &Path) -> Result<Option<StoredCheckpoint>> {
+        let Some(bytes) = read_if_exists(&*self.host.vfs, path, NOTE_BYTES_MAX + 1)? else {
             return Ok(None);
         };
         let corrupt = |what: &str| Error::corrupt(path, 0, format!("not a cosigned note: {what}"));
@@ -180,42 +189,47 @@ impl Store {
         if signers.is_empty() {
             return Err(corrupt("this witness has not signed it"));
         }
-        Ok(Some(Held { note, checkpoint }))
+        Ok(Some(StoredCheckpoint { note, checkpoint }))
     }
 
     /// Checks that the checkpoint continues `last`, the last one of its log or of the log before it. Keeps both notes if they
     /// contradict each other. An outdated request is not evidence.
-    fn compare(
+    fn check_continuity(
         &self,
         submission: &Submission,
         path: &Path,
-        last: Option<&Held>,
+        last: Option<&StoredCheckpoint>,
     ) -> Result<(), Refusal> {
         let checked = submission.check(last.map(|last| &last.checkpoint));
         let (Err(refusal), Some(last)) = (&checked, last) else { return checked };
-        let held = &last.checkpoint;
+        let previous = &last.checkpoint;
         let next = &submission.checkpoint;
         // Two roots for one size are a fork, whatever else the request contains.
-        let is_fork = next.size == held.size && next.root != held.root;
+        let is_fork = next.size == previous.size && next.root != previous.root;
         let is_contradiction = matches!(refusal, Refusal::Inconsistent(_) | Refusal::Shrunk(_))
-            && submission.old_size == held.size;
-        let is_smaller = next.size < held.size;
-        if held.origin != next.origin && (is_fork || is_contradiction || is_smaller) {
-            let error = second_history(held, &next.origin);
-            self.accuse(path, last, submission, error.detail());
+            && submission.old_size == previous.size;
+        let is_smaller = next.size < previous.size;
+        if previous.origin != next.origin && (is_fork || is_contradiction || is_smaller) {
+            let error = second_history(previous, &next.origin);
+            self.save_evidence(path, last, submission, error.detail());
             return Err(Refusal::Inconsistent(error));
         }
         if is_fork || is_contradiction {
             // Anyone can send a genuine checkpoint with a wrong path. Forks get their own files, so that such pairs
             // cannot displace their evidence.
             let file = if is_fork { path.with_extension("fork") } else { path.to_owned() };
-            self.accuse(&file, last, submission, "the log does not continue its last checkpoint");
+            self.save_evidence(
+                &file,
+                last,
+                submission,
+                "the log does not continue its last checkpoint",
+            );
         } else if is_smaller {
             let origin = &next.origin;
             let note = submission.note.to_string();
             tracing::warn!(
                 origin,
-                cosigned = held.size,
+                cosigned = previous.size,
                 size = next.size,
                 note,
                 "refused: a signed checkpoint is smaller than the cosigned one; the log was rolled back, or the request is late"
@@ -225,10 +239,16 @@ impl Store {
     }
 
     /// Keeps both notes next to `file`, and logs the refusal.
-    fn accuse(&self, file: &Path, held: &Held, submission: &Submission, why: &str) {
+    fn save_evidence(
+        &self,
+        file: &Path,
+        previous: &StoredCheckpoint,
+        submission: &Submission,
+        why: &str,
+    ) {
         let origin = &submission.checkpoint.origin;
-        let shown = submission.note.to_string();
-        match keep_evidence(self.host.vfs.clone(), file, &held.note, &shown) {
+        let submitted = submission.note.to_string();
+        match keep_evidence(self.host.vfs.clone(), file, &previous.note, &submitted) {
             Ok(evidence) => {
                 tracing::error!(origin, evidence = %evidence.display(), "refused: {why}")
             }
@@ -251,7 +271,7 @@ pub fn verifier_keys(host: &Host, dir: &Path, name: Option<&str>) -> Result<[Ver
     }
     // Otherwise two processes could create different keys.
     let _lock = lock(&*host.vfs, dir)?;
-    Ok(key::open(host, dir, name)?.verifiers())
+    Ok(key::read_or_create(host, dir, name)?.verifiers())
 }
 
 /// Creates the folder of a witness if it is missing, and takes its lock.

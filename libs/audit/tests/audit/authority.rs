@@ -51,8 +51,8 @@ pub struct Tsa(pub TempDir);
 
 pub fn openssl(folder: &Path, arguments: &str) {
     let mut command = Command::new("openssl");
-    let ran = command.args(arguments.split_whitespace()).current_dir(folder).output();
-    let output = ran.expect("these tests need the command openssl");
+    let result = command.args(arguments.split_whitespace()).current_dir(folder).output();
+    let output = result.expect("these tests need the command openssl");
     assert!(output.status.success(), "{arguments}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
@@ -110,13 +110,13 @@ impl Tsa {
     /// token.
     pub fn sign_again(
         &self,
-        answer: &[u8],
+        response: &[u8],
         options: &str,
         change: impl FnOnce(&mut Vec<u8>),
     ) -> Vec<u8> {
         let folder = self.0.path();
         let info = self.0.path().join("info");
-        std::fs::write(folder.join("answer"), answer).unwrap();
+        std::fs::write(folder.join("answer"), response).unwrap();
         openssl(folder, "ts -reply -in answer -token_out -out token");
         openssl(folder, "cms -verify -noverify -binary -inform DER -in token -out info");
         let mut content = std::fs::read(&info).unwrap();
@@ -143,18 +143,18 @@ impl Tsa {
 }
 
 /// Answers HTTP requests until the test ends.
-pub fn listen(answer_to: impl Fn(&[u8]) -> Vec<u8> + Send + 'static) -> String {
+pub fn listen(respond: impl Fn(&[u8]) -> Vec<u8> + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/tsr", listener.local_addr().unwrap());
-    let answer = move |mut stream: TcpStream| -> std::io::Result<()> {
+    let serve = move |mut stream: TcpStream| -> std::io::Result<()> {
         let mut reader = BufReader::new(stream.try_clone()?);
         let mut length = 0;
         loop {
             let mut line = String::new();
             reader.read_line(&mut line)?;
             let line = line.trim().to_ascii_lowercase();
-            if let Some(given) = line.strip_prefix("content-length:") {
-                length = given.trim().parse().unwrap();
+            if let Some(value) = line.strip_prefix("content-length:") {
+                length = value.trim().parse().unwrap();
             }
             if line.is_empty() {
                 break;
@@ -162,7 +162,7 @@ pub fn listen(answer_to: impl Fn(&[u8]) -> Vec<u8> + Send + 'static) -> String {
         }
         let mut body = vec![0; length];
         reader.read_exact(&mut body)?;
-        let body = answer_to(&body);
+        let body = respond(&body);
         let head =
             "HTTP/1.1 200 OK\r\ncontent-type: application/timestamp-reply\r\nconnection: close\r\n";
         write!(stream, "{head}content-length: {}\r\n\r\n", body.len())?;
@@ -171,7 +171,7 @@ pub fn listen(answer_to: impl Fn(&[u8]) -> Vec<u8> + Send + 'static) -> String {
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             // The server may have closed the connection.
-            let _ = stream.and_then(&answer);
+            let _ = stream.and_then(&serve);
         }
     });
     url

@@ -6,15 +6,15 @@ use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{Code, Result};
 use blockdb_audit::timestamp::{self, Authority, Stamped};
 
-fn stored(name: &str) -> PathBuf {
+fn fixture_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stamped").join(name)
 }
 
 fn check(receipt: &str, certificate: &str, key: &str) -> Result<Stamped> {
-    let keys = VerifierKeys::from_file(stored("verifier.txt"))?;
+    let keys = VerifierKeys::from_file(fixture_path("verifier.txt"))?;
     let options = CheckOptions { key: Some(key), ..CheckOptions::default() };
-    let receipt = std::fs::read(stored(receipt)).unwrap();
-    timestamp::check(&receipt, &keys, options, &Authority::from_file(stored(certificate))?)
+    let receipt = std::fs::read(fixture_path(receipt)).unwrap();
+    timestamp::check(&receipt, &keys, options, &Authority::from_file(fixture_path(certificate))?)
 }
 
 #[test]

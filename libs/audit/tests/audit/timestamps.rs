@@ -1,12 +1,12 @@
 //! Requests for time stamps, and the verification of the responses.
 
 use blockdb::{Code, Error};
-use blockdb_audit::timestamp::{Authority, Request};
+use blockdb_audit::timestamp::{Authority, TimestampRequest};
 
 use crate::authority::{Tsa, openssl};
 
-fn request(text: &str) -> Request {
-    Request::new(text, [7; 8]).unwrap()
+fn request(text: &str) -> TimestampRequest {
+    TimestampRequest::new(text, [7; 8]).unwrap()
 }
 
 #[test]
@@ -21,8 +21,10 @@ fn a_certificate_in_place_of_its_path_is_refused_with_advice() {
 #[test]
 fn a_time_stamp_confirms_its_text_and_its_time() {
     let tsa = Tsa::sound();
-    let asked = request("text\n");
-    let token = asked.read(&tsa.answer(&asked.encode().unwrap()), &tsa.certificate()).unwrap();
+    let sent_request = request("text\n");
+    let token = sent_request
+        .verify_response(&tsa.answer(&sent_request.encode().unwrap()), &tsa.certificate())
+        .unwrap();
     let time = tsa.certificate().verify(&token, "text\n").unwrap();
     let now_us = blockdb::internals::host::Host::real().clock.wall_us();
     assert!((now_us - time.micros()).abs() < 60_000_000, "{time}");
@@ -33,8 +35,10 @@ fn a_time_stamp_confirms_its_text_and_its_time() {
 #[test]
 fn a_time_stamp_of_a_certificate_for_other_purposes_is_refused() {
     let tsa = Tsa::sound();
-    let asked = request("text\n");
-    let token = asked.read(&tsa.answer(&asked.encode().unwrap()), &tsa.certificate()).unwrap();
+    let sent_request = request("text\n");
+    let token = sent_request
+        .verify_response(&tsa.answer(&sent_request.encode().unwrap()), &tsa.certificate())
+        .unwrap();
     std::fs::write(tsa.0.path().join("token"), token).unwrap();
     for arguments in [
         "ca -batch -notext -config openssl.cnf -extensions other -cert ca.pem -keyfile ca.key -in tsa.csr \
@@ -57,32 +61,35 @@ fn a_wrong_expired_or_foreign_time_stamp_is_refused_with_its_cause() {
     let tsa = Tsa::sound();
     let foreign = Tsa::sound();
     let expired = Tsa::new("20200101000000Z", "20210101000000Z");
-    let asked = request("text\n");
-    let other = Request::new("text\n", [8; 8]).unwrap();
-    let body = asked.encode().unwrap();
-    let answer = tsa.answer(&body);
-    let token = asked.read(&answer, &tsa.certificate()).unwrap();
+    let sent_request = request("text\n");
+    let other = TimestampRequest::new("text\n", [8; 8]).unwrap();
+    let body = sent_request.encode().unwrap();
+    let response = tsa.answer(&body);
+    let token = sent_request.verify_response(&response, &tsa.certificate()).unwrap();
     let cause = |result: Result<(), Error>| {
         let error = result.unwrap_err();
         assert_eq!(error.code(), Code::IntegrityViolation, "{error}");
         error.detail().to_owned()
     };
-    let read = |asked: &Request, answer: &[u8], tsa: &Tsa| {
-        cause(asked.read(answer, &tsa.certificate()).map(drop))
+    let read = |sent_request: &TimestampRequest, response: &[u8], tsa: &Tsa| {
+        cause(sent_request.verify_response(response, &tsa.certificate()).map(drop))
     };
     let verify = |token: &[u8], text| cause(tsa.certificate().verify(token, text).map(drop));
-    assert!(read(&asked, &expired.answer(&body), &expired).contains("was not valid at that time"));
-    assert!(read(&asked, &answer, &foreign).contains("authority"));
-    assert!(read(&other, &answer, &tsa).contains("another request"));
+    assert!(
+        read(&sent_request, &expired.answer(&body), &expired)
+            .contains("was not valid at that time")
+    );
+    assert!(read(&sent_request, &response, &foreign).contains("authority"));
+    assert!(read(&other, &response, &tsa).contains("another request"));
     assert!(verify(&token, "other\n").contains("another checkpoint"));
     // Some bytes are not signed, such as versions. They have no effect on the result.
     let time = tsa.certificate().verify(&token, "text\n").unwrap();
     let mut refused = 0;
-    for place in 0..token.len() {
+    for offset in 0..token.len() {
         let mut changed = token.clone();
-        changed[place] ^= 1;
+        changed[offset] ^= 1;
         match tsa.certificate().verify(&changed, "text\n") {
-            Ok(found) => assert_eq!(found, time, "byte {place}"),
+            Ok(found) => assert_eq!(found, time, "byte {offset}"),
             Err(_) => refused += 1,
         }
     }

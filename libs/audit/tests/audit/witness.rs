@@ -4,7 +4,7 @@ use std::path::Path;
 
 use blockdb::internals::host::Host;
 use blockdb::{Code, Db, doc};
-use blockdb_audit::cosigning::{Address, ask_now, ask_once};
+use blockdb_audit::cosigning::{WitnessAddress, ask_now, request_cosignatures};
 use blockdb_audit::witness::{Witness, WitnessOptions, verifier_keys};
 use blockdb_test_support::{ports, wait};
 use tokio::runtime::Runtime;
@@ -49,12 +49,12 @@ fn other_languages_get_the_cosignatures_or_an_error_if_too_few_have_signed() {
     let absent = ports::reserve_address();
     let key = verifier_keys(&dir.path().join("w2.example"), Some("w2.example")).unwrap();
     let both = [setting(&good), format!("http://{absent} {}", key[0])];
-    let asked = ask_now(&events, &both, "1 of 2").unwrap();
+    let cosigned = ask_now(&events, &both, "1 of 2").unwrap();
     assert_eq!(
-        (&*asked.witnesses, &*asked.failures[0].0),
+        (&*cosigned.witnesses, &*cosigned.failures[0].0),
         (&["w1.example".into()][..], "w2.example")
     );
-    assert_eq!(events.last_checkpoint().unwrap(), Some(asked.note));
+    assert_eq!(events.last_checkpoint().unwrap(), Some(cosigned.note));
     let error = ask_now(&events, &both, "all").unwrap_err();
     assert_eq!(error.code(), Code::Unavailable);
     assert!(error.detail().contains("only 1 of 2 needed witnesses"), "{error}");
@@ -75,20 +75,23 @@ fn a_second_history_of_a_log_is_refused_and_both_notes_are_kept() {
     // The copy has the same signing keys, so both can write a history of the same log.
     copy_folder(&path, &other);
     let witness = witness(&runtime, dir.path(), "w1.example", &keys);
-    let address = Address::parse(&setting(&witness)).unwrap();
-    let ask = |path: &Path, number: i64| {
+    let address = WitnessAddress::parse(&setting(&witness)).unwrap();
+    let cosign = |path: &Path, number: i64| {
         let db = Db::open(path).unwrap();
         let events = db.collection("events");
         events.insert(("e-1", doc! { "n": number })).unwrap();
-        ask_once(&events, std::slice::from_ref(&address), 1, wait::TIMEOUT).unwrap()
+        request_cosignatures(&events, std::slice::from_ref(&address), 1, wait::TIMEOUT).unwrap()
     };
-    assert_eq!(ask(&path, 1).witnesses, ["w1.example"]);
-    let refused = ask(&other, 2);
+    assert_eq!(cosign(&path, 1).witnesses, ["w1.example"]);
+    let refused = cosign(&other, 2);
     assert_eq!(refused.failures[0].1.code(), Code::IntegrityViolation);
     let logs = std::fs::read_dir(dir.path().join("w1.example/logs")).unwrap();
     let evidence = logs.map(|entry| entry.unwrap().path());
     let evidence = evidence.filter(|path| path.to_str().unwrap().contains(".evidence-"));
     let evidence: Vec<_> = evidence.collect();
-    let kept = std::fs::read_to_string(&evidence[0]).unwrap();
-    assert!(evidence.len() == 1 && kept.contains(refused.note.lines().nth(2).unwrap()), "{kept}");
+    let evidence_text = std::fs::read_to_string(&evidence[0]).unwrap();
+    assert!(
+        evidence.len() == 1 && evidence_text.contains(refused.note.lines().nth(2).unwrap()),
+        "{evidence_text}"
+    );
 }

@@ -2,7 +2,7 @@
 
 use blockdb::{Document, Object, Value, doc};
 
-use super::Entry;
+use super::DemoWrite;
 
 pub const NAME: &str = "Alder & Finch";
 
@@ -15,18 +15,18 @@ pub struct Login {
     pub device: &'static str,
 }
 
-const fn office(user: &'static str, ip: &'static str) -> Login {
+const fn office_login(user: &'static str, ip: &'static str) -> Login {
     Login { user, ip, country: "CH", device: "laptop" }
 }
 
 /// The first three work in accounting.
 pub const STAFF: [Login; 9] = [
-    office("mara.keller", "192.0.2.14"),
-    office("jonas.weber", "192.0.2.15"),
-    office("priya.nair", "192.0.2.16"),
-    office("luca.bianchi", "192.0.2.21"),
-    office("sofia.lind", "192.0.2.22"),
-    office("tomas.novak", "192.0.2.23"),
+    office_login("mara.keller", "192.0.2.14"),
+    office_login("jonas.weber", "192.0.2.15"),
+    office_login("priya.nair", "192.0.2.16"),
+    office_login("luca.bianchi", "192.0.2.21"),
+    office_login("sofia.lind", "192.0.2.22"),
+    office_login("tomas.novak", "192.0.2.23"),
     Login { user: "amira.haddad", ip: "198.51.100.7", country: "FR", device: "laptop" },
     Login { user: "felix.brandt", ip: "198.51.100.42", country: "DE", device: "tablet" },
     Login { user: "elena.rossi", ip: "198.51.100.88", country: "IT", device: "phone" },
@@ -57,7 +57,7 @@ impl Supplier {
     }
 
     /// A revision of its record.
-    pub fn revision(self, at_us: i64, user: &str, iban: &str, terms_days: i64) -> Entry {
+    pub fn revision(self, at_us: i64, user: &str, iban: &str, terms_days: i64) -> DemoWrite {
         let number = self.0 as usize;
         let family = FAMILIES[number % FAMILIES.len()];
         let trade = TRADES[number / FAMILIES.len()];
@@ -68,13 +68,19 @@ impl Supplier {
             "terms_days": terms_days,
             "changed_by": user,
         };
-        Entry { at_us, supplier: Some(self.key()), document }
+        DemoWrite { at_us, supplier: Some(self.key()), document }
     }
 }
 
 impl Login {
     /// An event of this user.
-    pub fn event(self, at_us: i64, action: &str, is_ok: bool, more: &[(&str, Value)]) -> Entry {
+    pub fn event(
+        self,
+        at_us: i64,
+        action: &str,
+        is_ok: bool,
+        extra_fields: &[(&str, Value)],
+    ) -> DemoWrite {
         let client = [("ip", self.ip), ("country", self.country), ("device", self.device)];
         let client: Object = client.into_iter().map(|(name, it)| (name, Value::from(it))).collect();
         let fields = [
@@ -83,13 +89,13 @@ impl Login {
             ("outcome", if is_ok { "ok" } else { "denied" }.into()),
             ("client", Value::Object(client)),
         ];
-        let fields: Object = fields.into_iter().chain(more.iter().cloned()).collect();
+        let fields: Object = fields.into_iter().chain(extra_fields.iter().cloned()).collect();
         let document = Document::try_from(fields).expect("an event is far below all limits");
-        Entry { at_us, supplier: None, document }
+        DemoWrite { at_us, supplier: None, document }
     }
 
     /// An event that concerns a supplier.
-    pub fn about(self, at_us: i64, action: &str, supplier: Supplier) -> Entry {
+    pub fn supplier_event(self, at_us: i64, action: &str, supplier: Supplier) -> DemoWrite {
         self.event(
             at_us,
             action,
@@ -99,9 +105,15 @@ impl Login {
     }
 
     /// A payment to a supplier.
-    pub fn pays(self, at_us: i64, supplier: Supplier, iban: &str, cents: i64) -> Entry {
+    pub fn payment_event(
+        self,
+        at_us: i64,
+        supplier: Supplier,
+        iban: &str,
+        cents: i64,
+    ) -> DemoWrite {
         let object = ("object", format!("supplier/{}", supplier.key()).into());
-        let more = [object, ("amount_cents", cents.into()), ("iban", iban.into())];
-        self.event(at_us, "payment.send", true, &more)
+        let extra_fields = [object, ("amount_cents", cents.into()), ("iban", iban.into())];
+        self.event(at_us, "payment.send", true, &extra_fields)
     }
 }

@@ -23,7 +23,7 @@ const DAY_US: i64 = 24 * HOUR_US;
 const DAYS: i64 = 30;
 
 /// One write.
-struct Entry {
+struct DemoWrite {
     at_us: i64,
     /// The key in `suppliers`. `None` for an event.
     supplier: Option<String>,
@@ -35,20 +35,20 @@ struct Entry {
 pub fn create(dir: &Path) -> Result<usize> {
     let host = Host::real();
     let now_us = host.clock.wall_us();
-    let entries = month(now_us);
+    let entries = month_of_writes(now_us);
     let wall_us = AtomicI64::new(entries.first().map_or(now_us, |first| first.at_us));
-    let clock = Arc::new(SetClock { wall_us, real: host.clock.clone() });
+    let clock = Arc::new(SettableClock { wall_us, real: host.clock.clone() });
     let options = Options::new().host(Host { clock: clock.clone(), ..host });
     let db = options.durability(Durability::parse("interval:1000")?).open(dir)?;
 
-    let described = |what: &str| {
+    let options_for = |what: &str| {
         CollectionOptions::new().set("description", format!("Made up: {what} of {}", company::NAME))
     };
-    let events = db.create_collection("events", described("the audit events"))?;
+    let events = db.create_collection("events", options_for("the audit events"))?;
     let suppliers =
-        db.create_collection("suppliers", described("the suppliers").revisions(true))?;
+        db.create_collection("suppliers", options_for("the suppliers").revisions(true))?;
     let count = entries.len();
-    for Entry { at_us, supplier, document } in entries {
+    for DemoWrite { at_us, supplier, document } in entries {
         clock.wall_us.store(at_us, Ordering::Relaxed);
         match supplier {
             Some(key) => suppliers.put(&key, document, None)?,
@@ -61,10 +61,10 @@ pub fn create(dir: &Path) -> Result<usize> {
 }
 
 /// All writes up to `now_us`, in the order of their times.
-fn month(now_us: i64) -> Vec<Entry> {
+fn month_of_writes(now_us: i64) -> Vec<DemoWrite> {
     let today = now_us.div_euclid(DAY_US);
-    let mut entries = workdays::between(today - DAYS, today);
-    entries.extend(incident::on(today - incident::DAYS_AGO));
+    let mut entries = workdays::writes_between(today - DAYS, today);
+    entries.extend(incident::writes_on(today - incident::DAYS_AGO));
     entries.retain(|entry| entry.at_us < now_us);
     entries.sort_by_key(|entry| entry.at_us);
     entries
@@ -72,14 +72,14 @@ fn month(now_us: i64) -> Vec<Entry> {
 
 /// A clock whose date is set. Waits take real time.
 #[derive(Debug)]
-struct SetClock {
+struct SettableClock {
     /// `create` sets it before each write, and the threads of the database read it.
     wall_us: AtomicI64,
     /// Gives the monotonic time.
     real: Arc<dyn Clock>,
 }
 
-impl Clock for SetClock {
+impl Clock for SettableClock {
     fn wall_us(&self) -> i64 {
         self.wall_us.load(Ordering::Relaxed)
     }
@@ -106,7 +106,7 @@ mod tests {
     fn the_incident_is_the_busiest_hour_on_each_day_of_the_week() {
         for today in 20_000..20_007 {
             let mut hours = BTreeMap::<i64, u32>::new();
-            for entry in month(today * DAY_US + 12 * HOUR_US) {
+            for entry in month_of_writes(today * DAY_US + 12 * HOUR_US) {
                 *hours.entry(entry.at_us / HOUR_US).or_default() += 1;
             }
             let incident = hours.remove(&((today - incident::DAYS_AGO) * 24 + 2)).unwrap();

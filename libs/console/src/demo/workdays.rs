@@ -1,10 +1,10 @@
 //! The ordinary work of the company: mornings and afternoons from Monday to Friday, and little at weekends.
 
 use super::company::{ACCOUNTANTS, Login, STAFF, SUPPLIERS, Supplier};
-use super::{DAY_US, Entry, HOUR_US, MINUTE_US, SECOND_US, incident};
+use super::{DAY_US, DemoWrite, HOUR_US, MINUTE_US, SECOND_US, incident};
 
 /// The writes of the days from `first` to `last`, counted from 1970.
-pub fn between(first: i64, last: i64) -> Vec<Entry> {
+pub fn writes_between(first: i64, last: i64) -> Vec<DemoWrite> {
     let mut office = Office { seed: 53, invoice: 2_000, entries: Vec::new() };
     for supplier in (0..SUPPLIERS).map(Supplier) {
         let at_us = first * DAY_US + 6 * HOUR_US + supplier.0 as i64 * MINUTE_US;
@@ -14,14 +14,15 @@ pub fn between(first: i64, last: i64) -> Vec<Entry> {
         // 1 January 1970 was a Thursday.
         let is_weekend = (day + 3).rem_euclid(7) >= 5;
         for (number, login) in STAFF.into_iter().enumerate() {
-            let shifts: &[(i64, i64)] = match (is_weekend, office.below(12)) {
+            let shifts: &[(i64, i64)] = match (is_weekend, office.random_below(12)) {
                 (true, 0..=2) => &[(9, 1)],
                 (true, _) | (false, 0) => &[],
                 (false, _) => &[(7, 3), (12, 3)],
             };
             for (hour, hours) in shifts {
-                let begin_us = day * DAY_US + hour * HOUR_US + office.within(90 * MINUTE_US);
-                office.shift(login, number < ACCOUNTANTS, begin_us, begin_us + hours * HOUR_US);
+                let begin_us =
+                    day * DAY_US + hour * HOUR_US + office.random_offset_us(90 * MINUTE_US);
+                office.add_shift(login, number < ACCOUNTANTS, begin_us, begin_us + hours * HOUR_US);
             }
         }
     }
@@ -33,62 +34,64 @@ struct Office {
     seed: u64,
     /// The number of the newest invoice.
     invoice: u64,
-    entries: Vec<Entry>,
+    entries: Vec<DemoWrite>,
 }
 
 impl Office {
     /// The next number of SplitMix64, reduced to less than `bound`.
-    fn below(&mut self, bound: u64) -> u64 {
+    fn random_below(&mut self, bound: u64) -> u64 {
         self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.seed ^ (self.seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         (mixed ^ (mixed >> 31)) % bound
     }
 
-    fn within(&mut self, span_us: i64) -> i64 {
-        self.below(span_us.unsigned_abs()) as i64
+    fn random_offset_us(&mut self, span_us: i64) -> i64 {
+        self.random_below(span_us.unsigned_abs()) as i64
     }
 
-    fn shift(&mut self, login: Login, is_accountant: bool, begin_us: i64, end_us: i64) {
-        if self.below(14) == 0 {
+    fn add_shift(&mut self, login: Login, is_accountant: bool, begin_us: i64, end_us: i64) {
+        if self.random_below(14) == 0 {
             self.entries.push(login.event(begin_us - 9 * SECOND_US, "login_failed", false, &[]));
         }
         self.entries.push(login.event(begin_us, "login", true, &[]));
         let mut at_us = begin_us;
         while at_us < end_us {
-            at_us += 20 * SECOND_US + self.within(26 * MINUTE_US);
-            self.work(login, is_accountant, at_us);
+            at_us += 20 * SECOND_US + self.random_offset_us(26 * MINUTE_US);
+            self.add_event(login, is_accountant, at_us);
         }
         self.entries.push(login.event(at_us + MINUTE_US, "logout", true, &[]));
     }
 
-    fn work(&mut self, login: Login, is_accountant: bool, at_us: i64) {
-        let supplier = Supplier(self.below(SUPPLIERS));
-        let cents =
-            ((40 + self.below(900)) * (1 + self.below(6)) * 100 + self.below(20) * 5) as i64;
+    fn add_event(&mut self, login: Login, is_accountant: bool, at_us: i64) {
+        let supplier = Supplier(self.random_below(SUPPLIERS));
+        let cents = ((40 + self.random_below(900)) * (1 + self.random_below(6)) * 100
+            + self.random_below(20) * 5) as i64;
         let invoice = |number: u64| ("object", format!("invoice/{number}").into());
-        let recent = invoice(self.invoice - self.below(40));
-        let entry = match self.below(100) {
+        let recent = invoice(self.invoice - self.random_below(40));
+        let entry = match self.random_below(100) {
             0..15 => {
                 self.invoice += 1;
-                let more = [invoice(self.invoice), ("amount_cents", cents.into())];
-                login.event(at_us, "invoice.create", true, &more)
+                let extra_fields = [invoice(self.invoice), ("amount_cents", cents.into())];
+                login.event(at_us, "invoice.create", true, &extra_fields)
             }
             // Only accountants may approve invoices.
             15 => login.event(at_us, "invoice.approve", is_accountant, &[recent]),
             16..40 if is_accountant => login.event(at_us, "invoice.approve", true, &[recent]),
-            40..58 if is_accountant => login.pays(at_us, supplier, &supplier.iban(), cents),
+            40..58 if is_accountant => {
+                login.payment_event(at_us, supplier, &supplier.iban(), cents)
+            }
             58 if is_accountant && supplier != incident::SUPPLIER => {
-                let terms_days = [10, 14, 20, 45, 60][self.below(5) as usize];
+                let terms_days = [10, 14, 20, 45, 60][self.random_below(5) as usize];
                 self.entries.push(supplier.revision(
                     at_us,
                     login.user,
                     &supplier.iban(),
                     terms_days,
                 ));
-                login.about(at_us, "supplier.update", supplier)
+                login.supplier_event(at_us, "supplier.update", supplier)
             }
-            59..74 => login.about(at_us, "supplier.view", supplier),
+            59..74 => login.supplier_event(at_us, "supplier.view", supplier),
             74..78 => {
                 login.event(at_us, "report.export", true, &[("object", "report/open-items".into())])
             }

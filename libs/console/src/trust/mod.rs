@@ -27,7 +27,7 @@ const COSIGNATURE_BYTES: [usize; 2] = [8 + 64, 8 + 2420];
 
 /// The facts about one collection.
 #[derive(Debug, Serialize)]
-pub struct Trust {
+pub struct TrustReport {
     /// Its name.
     pub collection: String,
     /// The number of leaves in its log.
@@ -35,15 +35,15 @@ pub struct Trust {
     /// The folder for `--db` in the commands. `None` if they take the address of the server.
     pub folder: Option<String>,
     /// Signed, witnessed, published, verified and backed up, in this order.
-    pub facts: [Fact; 5],
+    pub facts: [Protection; 5],
     /// The verdict, with one requirement for each fact.
     pub assessment: Assessment,
 }
 
 /// How far one kind of protection covers a collection.
 #[derive(Debug, Serialize)]
-pub struct Fact {
-    /// `signed`, `witnessed`, `published`, `verified` or `backed_up`.
+pub struct Protection {
+    /// `signed`, `witnessed`, `published`, `verifications` or `backed_up`.
     pub name: &'static str,
     /// The summary.
     pub state: Coverage,
@@ -61,7 +61,7 @@ pub struct Fact {
     pub setting: Option<&'static str>,
 }
 
-/// The summary of a [`Fact`].
+/// The summary of a [`Protection`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Coverage {
@@ -79,7 +79,7 @@ pub enum Coverage {
 
 /// A time, and the number of leaves that were covered then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Mark {
+pub struct CoveredPrefix {
     /// Microseconds since 1970.
     pub at_us: i64,
     /// The number of leaves.
@@ -88,9 +88,9 @@ pub struct Mark {
 
 /// The state of one regular job of a server for one collection.
 #[derive(Clone, Debug)]
-pub struct Job<T> {
+pub struct ProtectionJob<T> {
     /// Its last success.
-    pub last: Option<T>,
+    pub last_success: Option<T>,
     /// Why it fails now.
     pub failure: Option<String>,
     /// Whether it writes to the file system of the database.
@@ -99,18 +99,18 @@ pub struct Job<T> {
 
 /// The regular jobs of a server. `None` for a job that is not configured.
 #[derive(Clone, Debug, Default)]
-pub struct Jobs {
+pub struct ProtectionJobs {
     /// Asking witnesses. The database stores their signatures.
-    pub witnessing: Option<Job<()>>,
+    pub witnessing: Option<ProtectionJob<()>>,
     /// Publishing checkpoints.
-    pub publishing: Option<Job<Mark>>,
+    pub publishing: Option<ProtectionJob<CoveredPrefix>>,
     /// Backups, with the commit time up to which the last one is complete, in microseconds since 1970.
-    pub backups: Option<Job<i64>>,
+    pub backups: Option<ProtectionJob<i64>>,
 }
 
 /// Everything that is known about a collection.
 #[derive(Debug, Default)]
-struct Known {
+struct TrustInputs {
     name: String,
     size: u64,
     /// The time of the newest leaf.
@@ -118,36 +118,44 @@ struct Known {
     /// Whether this is a folder without a server.
     is_folder: bool,
     /// Whether this is one of several nodes. Each has its own cosignatures.
-    is_node: bool,
-    signed: Option<Mark>,
+    is_cluster_node: bool,
+    signed: Option<CoveredPrefix>,
     /// The last cosigned checkpoint, and the names of its witnesses.
-    witnessed: Option<(Mark, Vec<String>)>,
+    witnessed: Option<(CoveredPrefix, Vec<String>)>,
     verification: Option<Verification>,
     /// A description of a damaged file.
     damage: Option<String>,
-    jobs: Jobs,
+    jobs: ProtectionJobs,
 }
 
 /// Returns the facts about the collection `name`. Closes no block.
-pub fn of(database: &Database, name: &str, jobs: Jobs, verified: &Verifications) -> Result<Trust> {
+pub fn build_report(
+    database: &Database,
+    name: &str,
+    jobs: ProtectionJobs,
+    verifications: &Verifications,
+) -> Result<TrustReport> {
     let signed = database.prover().last_checkpoint(name)?;
     let cosigned = database.prover().last_cosigned(name)?;
     let view = database.collection(name)?;
     let status = database.status();
-    let mut damages = database.damages().into_iter();
+    let mut damages = database.damaged_files().into_iter();
     let damage = damages.find(|it| !it.is_repaired && it.file.starts_with(view.dir()));
-    let known = Known {
+    let inputs = TrustInputs {
         name: name.to_owned(),
         size: view.end_seq,
         changed_us: match view.is_sealed() {
-            true => closed_at(&view, view.end_seq)?.map_or(i64::MAX, |mark| mark.at_us),
+            true => closed_at(&view, view.end_seq)?.map_or(i64::MAX, |prefix| prefix.at_us),
             false => status.last_time_us,
         },
         is_folder: status.is_read_only,
-        is_node: database.is_replica(),
-        signed: signed.map(|note| closed_at(&view, note.signed.size)).transpose()?.flatten(),
-        witnessed: cosigned.map(|it| witnessed(&it.text, it.signed.size)).transpose()?.flatten(),
-        verification: verified.of(view.id),
+        is_cluster_node: database.is_replica(),
+        signed: signed.map(|note| closed_at(&view, note.tree_head.size)).transpose()?.flatten(),
+        witnessed: cosigned
+            .map(|it| read_cosignatures(&it.text, it.tree_head.size))
+            .transpose()?
+            .flatten(),
+        verification: verifications.last(view.id),
         damage: damage.map(|damage| damage.what),
         jobs,
     };
@@ -156,33 +164,33 @@ pub fn of(database: &Database, name: &str, jobs: Jobs, verified: &Verifications)
     let dir =
         dir.map_err(|error| Error::storage("find the absolute path of", database.dir(), error))?;
     let folder = status.is_read_only.then(|| dir.display().to_string());
-    let facts = wording::facts(&known);
+    let facts = wording::describe_protections(&inputs);
     let assessment = assess(&facts);
-    Ok(Trust { collection: known.name, size: known.size, folder, facts, assessment })
+    Ok(TrustReport { collection: inputs.name, size: inputs.size, folder, facts, assessment })
 }
 
-fn assess(facts: &[Fact; 5]) -> Assessment {
+fn assess(facts: &[Protection; 5]) -> Assessment {
     let mut assessment = Assessment::default();
     let topics = ["signature", "witnesses", "history", "records", "files"];
     for (topic, fact) in topics.into_iter().zip(facts) {
-        let standing = match fact.state {
+        let check_status = match fact.state {
             Coverage::Complete | Coverage::Partial if !fact.is_local => Standing::Claimed,
             // The failure of a job contradicts no data.
             Coverage::Failed if topic == "records" => Standing::Failed,
             _ => Standing::Open,
         };
-        assessment.require(topic, standing, &fact.detail);
+        assessment.require(topic, check_status, &fact.detail);
     }
     assessment
 }
 
 /// When the block that ends at `size` was closed.
-fn closed_at(view: &CollectionSnapshot, size: u64) -> Result<Option<Mark>> {
-    Ok(view.closed_at_us(size)?.map(|at_us| Mark { at_us, size }))
+fn closed_at(view: &CollectionSnapshot, size: u64) -> Result<Option<CoveredPrefix>> {
+    Ok(view.closed_at_us(size)?.map(|at_us| CoveredPrefix { at_us, size }))
 }
 
 /// The time of the newest cosignature in `note`, and the names of the witnesses.
-fn witnessed(note: &str, size: u64) -> Result<Option<(Mark, Vec<String>)>> {
+fn read_cosignatures(note: &str, size: u64) -> Result<Option<(CoveredPrefix, Vec<String>)>> {
     let note = Note::parse(note)?;
     let is_cosignature = |line: &&NoteSignature| {
         COSIGNATURE_BYTES.contains(&line.signature.len()) && !timestamp::is_timestamp(line)
@@ -193,9 +201,9 @@ fn witnessed(note: &str, size: u64) -> Result<Option<(Mark, Vec<String>)>> {
     let mut names: Vec<String> = lines().map(|line| line.name.clone()).collect();
     names.sort();
     names.dedup();
-    Ok(Some((Mark { at_us: at_s.saturating_mul(1_000_000), size }, names)))
+    Ok(Some((CoveredPrefix { at_us: at_s.saturating_mul(1_000_000), size }, names)))
 }
 
-fn time(at_us: i64) -> String {
+fn format_time(at_us: i64) -> String {
     Timestamp::from_micros(at_us).to_string()
 }

@@ -6,13 +6,13 @@ use blockdb::VerifyReport;
 use blockdb::hosting::system::Mutex;
 use blockdb::hosting::{CollectionId, Database};
 
-use super::Mark;
+use super::CoveredPrefix;
 
 /// A verification that has read a collection from its beginning to its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verification {
     /// When it ended, and the leaves that it read.
-    pub mark: Mark,
+    pub prefix: CoveredPrefix,
     /// Its first fault.
     pub fault: Option<String>,
 }
@@ -23,17 +23,17 @@ pub struct Verifications(Mutex<BTreeMap<CollectionId, Verification>>);
 
 impl Verifications {
     /// The last verification of a collection.
-    pub fn of(&self, id: CollectionId) -> Option<Verification> {
+    pub fn last(&self, id: CollectionId) -> Option<Verification> {
         self.0.lock().get(&id).cloned()
     }
 
     /// Records a pass of the background verification. Its faults are in the engine's list of damaged files.
-    pub fn note(&self, id: CollectionId, mark: Mark) {
-        self.0.lock().insert(id, Verification { mark, fault: None });
+    pub fn record(&self, id: CollectionId, prefix: CoveredPrefix) {
+        self.0.lock().insert(id, Verification { prefix, fault: None });
     }
 
     /// Records the results for the collections of `database`. The run must have begun with their first blocks.
-    pub fn note_report(&self, database: &Database, report: &VerifyReport) {
+    pub fn record_report(&self, database: &Database, report: &VerifyReport) {
         if report.interrupted.is_some() {
             return;
         }
@@ -44,8 +44,8 @@ impl Verifications {
             let mut faults = report.faults.iter();
             let fault = faults.find(|fault| fault.collection.as_ref() == Some(&verified.name));
             let fault = fault.map(|fault| fault.what.clone());
-            let mark = Mark { at_us, size: verified.leaves };
-            self.0.lock().insert(view.id, Verification { mark, fault });
+            let prefix = CoveredPrefix { at_us, size: verified.leaves };
+            self.0.lock().insert(view.id, Verification { prefix, fault });
         }
     }
 }

@@ -76,13 +76,13 @@ impl PeriodOptions {
 }
 
 impl PeriodReport {
-    fn of(collection: &str, period: &Period, found: &Assessment) -> PeriodReport {
+    fn new(collection: &str, period: &Period, findings: &Assessment) -> PeriodReport {
         PeriodReport {
             collection: collection.to_owned(),
             records: period.count,
             erased: period.erased.records(),
             time: Timestamp::from_micros(period.time_us).to_string(),
-            warnings: found.warnings().map(|it| it.text.clone()).collect(),
+            warnings: findings.warnings().map(|it| it.text.clone()).collect(),
             assessment: None,
         }
     }
@@ -103,17 +103,17 @@ pub fn prove_period(
     let db = collection.db();
     let recipient =
         Recipient { keys: trust.as_ref().map(Trust::keys), is_served: !db.is_embedded() };
-    let made = blocking(|| {
-        let filter = crate::in_commit_times(collection, filter)?;
+    let evidence = blocking(|| {
+        let filter = crate::to_source_time_filter(collection, filter)?;
         let writer = PeriodWriter::begin(&db, collection.name(), &filter, recipient)?;
         write_with(path, |file| writer.write(file, path, &|_, _| {}))
     })?;
 
-    let period = made.period.expect("a period file has a period");
-    let mut found = Assessment::default();
-    period.assess(&mut found);
-    let mut report = PeriodReport::of(collection.name(), &period, &found);
-    if made.lacks_witnesses {
+    let period = evidence.period.expect("a period file has a period");
+    let mut findings = Assessment::default();
+    period.assess(&mut findings);
+    let mut report = PeriodReport::new(collection.name(), &period, &findings);
+    if evidence.lacks_witnesses {
         report
             .warnings
             .push(format!("the witnesses have not signed this file; {}", recipient.advice()));
@@ -127,8 +127,8 @@ pub fn prove_period(
 /// require; `integrity_violation` if it was changed, or is of another history.
 pub fn check_period(path: impl AsRef<Path>, options: &CheckPeriodOptions) -> Result<PeriodReport> {
     let path = path.as_ref();
-    let real = |path: &Path| path.canonicalize().ok();
-    if options.export.as_deref().and_then(real).is_some_and(|it| Some(it) == real(path)) {
+    let canonical = |path: &Path| path.canonicalize().ok();
+    if options.export.as_deref().and_then(canonical).is_some_and(|it| Some(it) == canonical(path)) {
         return Err(Error::invalid("`export` needs the name of another file than the checked one"));
     }
     let filter = options.period.filter()?;
@@ -140,16 +140,19 @@ pub fn check_period(path: impl AsRef<Path>, options: &CheckPeriodOptions) -> Res
         ..Reader::new(trust.keys())
     };
 
-    let read = || PeriodReader::open(open(path)?, reader.keys);
-    let asked = AnswerOptions { filter: filter.as_ref(), ..AnswerOptions::default() };
-    let checked = read()?.assess(&reader, asked).map_err(|error| {
+    let open_reader = || PeriodReader::open(open(path)?, reader.keys);
+    let required_query = AnswerOptions { filter: filter.as_ref(), ..AnswerOptions::default() };
+    let checked = open_reader()?.assess(&reader, required_query).map_err(|error| {
         Assessment::of_other_question(&error).and_then(|it| it.to_result().err()).unwrap_or(error)
     })?;
     checked.assessment.to_result()?;
     if let Some(export) = &options.export {
-        write_records(export, || Ok(read()?.records(&checked.verdict)))?;
+        write_records(export, || Ok(open_reader()?.records(&checked.verdict)))?;
     }
-    let report =
-        PeriodReport::of(&checked.verdict.collection, &checked.verdict.period, &checked.assessment);
+    let report = PeriodReport::new(
+        &checked.verdict.collection,
+        &checked.verdict.period,
+        &checked.assessment,
+    );
     Ok(PeriodReport { assessment: Some(checked.assessment), ..report })
 }

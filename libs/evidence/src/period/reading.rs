@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use blockdb::hosting::system::{Host, Workers};
-use blockdb::proof::assessment::Shown;
+use blockdb::proof::assessment::PresentedCheckpoint;
 use blockdb::proof::period::PeriodVerdict;
 use blockdb::proof::period::stream::{FRAME_BYTES_MAX, STREAM_MARK, StreamCheck, is_stream};
 use blockdb::proof::{Assessment, LeafRef, LogName, Reader, Standing, VerifierKeys};
@@ -22,7 +22,7 @@ const WORKER_FRAMES: usize = 8;
 pub(super) const WORKERS_MAX: usize = 8;
 
 /// Gets the leaf and the body of a record, and the document that it replaces if the file has that.
-type EachChange<'a> = &'a mut dyn FnMut(&LeafRef<'_>, &[u8], Option<&Document>) -> Result<()>;
+type RecordVisitor<'a> = &'a mut dyn FnMut(&LeafRef<'_>, &[u8], Option<&Document>) -> Result<()>;
 
 /// A period file whose data is valid.
 #[derive(Clone, Debug)]
@@ -46,18 +46,18 @@ pub struct PeriodReader<R> {
     /// The contents of the frames that are checked together.
     buffer: Vec<u8>,
     /// The revisions that the records of the next run replace.
-    earlier: BTreeMap<u64, Document>,
+    previous_revisions: BTreeMap<u64, Document>,
 }
 
 impl<R: Read> PeriodReader<R> {
     /// Reads the head, and verifies its checkpoint with the keys that the caller trusts.
     pub fn open(mut source: R, keys: &VerifierKeys) -> Result<Self> {
-        let mut mark = [0; STREAM_MARK.len()];
-        source.read_exact(&mut mark).map_err(unreadable)?;
-        if !is_stream(&mark) {
+        let mut magic = [0; STREAM_MARK.len()];
+        source.read_exact(&mut magic).map_err(read_error)?;
+        if !is_stream(&magic) {
             return Err(Error::invalid("this is not a period file"));
         }
-        if mark != STREAM_MARK {
+        if magic != STREAM_MARK {
             return Err(Error::new(
                 Code::Unsupported,
                 "the period file has a newer format; check it with a newer version of BlockDB",
@@ -65,13 +65,13 @@ impl<R: Read> PeriodReader<R> {
         }
         let mut frame = Vec::new();
         read_frame(&mut source, &mut frame, 0)?;
-        let workers = Workers::of(&Host::real()).at_most(WORKERS_MAX);
+        let workers = Workers::for_host(&Host::real()).at_most(WORKERS_MAX);
         Ok(PeriodReader {
             check: StreamCheck::new(&frame, keys)?,
             source,
             workers,
             buffer: frame,
-            earlier: BTreeMap::new(),
+            previous_revisions: BTreeMap::new(),
         })
     }
 
@@ -80,11 +80,12 @@ impl<R: Read> PeriodReader<R> {
     pub fn assess(
         mut self,
         reader: &Reader<'_>,
-        asked: AnswerOptions<'_>,
+        required_query: AnswerOptions<'_>,
     ) -> Result<CheckedPeriod> {
         let mut has_expected = false;
-        while self.next_runs(&mut |leaf, _, _| {
-            has_expected |= asked.expect.is_some_and(|receipt| receipt.leaf.as_ref() == *leaf);
+        while self.check_next_frames(&mut |leaf, _, _| {
+            has_expected |=
+                required_query.expect.is_some_and(|receipt| receipt.leaf.as_ref() == *leaf);
             Ok(())
         })? {}
         let head = self.check.head().clone();
@@ -92,19 +93,20 @@ impl<R: Read> PeriodReader<R> {
         let verdict = self.check.finish()?;
 
         let PeriodVerdict { period, checkpoint, witnesses, replaces, .. } = &verdict;
-        let shown = Shown {
+        let presented = PresentedCheckpoint {
             checkpoint,
             witnesses,
             proof: head.since.as_ref(),
             replaces: replaces.as_ref(),
         };
-        let (mut assessment, _) = reader.assess_log(shown, witnesses.len(), asked.log)?;
-        period.compare(asked)?;
+        let (mut assessment, _) =
+            reader.assess_log(presented, witnesses.len(), required_query.log)?;
+        period.compare(required_query)?;
         assessment.signers(reader.keys, &head.checkpoint);
         assessment.unchanged(period.count as usize);
-        reader.assess_period(&mut assessment, &verdict, asked.filter.is_some());
-        period.require(&mut assessment, asked);
-        match asked.expect {
+        reader.assess_period(&mut assessment, &verdict, required_query.filter.is_some());
+        period.require(&mut assessment, required_query);
+        match required_query.expect {
             None => {}
             Some(_) if has_expected => {
                 assessment.require("receipt", Standing::Proven, "the file has its record")
@@ -136,11 +138,11 @@ impl<R: Read> PeriodReader<R> {
             let Some(mut file) = unread.take() else { return Ok(None) };
             let name = LogName::of(&checked.checkpoint.origin).collection();
             let mut records = Vec::new();
-            let has_more = file.next_runs(&mut |leaf, body, before| {
+            let has_more = file.check_next_frames(&mut |leaf, body, before| {
                 let (key, document) = leaf.key_and_document(body)?;
                 let document = Document::from_canonical(document.to_vec().into())?;
                 let record = Record::of_proven(name, key.to_owned(), &leaf.to_owned(), document);
-                records.push(crate::with_before(
+                records.push(crate::with_previous_values(
                     record,
                     before.filter(|_| checked.period.is_of_source()),
                 ));
@@ -158,22 +160,22 @@ impl<R: Read> PeriodReader<R> {
     }
 
     /// Checks the next frames. Returns false if they were the last ones.
-    fn next_runs(&mut self, each: EachChange<'_>) -> Result<bool> {
+    fn check_next_frames(&mut self, visit: RecordVisitor<'_>) -> Result<bool> {
         let mut frames = Vec::new();
         let has_more = self.read_frames(&mut frames);
-        let PeriodReader { check, workers, buffer, earlier, .. } = self;
+        let PeriodReader { check, workers, buffer, previous_revisions, .. } = self;
         let runs = workers.map(frames.len(), |at| check.verify(&buffer[frames[at].clone()]));
-        let added = runs.and_then(|runs| {
+        let result = runs.and_then(|runs| {
             runs.into_iter().try_for_each(|run| {
                 check.add(&run, &mut |leaf, body| {
-                    each(leaf, body, leaf.prev_seq.and_then(|seq| earlier.get(&seq)))
+                    visit(leaf, body, leaf.prev_seq.and_then(|seq| previous_revisions.get(&seq)))
                 })?;
-                *earlier = run.earlier;
+                *previous_revisions = run.earlier;
                 Ok(())
             })
         });
         // Tampering is reported before a missing end, because tampering can make the end look missing.
-        added.map_err(|error| error.within(CHANGED)).and(has_more)
+        result.map_err(|error| error.within(TAMPERED_MESSAGE)).and(has_more)
     }
 
     /// Fills the buffer, and adds the byte range of each frame to `frames`. Returns false at the end of the file.
@@ -189,31 +191,31 @@ impl<R: Read> PeriodReader<R> {
                 frame => frames.push(frame),
             }
         }
-        match self.source.read(&mut [0]).map_err(unreadable)? {
+        match self.source.read(&mut [0]).map_err(read_error)? {
             0 => Ok(false),
-            _ => Err(changed("it has bytes after its end")),
+            _ => Err(tampered("it has bytes after its end")),
         }
     }
 }
 
-const CHANGED: &str = "the period file was changed or damaged";
+const TAMPERED_MESSAGE: &str = "the period file was changed or damaged";
 
 /// Reads the content of the next frame into `buffer` at `start`, and returns its byte range. The buffer only grows, so
 /// it is rarely zeroed.
 fn read_frame(source: &mut impl Read, buffer: &mut Vec<u8>, start: usize) -> Result<Range<usize>> {
     let mut length = [0; 4];
-    source.read_exact(&mut length).map_err(unreadable)?;
+    source.read_exact(&mut length).map_err(read_error)?;
     let length = u32::from_be_bytes(length) as usize;
     if length > FRAME_BYTES_MAX {
-        return Err(changed("a part of it is too long"));
+        return Err(tampered("a part of it is too long"));
     }
     let end = start + length;
     buffer.resize(buffer.len().max(end), 0);
-    source.read_exact(&mut buffer[start..end]).map_err(unreadable)?;
+    source.read_exact(&mut buffer[start..end]).map_err(read_error)?;
     Ok(start..end)
 }
 
-fn unreadable(error: std::io::Error) -> Error {
+fn read_error(error: std::io::Error) -> Error {
     match error.kind() {
         ErrorKind::UnexpectedEof => Error::new(
             Code::Unverified,
@@ -223,6 +225,6 @@ fn unreadable(error: std::io::Error) -> Error {
     }
 }
 
-fn changed(what: &str) -> Error {
-    Error::new(Code::IntegrityViolation, format!("{CHANGED}: {what}"))
+fn tampered(what: &str) -> Error {
+    Error::new(Code::IntegrityViolation, format!("{TAMPERED_MESSAGE}: {what}"))
 }

@@ -42,7 +42,7 @@ impl PeriodWriter {
         recipient: Recipient<'_>,
     ) -> Result<PeriodWriter> {
         let collection = db.collection(name);
-        let made = recipient.witnessed(&collection, |last| {
+        let witnessed = recipient.witnessed(&collection, |last| {
             let request = ProvePeriod {
                 collection: name.to_owned(),
                 filter: filter.clone(),
@@ -55,23 +55,23 @@ impl PeriodWriter {
             Ok((piece, note))
         })?;
         let keys = VerifierKeys::parse(&db.verifier_key()?)?;
-        let mut head = period::decode(&made.proof.bytes.0)?;
+        let mut head = period::decode(&witnessed.proof.bytes.0)?;
         let signed = VerifiedCheckpoint::verify(&head.checkpoint, &keys)?;
         head.question.filter = filter.clone();
         head.since = recipient.connection(&collection, signed.checkpoint())?;
         Ok(PeriodWriter {
             collection,
-            cursor: made.proof.cursor,
+            cursor: witnessed.proof.cursor,
             head,
-            workers: Workers::of(&Host::real()).at_most(WORKERS_MAX),
+            workers: Workers::for_host(&Host::real()).at_most(WORKERS_MAX),
             fingerprints: fingerprints_of_signers(&signed, &keys),
-            lacks_witnesses: made.lacks_witnesses,
+            lacks_witnesses: witnessed.lacks_witnesses,
         })
     }
 
     /// Uses only the calling thread, as a server does for each request.
     pub fn on_one_thread(self) -> PeriodWriter {
-        PeriodWriter { workers: Workers::one(), ..self }
+        PeriodWriter { workers: Workers::single(), ..self }
     }
 
     /// Writes the file to `out`, which errors call `path`. `progress` gets the number of leaves that are written, and the total. After
@@ -82,8 +82,8 @@ impl PeriodWriter {
         path: &Path,
         progress: &dyn Fn(u64, u64),
     ) -> Result<Evidence> {
-        let failed = |error| Error::storage("write", path, error);
-        out.write_all(&beginning(&self.head)).map_err(failed)?;
+        let to_error = |error| Error::storage("write", path, error);
+        out.write_all(&beginning(&self.head)).map_err(to_error)?;
         let PeriodCursor { first_seq, end_seq, size, .. } = self.cursor;
         let mut summary = StreamSummary::new(&self.head)?;
         let mut append = |piece: &PeriodPiece| {
@@ -92,7 +92,7 @@ impl PeriodWriter {
                 end_seq.saturating_sub(first_seq),
             );
             summary.add_frames(&piece.bytes.0)?;
-            out.write_all(&piece.bytes.0).map_err(failed)
+            out.write_all(&piece.bytes.0).map_err(to_error)
         };
         self.request_range(&mut append)?;
 
@@ -103,12 +103,12 @@ impl PeriodWriter {
             piece = self.request(piece.cursor.next_seq..size)?;
         }
         let period = summary.finish()?;
-        out.write_all(&END_FRAME).and_then(|()| out.flush()).map_err(failed)?;
+        out.write_all(&END_FRAME).and_then(|()| out.flush()).map_err(to_error)?;
         Ok(Evidence {
             html: String::new(),
             records: period.count as usize,
             fingerprints: self.fingerprints,
-            unanswered: None,
+            unproven_reason: None,
             is_stale: false,
             lacks_witnesses: self.lacks_witnesses,
             witnesses: witnesses_of(&self.head.checkpoint)?,
@@ -120,36 +120,37 @@ impl PeriodWriter {
     /// Passes the pieces of the period's range to `append` in order. Other threads request the next ones meanwhile.
     fn request_range(&self, append: &mut dyn FnMut(&PeriodPiece) -> Result<()>) -> Result<()> {
         let PeriodCursor { mut next_seq, end_seq, .. } = self.cursor;
-        let mut leaves = RUN_LEAVES_MAX as u64;
-        let mut asked = VecDeque::new();
+        let mut leaves_per_piece = RUN_LEAVES_MAX as u64;
+        let mut in_flight = VecDeque::new();
         self.workers.pipeline(
             |seqs| self.request(seqs),
             |mut pipeline| loop {
-                while next_seq < end_seq && pipeline.has_room() {
-                    let seqs = next_seq..end_seq.min(next_seq.saturating_add(leaves));
+                while next_seq < end_seq && pipeline.has_capacity() {
+                    let seqs = next_seq..end_seq.min(next_seq.saturating_add(leaves_per_piece));
                     next_seq = seqs.end;
                     pipeline.push(seqs.clone());
-                    asked.push_back(seqs);
+                    in_flight.push_back(seqs);
                 }
-                let Some((piece, seqs)) = pipeline.pop().zip(asked.pop_front()) else {
+                let Some((piece, seqs)) = pipeline.pop().zip(in_flight.pop_front()) else {
                     return Ok(());
                 };
                 let piece = piece?;
-                let reached = piece.cursor.next_seq;
-                if reached <= seqs.start || reached > seqs.end || piece.bytes.0.is_empty() {
+                let reached_seq = piece.cursor.next_seq;
+                if reached_seq <= seqs.start || reached_seq > seqs.end || piece.bytes.0.is_empty() {
                     return Err(Error::new(
                         Code::IntegrityViolation,
                         "the server has sent another part of the period than the requested one",
                     ));
                 }
                 append(&piece)?;
-                leaves = ((reached - seqs.start) * PIECE_BYTES / piece.bytes.0.len() as u64)
+                leaves_per_piece = ((reached_seq - seqs.start) * PIECE_BYTES
+                    / piece.bytes.0.len() as u64)
                     .clamp(1, RUN_LEAVES_MAX as u64);
-                if reached < seqs.end {
+                if reached_seq < seqs.end {
                     // The database has truncated this piece, so the requests in flight would leave a gap.
                     pipeline.clear();
-                    asked.clear();
-                    next_seq = reached;
+                    in_flight.clear();
+                    next_seq = reached_seq;
                 }
             },
         )

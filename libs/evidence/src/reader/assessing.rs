@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::completeness::Completeness;
 use super::file::EvidenceFile;
-use super::proofs::{Findings, examine};
+use super::proofs::{Findings, check_proofs};
 use crate::error::Result;
-use crate::proof::answer::{AnswerOptions, Pieces, check_answer};
-use crate::proof::assessment::{Reader, Shown};
+use crate::proof::answer::{AnswerDecoder, AnswerOptions, check_answer};
+use crate::proof::assessment::{PresentedCheckpoint, Reader};
 use crate::proof::period::{self, check_period};
 use crate::proof::{self, Assessment, CheckOptions, Receipt, Standing, TlogProof, Verdict};
 
@@ -19,45 +19,50 @@ pub fn assess(
     file: &EvidenceFile,
     reader: &Reader<'_>,
     log: CheckOptions<'_>,
-    asked: Option<AnswerOptions<'_>>,
+    required_query: Option<AnswerOptions<'_>>,
 ) -> Result<(Findings<Verdict>, Assessment)> {
     let keys = reader.keys.without_requirements();
     let answer = file.answer.as_deref();
     let check_one =
         |receipt: &[u8], options: CheckOptions<'_>| proof::check(receipt, &keys, options);
-    let mut findings = examine(&file.receipts, answer, &keys, log.of_record(), check_one)?;
-    if let (Completeness::Stated(verdict), Some(answer), Some(asked)) =
-        (&mut findings.completeness, answer, asked)
+    let mut findings = check_proofs(&file.receipts, answer, &keys, log.of_record(), check_one)?;
+    if let (Completeness::Stated(verdict), Some(answer), Some(required_query)) =
+        (&mut findings.completeness, answer, required_query)
     {
-        **verdict = check_answer(answer, &keys, AnswerOptions { log: log.of_record(), ..asked })?;
+        **verdict =
+            check_answer(answer, &keys, AnswerOptions { log: log.of_record(), ..required_query })?;
     }
-    if let (Completeness::Period(_), Some(period), Some(asked)) =
-        (&findings.completeness, answer, asked)
+    if let (Completeness::Period(_), Some(period), Some(required_query)) =
+        (&findings.completeness, answer, required_query)
     {
-        check_period(period, &keys, AnswerOptions { log: log.of_record(), ..asked })?;
+        check_period(period, &keys, AnswerOptions { log: log.of_record(), ..required_query })?;
     }
-    let shown = Shown { proof: file.since.as_ref(), ..largest(&findings) };
-    let of_records = findings.records.iter().map(|record| record.witnesses.len()).min();
-    let of_result = of_result(&findings.completeness).map(|shown| shown.witnesses.len());
+    let presented =
+        PresentedCheckpoint { proof: file.since.as_ref(), ..largest_checkpoint(&findings) };
+    let record_witnesses = findings.records.iter().map(|record| record.witnesses.len()).min();
+    let result_witnesses =
+        completeness_checkpoint(&findings.completeness).map(|presented| presented.witnesses.len());
     // Witnesses cosign a new map commitment some seconds later. The records are proven without it.
     let required = log.witnesses_min.max(reader.keys.witnesses_min());
-    let is_late =
-        of_records.is_some() && asked.is_none() && of_result.is_some_and(|it| it < required);
-    let signed = of_records.into_iter().chain(of_result.filter(|_| !is_late)).min();
-    let (mut assessment, _) = reader.assess_log(shown, signed.unwrap_or(0), log)?;
+    let lacks_cosignatures = record_witnesses.is_some()
+        && required_query.is_none()
+        && result_witnesses.is_some_and(|it| it < required);
+    let witness_count =
+        record_witnesses.into_iter().chain(result_witnesses.filter(|_| !lacks_cosignatures)).min();
+    let (mut assessment, _) = reader.assess_log(presented, witness_count.unwrap_or(0), log)?;
     assess_signers(&mut assessment, file, reader, &findings.completeness)?;
-    if is_late {
+    if lacks_cosignatures {
         let why = "the required witnesses have not cosigned its completeness proof";
         findings.completeness = Completeness::Unverified(why.to_owned());
     }
     assessment.records(&findings.records);
-    match (&findings.completeness, asked) {
+    match (&findings.completeness, required_query) {
         (Completeness::Stated(verdict), _) => {
-            reader.assess_result(&mut assessment, verdict, asked)?
+            reader.assess_result(&mut assessment, verdict, required_query)?
         }
         (Completeness::Period(verdict), _) => {
-            reader.assess_period(&mut assessment, verdict, asked.is_some());
-            verdict.period.require(&mut assessment, asked.unwrap_or_default());
+            reader.assess_period(&mut assessment, verdict, required_query.is_some());
+            verdict.period.require(&mut assessment, required_query.unwrap_or_default());
         }
         (Completeness::NotClaimed, None) => {
             let text = "the file does not prove that these records are all: others may match, and later revisions may exist";
@@ -73,7 +78,8 @@ pub fn assess(
         }
         (Completeness::Unverified(why), _) => {
             let text = format!("the file does not prove that no other record matches: {why}");
-            let add = if asked.is_some() { Assessment::require } else { Assessment::mention };
+            let add =
+                if required_query.is_some() { Assessment::require } else { Assessment::mention };
             add(&mut assessment, "completeness", Standing::Open, text);
         }
     }
@@ -88,20 +94,25 @@ fn assess_signers(
     reader: &Reader<'_>,
     completeness: &Completeness,
 ) -> Result<()> {
-    let mut warned = Assessment::default();
-    notes(file, completeness)?.iter().for_each(|note| warned.signers(reader.keys, note));
-    assessment.requirements.extend(warned.requirements.pop());
+    let mut warnings = Assessment::default();
+    signed_checkpoints(file, completeness)?
+        .iter()
+        .for_each(|note| warnings.signers(reader.keys, note));
+    assessment.requirements.extend(warnings.requirements.pop());
     Ok(())
 }
 
 /// The signed checkpoints of all proofs of a file.
-pub fn notes(file: &EvidenceFile, completeness: &Completeness) -> Result<BTreeSet<String>> {
+pub fn signed_checkpoints(
+    file: &EvidenceFile,
+    completeness: &Completeness,
+) -> Result<BTreeSet<String>> {
     let mut notes = BTreeSet::new();
     for receipt in &file.receipts {
         notes.insert(TlogProof::parse(&Receipt::read(receipt)?.proof)?.checkpoint);
     }
     notes.extend(match (completeness, file.answer.as_deref()) {
-        (Completeness::Stated(_), Some(answer)) => Some(Pieces(answer).head()?.checkpoint),
+        (Completeness::Stated(_), Some(answer)) => Some(AnswerDecoder(answer).head()?.checkpoint),
         (Completeness::Period(_), Some(proof)) => Some(period::decode(proof)?.checkpoint),
         _ => None,
     });
@@ -109,36 +120,37 @@ pub fn notes(file: &EvidenceFile, completeness: &Completeness) -> Result<BTreeSe
 }
 
 /// The larger of the anchor and the checkpoint of the answer. A checkpoint that is consistent with it is consistent with both.
-pub fn largest(findings: &Findings<Verdict>) -> Shown<'_> {
+pub fn largest_checkpoint(findings: &Findings<Verdict>) -> PresentedCheckpoint<'_> {
     let last = findings.records.iter().max_by_key(|record| record.leaf.seq);
-    let anchor = Shown {
+    let anchor = PresentedCheckpoint {
         checkpoint: &findings.anchor,
         witnesses: last.map_or(&[], |record| &record.witnesses),
         proof: None,
         replaces: last.and_then(|record| record.replaces.as_ref()),
     };
-    let is_larger = |it: &Shown<'_>| last.is_none() || it.checkpoint.size > findings.anchor.size;
-    of_result(&findings.completeness).filter(is_larger).unwrap_or(anchor)
+    let is_larger =
+        |it: &PresentedCheckpoint<'_>| last.is_none() || it.checkpoint.size > findings.anchor.size;
+    completeness_checkpoint(&findings.completeness).filter(is_larger).unwrap_or(anchor)
 }
 
 /// The checkpoint of the proof of completeness.
-fn of_result(completeness: &Completeness) -> Option<Shown<'_>> {
+fn completeness_checkpoint(completeness: &Completeness) -> Option<PresentedCheckpoint<'_>> {
     let (checkpoint, witnesses, replaces) = match completeness {
         Completeness::Stated(it) => (&it.checkpoint, &it.witnesses, &it.replaces),
         Completeness::Period(it) => (&it.checkpoint, &it.witnesses, &it.replaces),
         Completeness::NotClaimed | Completeness::Unverified(_) => return None,
     };
-    Some(Shown { checkpoint, witnesses, proof: None, replaces: replaces.as_ref() })
+    Some(PresentedCheckpoint { checkpoint, witnesses, proof: None, replaces: replaces.as_ref() })
 }
 
 /// Adds whether the HTML around the data is a page that BlockDB writes.
 pub fn assess_page(assessment: &mut Assessment, is_known: bool) {
     match is_known {
         true => assessment.require("page", Standing::Proven, "a browser shows these records"),
-        false => assessment.require("page", Standing::Open, FOREIGN_PAGE),
+        false => assessment.require("page", Standing::Open, UNKNOWN_PAGE_MESSAGE),
     }
 }
 
 /// The sentence about an unknown page.
-pub const FOREIGN_PAGE: &str = "the HTML around the data is not a page that BlockDB writes: it was changed, or it is of a newer \
+pub const UNKNOWN_PAGE_MESSAGE: &str = "the HTML around the data is not a page that BlockDB writes: it was changed, or it is of a newer \
     version; do not rely on what a browser shows for this file, and use the records that this check has read";

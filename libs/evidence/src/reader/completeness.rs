@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::error::{Code, Error, Result};
-use crate::proof::answer::{AnswerOptions, AnswerVerdict, Form, Head, Pieces, check_answer};
+use crate::proof::answer::{AnswerDecoder, AnswerOptions, AnswerVerdict, Form, Head, check_answer};
 use crate::proof::period::{self, PeriodVerdict};
 use crate::proof::{CheckOptions, Checkpoint, Note, VerifierKeys, compare};
 
@@ -33,7 +33,7 @@ struct ValidProof {
 
 impl Completeness {
     /// Checks `answer` for a file whose receipts prove `seqs` in the log of `anchor`, each with its document.
-    pub(super) fn of(
+    pub(super) fn check(
         answer: &[u8],
         anchor: &Checkpoint,
         seqs: &BTreeSet<u64>,
@@ -42,7 +42,7 @@ impl Completeness {
     ) -> Result<Completeness> {
         // An expected key is compared with each record. The query can be any filter that matches them.
         let ValidProof { completeness, head, proven_seqs } =
-            match read(answer, keys, CheckOptions { key: None, ..options }) {
+            match check_proof(answer, keys, CheckOptions { key: None, ..options }) {
                 // Witnesses cosign a new map commitment some seconds later. The records are proven without it.
                 Err(error) if error.code() == Code::Unverified => {
                     return Ok(Completeness::Unverified(error.detail().to_owned()));
@@ -52,12 +52,14 @@ impl Completeness {
         let checkpoint = Checkpoint::parse_text(Note::parse(&head.checkpoint)?.text())?;
         compare(anchor, &checkpoint, head.since.as_ref()).map_err(|error| {
             let detail = "it is not shown to be of the same history as the records";
-            refusal(&format!("{detail}: {}", error.detail()))
+            invalid_completeness(&format!("{detail}: {}", error.detail()))
         })?;
         if let Some(seq) = proven_seqs.symmetric_difference(seqs).next() {
             return Err(match proven_seqs.contains(seq) {
-                true => left_out(*seq),
-                false => refusal(&format!("it does not have leaf {seq}, which the file shows")),
+                true => omitted_record(*seq),
+                false => invalid_completeness(&format!(
+                    "it does not have leaf {seq}, which the file shows"
+                )),
             });
         }
         Ok(completeness)
@@ -66,13 +68,13 @@ impl Completeness {
 
 /// Checks the answer of a file without receipts. It must prove that no record matches, except erased ones. Also returns its signed
 /// checkpoint.
-pub(super) fn absence(
+pub(super) fn check_absence(
     answer: &[u8],
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
 ) -> Result<(Completeness, String)> {
-    let ValidProof { completeness, head, proven_seqs } = read(answer, keys, options)?;
-    proven_seqs.first().map_or(Ok((completeness, head.checkpoint)), |seq| Err(left_out(*seq)))
+    let ValidProof { completeness, head, proven_seqs } = check_proof(answer, keys, options)?;
+    proven_seqs.first().map_or(Ok((completeness, head.checkpoint)), |seq| Err(omitted_record(*seq)))
 }
 
 /// See [`Claim::earlier_position`](crate::proof::answer::Claim::earlier_position).
@@ -82,14 +84,14 @@ pub fn earlier_position(claim: &crate::proof::answer::Claim) -> Option<u64> {
 }
 
 /// Checks an answer or the proof of a period.
-fn read(answer: &[u8], keys: &VerifierKeys, log: CheckOptions<'_>) -> Result<ValidProof> {
+fn check_proof(answer: &[u8], keys: &VerifierKeys, log: CheckOptions<'_>) -> Result<ValidProof> {
     let options = AnswerOptions { log, ..AnswerOptions::default() };
-    let refused = |error: Error| match error.code() {
+    let to_error = |error: Error| match error.code() {
         Code::Unverified | Code::Unsupported => error.within("the completeness proof"),
-        _ => refusal(error.detail()),
+        _ => invalid_completeness(error.detail()),
     };
     if period::is_period(answer) {
-        let verdict = period::check_period(answer, keys, options).map_err(refused)?;
+        let verdict = period::check_period(answer, keys, options).map_err(to_error)?;
         let proven_seqs = verdict.period.records.clone();
         return Ok(ValidProof {
             completeness: Completeness::Period(Box::new(verdict)),
@@ -97,23 +99,23 @@ fn read(answer: &[u8], keys: &VerifierKeys, log: CheckOptions<'_>) -> Result<Val
             proven_seqs,
         });
     }
-    let verdict = check_answer(answer, keys, options).map_err(refused)?;
+    let verdict = check_answer(answer, keys, options).map_err(to_error)?;
     if verdict.claim.question.form == Form::Totals {
-        return Err(refusal("it has totals instead of records"));
+        return Err(invalid_completeness("it has totals instead of records"));
     }
-    let unerased = verdict.records.iter().filter(|found| found.content.is_ok());
-    let proven_seqs = unerased.map(|found| found.leaf.seq).collect();
+    let unerased = verdict.records.iter().filter(|record| record.content.is_ok());
+    let proven_seqs = unerased.map(|record| record.leaf.seq).collect();
     Ok(ValidProof {
         completeness: Completeness::Stated(Box::new(verdict)),
-        head: Pieces(answer).head()?,
+        head: AnswerDecoder(answer).head()?,
         proven_seqs,
     })
 }
 
-fn left_out(seq: u64) -> Error {
-    refusal(&format!("it has the record of leaf {seq}, which the file leaves out"))
+fn omitted_record(seq: u64) -> Error {
+    invalid_completeness(&format!("it has the record of leaf {seq}, which the file leaves out"))
 }
 
-pub(super) fn refusal(detail: &str) -> Error {
+pub(super) fn invalid_completeness(detail: &str) -> Error {
     Error::new(Code::IntegrityViolation, format!("the completeness proof: {detail}"))
 }

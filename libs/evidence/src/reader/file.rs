@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use crate::error::{Code, Error, Result};
 use crate::proof::ConsistencyProof;
 use crate::proof::period::is_period;
-use crate::text::{decode, hex, without_mark};
+use crate::text::{decode, hex, strip_bom};
 
 /// Records in one file. A browser shows this many within seconds.
 pub const RECORDS_MAX: usize = 5_000;
@@ -21,8 +21,8 @@ pub const FILE_BYTES_MAX: usize = 64 << 20;
 /// The media type of the data block. It occurs once in a file.
 const MEDIA_TYPE: &str = "application/vnd.blockdb.evidence";
 /// The text before the data block.
-pub const OPENING: &str = "<script type=\"application/vnd.blockdb.evidence\">\n";
-const CLOSING: &str = "</script>";
+pub const OPENING_TAG: &str = "<script type=\"application/vnd.blockdb.evidence\">\n";
+const CLOSING_TAG: &str = "</script>";
 /// The text between the data block and the proof of a period. This has an element of its own, so that readers without periods
 /// still check the receipts.
 pub const PERIOD_OPENING: &str = "</script><script type=\"application/vnd.blockdb.period\">\n";
@@ -73,7 +73,7 @@ pub struct EvidenceFile {
 /// Whether a file begins with markup, in any encoding of text. No receipt does.
 pub fn is_html(bytes: &[u8]) -> bool {
     let is_skipped = |byte: &&u8| byte.is_ascii_whitespace() || [0, 0xFE, 0xFF].contains(byte);
-    without_mark(bytes).iter().find(|byte| !is_skipped(byte)) == Some(&b'<')
+    strip_bom(bytes).iter().find(|byte| !is_skipped(byte)) == Some(&b'<')
 }
 
 impl EvidenceFile {
@@ -83,13 +83,13 @@ impl EvidenceFile {
     /// several; `unsupported` for a newer format; `too_large`.
     pub fn read(bytes: &[u8]) -> Result<Self> {
         if bytes.len() > FILE_BYTES_MAX {
-            let found = bytes.len() as u64;
+            let actual = bytes.len() as u64;
             let max = FILE_BYTES_MAX as u64;
-            return Err(Error::too_large("the size of the file in bytes", found, max));
+            return Err(Error::too_large("the size of the file in bytes", actual, max));
         }
-        let html = decode(bytes).map_err(|error| changed(&format!("it is {}", error.detail())))?;
+        let html = decode(bytes).map_err(|error| tampered(&format!("it is {}", error.detail())))?;
         let html = html.replace("\r\n", "\n").replace('\r', "\n");
-        let (before, block, after) = split(&html)?;
+        let (before, block, after) = split_data_block(&html)?;
         let (period, after) = split_period(after)?;
         let page_hash = hex(&Sha256::new().chain_update(before).chain_update(after).finalize());
         parse_block(block, period, page_hash)
@@ -102,7 +102,7 @@ pub fn checksum_line(lines: &str) -> String {
 }
 
 /// Returns the text before the data block, the block, and the text after it.
-fn split(html: &str) -> Result<(&str, &str, &str)> {
+fn split_data_block(html: &str) -> Result<(&str, &str, &str)> {
     match html.matches(MEDIA_TYPE).count() {
         0 => {
             return Err(Error::invalid(
@@ -110,11 +110,12 @@ fn split(html: &str) -> Result<(&str, &str, &str)> {
             ));
         }
         1 => {}
-        count => return Err(changed(&format!("it has {count} data blocks instead of one"))),
+        count => return Err(tampered(&format!("it has {count} data blocks instead of one"))),
     }
-    let start = html.find(OPENING).ok_or_else(|| changed("its data block has no beginning"))?;
-    let (before, rest) = html.split_at(start + OPENING.len());
-    let end = rest.find(CLOSING).ok_or_else(|| changed("its data block has no end"))?;
+    let start =
+        html.find(OPENING_TAG).ok_or_else(|| tampered("its data block has no beginning"))?;
+    let (before, rest) = html.split_at(start + OPENING_TAG.len());
+    let end = rest.find(CLOSING_TAG).ok_or_else(|| tampered("its data block has no end"))?;
     Ok((before, &rest[..end], &rest[end..]))
 }
 
@@ -123,67 +124,70 @@ fn split_period(text: &str) -> Result<(Option<Vec<u8>>, &str)> {
     let Some(rest) = text.strip_prefix(PERIOD_OPENING) else { return Ok((None, text)) };
     let (line, after) = rest.split_once('\n').unwrap_or_default();
     let period = STANDARD.decode(line).ok().filter(|bytes| is_period(bytes));
-    Ok((Some(period.ok_or_else(|| changed("the proof of its period is malformed"))?), after))
+    Ok((Some(period.ok_or_else(|| tampered("the proof of its period is malformed"))?), after))
 }
 
 fn parse_block(block: &str, period: Option<Vec<u8>>, page_hash: String) -> Result<EvidenceFile> {
     // All versions end with the checksum, so that damage is never reported as a newer version.
     let covered = &block[..block.rfind("\nsha256 ").map_or(0, |at| at + 1)];
     if block[covered.len()..] != checksum_line(covered) {
-        return Err(changed("its data does not match the checksum"));
+        return Err(tampered("its data does not match the checksum"));
     }
     let mut lines = covered.split_terminator('\n').peekable();
     let (allows_answer, since) = match lines.next() {
         Some(VERSION_LINE) => (false, None),
         Some(EMPTY_PERIOD_VERSION_LINE) if period.is_some() => (false, None),
         Some(ANSWER_VERSION_LINE) => (true, None),
-        Some(SINCE_VERSION_LINE) => (true, Some(since_of(lines.next().unwrap_or_default())?)),
+        Some(SINCE_VERSION_LINE) => {
+            (true, Some(parse_since_line(lines.next().unwrap_or_default())?))
+        }
         Some(line) if line.starts_with("blockdb/evidence@") => {
             let detail =
                 "the evidence file has a newer format; check it with a newer version of BlockDB";
             return Err(Error::new(Code::Unsupported, detail));
         }
-        _ => return Err(changed(&format!("its data does not begin with {VERSION_LINE}"))),
+        _ => return Err(tampered(&format!("its data does not begin with {VERSION_LINE}"))),
     };
-    let remarks = serde_json::from_slice(&value_of("remarks", lines.next().unwrap_or_default())?)
-        .map_err(|error| changed(&format!("its remarks are invalid: {error}")))?;
+    let remarks =
+        serde_json::from_slice(&decode_line("remarks", lines.next().unwrap_or_default())?)
+            .map_err(|error| tampered(&format!("its remarks are invalid: {error}")))?;
     let answer = lines.next_if(|line| allows_answer && line.starts_with("answer "));
-    let answer = answer.map(|line| value_of("answer", line)).transpose()?;
+    let answer = answer.map(|line| decode_line("answer", line)).transpose()?;
     if answer.is_some() && period.is_some() {
-        return Err(changed("it has both a completeness proof and the proof of a period"));
+        return Err(tampered("it has both a completeness proof and the proof of a period"));
     }
     let answer = answer.or(period);
     match lines.clone().count() {
-        0 if answer.is_none() => return Err(changed("it contains no record")),
+        0 if answer.is_none() => return Err(tampered("it contains no record")),
         0..=RECORDS_MAX => {}
         count => {
-            let found = count as u64;
+            let actual = count as u64;
             let max = RECORDS_MAX as u64;
-            return Err(Error::too_large("the number of records in the file", found, max));
+            return Err(Error::too_large("the number of records in the file", actual, max));
         }
     }
-    let receipts = lines.map(|line| value_of("receipt", line)).collect::<Result<_>>()?;
+    let receipts = lines.map(|line| decode_line("receipt", line)).collect::<Result<_>>()?;
     Ok(EvidenceFile { remarks, since, answer, receipts, page_hash })
 }
 
-fn since_of(line: &str) -> Result<ConsistencyProof> {
-    let bytes = value_of("since", line)?;
+fn parse_since_line(line: &str) -> Result<ConsistencyProof> {
+    let bytes = decode_line("since", line)?;
     match bytes.split_first_chunk().map(|(size, path)| (size, path.as_chunks())) {
         Some((size, (path, []))) => {
             Ok(ConsistencyProof { held_size: u64::from_be_bytes(*size), path: path.to_vec() })
         }
-        _ => Err(changed("its line `since` is not a size with hashes")),
+        _ => Err(tampered("its line `since` is not a size with hashes")),
     }
 }
 
 /// Decodes the line `NAME BASE64`.
-fn value_of(name: &str, line: &str) -> Result<Vec<u8>> {
+fn decode_line(name: &str, line: &str) -> Result<Vec<u8>> {
     let text = line.strip_prefix(name).and_then(|rest| rest.strip_prefix(' '));
     let value = text.and_then(|text| STANDARD.decode(text).ok());
-    value.ok_or_else(|| changed(&format!("a line of its data is not `{name}` with base64")))
+    value.ok_or_else(|| tampered(&format!("a line of its data is not `{name}` with base64")))
 }
 
-fn changed(what: &str) -> Error {
+fn tampered(what: &str) -> Error {
     Error::new(
         Code::IntegrityViolation,
         format!("the evidence file was changed or damaged: {what}"),

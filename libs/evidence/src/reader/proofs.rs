@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use sha2::{Digest, Sha256};
 
-use super::completeness::{Completeness, absence, refusal};
+use super::completeness::{Completeness, check_absence, invalid_completeness};
 use crate::error::{Code, Error, Result};
 use crate::proof::{
     CheckOptions, Checkpoint, Receipt, TlogProof, VerifiedCheckpoint, VerifierKey, VerifierKeys,
@@ -33,7 +33,7 @@ pub struct Findings<T> {
 ///
 /// Errors name the record or the answer: those of `check_one`, and `integrity_violation` for a duplicate, another history, or
 /// other records than those of the answer.
-pub fn examine<T>(
+pub fn check_proofs<T>(
     receipts: &[Vec<u8>],
     answer: Option<&[u8]>,
     keys: &VerifierKeys,
@@ -41,66 +41,78 @@ pub fn examine<T>(
     check_one: impl Fn(&[u8], CheckOptions<'_>) -> Result<T>,
 ) -> Result<Findings<T>> {
     if let (Some(answer), []) = (answer, receipts) {
-        return examine_absence(answer, keys, options);
+        return check_empty_result(answer, keys, options);
     }
-    let at = |place: usize| {
+    let in_record = |index: usize| {
         move |error: Error| {
-            let number = place + 1;
+            let number = index + 1;
             let count = receipts.len();
             error.within(format!("record {number} of {count}"))
         }
     };
     let mut proofs = Vec::with_capacity(receipts.len());
-    for (place, bytes) in receipts.iter().enumerate() {
-        let receipt = Receipt::decode(bytes).map_err(at(place))?;
+    for (index, bytes) in receipts.iter().enumerate() {
+        let receipt = Receipt::decode(bytes).map_err(in_record(index))?;
         if answer.is_some() && receipt.opening.is_none() {
-            return Err(refusal(&format!("record {} lacks its document", place + 1)));
+            return Err(invalid_completeness(&format!("record {} lacks its document", index + 1)));
         }
-        proofs.push((TlogProof::parse(&receipt.proof).map_err(at(place))?, receipt.since));
+        proofs.push((TlogProof::parse(&receipt.proof).map_err(in_record(index))?, receipt.since));
     }
     let last = proofs.iter().map(|(proof, _)| proof).max_by_key(|proof| proof.index);
     let last = last.ok_or_else(|| violation("there is no record".to_owned()))?;
     let anchor = VerifiedCheckpoint::verify(&last.checkpoint, keys)?;
 
     let mut records = Vec::new();
-    let mut seen = BTreeSet::new();
-    let mut lack = None;
-    let mut known = anchor.clone();
-    for (place, (bytes, (proof, link))) in receipts.iter().zip(&proofs).enumerate() {
-        if known.note() != proof.checkpoint {
-            known = VerifiedCheckpoint::verify(&proof.checkpoint, keys).map_err(at(place))?;
+    let mut seen_seqs = BTreeSet::new();
+    let mut unverified_error = None;
+    let mut verified = anchor.clone();
+    for (index, (bytes, (proof, consistency_proof))) in receipts.iter().zip(&proofs).enumerate() {
+        if verified.note() != proof.checkpoint {
+            verified =
+                VerifiedCheckpoint::verify(&proof.checkpoint, keys).map_err(in_record(index))?;
         }
-        compare(anchor.checkpoint(), known.checkpoint(), link.as_ref()).map_err(|error| {
-            let detail = "it is not shown to be of the same history as the other records";
-            at(place)(violation(format!("{detail}: {}", error.detail())))
-        })?;
-        if !seen.insert(proof.index) {
-            return Err(at(place)(violation(format!("leaf {} is in the file twice", proof.index))));
+        compare(anchor.checkpoint(), verified.checkpoint(), consistency_proof.as_ref()).map_err(
+            |error| {
+                let detail = "it is not shown to be of the same history as the other records";
+                in_record(index)(violation(format!("{detail}: {}", error.detail())))
+            },
+        )?;
+        if !seen_seqs.insert(proof.index) {
+            return Err(in_record(index)(violation(format!(
+                "leaf {} is in the file twice",
+                proof.index
+            ))));
         }
-        match check_one(bytes, CheckOptions { known: Some(&known), ..options }).map_err(at(place)) {
+        match check_one(bytes, CheckOptions { known: Some(&verified), ..options })
+            .map_err(in_record(index))
+        {
             Ok(record) => records.push(record),
             // A missing witness must not hide an invalid record after this one.
-            Err(error) if error.code() == Code::Unverified => lack = lack.or(Some(error)),
+            Err(error) if error.code() == Code::Unverified => {
+                unverified_error = unverified_error.or(Some(error))
+            }
             Err(error) => return Err(error),
         }
     }
     let completeness = match answer {
-        Some(answer) => Completeness::of(answer, anchor.checkpoint(), &seen, keys, options)?,
+        Some(answer) => {
+            Completeness::check(answer, anchor.checkpoint(), &seen_seqs, keys, options)?
+        }
         None => Completeness::NotClaimed,
     };
-    if let Some(error) = lack {
+    if let Some(error) = unverified_error {
         return Err(error);
     }
     let fingerprints = fingerprints_of_signers(&anchor, keys);
     Ok(Findings { records, anchor: anchor.checkpoint().clone(), fingerprints, completeness })
 }
 
-fn examine_absence<T>(
+fn check_empty_result<T>(
     answer: &[u8],
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
 ) -> Result<Findings<T>> {
-    let (completeness, note) = absence(answer, keys, options)?;
+    let (completeness, note) = check_absence(answer, keys, options)?;
     let signed = VerifiedCheckpoint::verify(&note, keys)?;
     Ok(Findings {
         records: Vec::new(),

@@ -6,7 +6,7 @@ use blockdb::proof::{CheckOptions, Receipt};
 use blockdb::{Code, CollectionOptions, Document, EraseOptions, ProveFindOptions, Timestamp, doc};
 
 use super::Shop;
-use crate::collecting::{complete, matches, prove_all};
+use crate::collecting::{build_evidence, find_matches, prove_all};
 use crate::pages::evidence_page;
 use crate::reader::file::EvidenceFile;
 use crate::{Completeness, Selection, check, collect, earlier_position};
@@ -30,20 +30,20 @@ impl Shop {
     }
 
     fn file(&self, selection: &Selection) -> EvidenceFile {
-        EvidenceFile::read(self.make(selection).unwrap().as_bytes()).unwrap()
+        EvidenceFile::read(self.evidence_html(selection).unwrap().as_bytes()).unwrap()
     }
 
-    fn shown(&self, html: &str) -> Vec<String> {
+    fn key_revisions(&self, html: &str) -> Vec<String> {
         self.records(html).iter().map(|it| format!("{}/{}", it.key, it.revision)).collect()
     }
 }
 
-fn of(filter: Document) -> Selection {
+fn select(filter: Document) -> Selection {
     Selection { filter: filter.to_object(), ..Selection::default() }
 }
 
-fn large() -> Selection {
-    Selection { sort: vec!["-total".into()], ..of(doc! { "total": { "$gte": 25 } }) }
+fn large_orders() -> Selection {
+    Selection { sort: vec!["-total".into()], ..select(doc! { "total": { "$gte": 25 } }) }
 }
 
 fn page(file: &EvidenceFile) -> String {
@@ -56,19 +56,22 @@ const ANYONE: Recipient<'_> = Recipient { keys: None, is_served: false };
 fn a_file_has_the_answer_to_a_range_a_key_a_history_and_an_earlier_position() {
     let shop = Shop::provable();
     let first = shop.orders.history("o-1").unwrap()[0].seq;
-    let history =
-        Selection { all_revisions: true, sort: vec!["-$seq".into()], ..of(doc! { "$key": "o-1" }) };
+    let history = Selection {
+        all_revisions: true,
+        sort: vec!["-$seq".into()],
+        ..select(doc! { "$key": "o-1" })
+    };
     for (selection, expected) in [
-        (large(), &["o-1/2", "o-2/1"][..]),
-        (Selection { limit: Some(2), ..large() }, &["o-1/2", "o-2/1"]),
-        (of(doc! { "$key": "o-3" }), &["o-3/1"]),
+        (large_orders(), &["o-1/2", "o-2/1"][..]),
+        (Selection { limit: Some(2), ..large_orders() }, &["o-1/2", "o-2/1"]),
+        (select(doc! { "$key": "o-3" }), &["o-3/1"]),
         (history, &["o-1/2", "o-1/1"]),
         (Selection { as_of_seq: Some(first), ..Selection::default() }, &["o-1/1"]),
-        (of(doc! { "$key": "o-9" }), &[]),
-        (of(doc! { "total": 2.5 }), &[]),
+        (select(doc! { "$key": "o-9" }), &[]),
+        (select(doc! { "total": 2.5 }), &[]),
     ] {
-        let html = shop.make(&selection).unwrap();
-        assert_eq!(shop.shown(&html), expected);
+        let html = shop.evidence_html(&selection).unwrap();
+        assert_eq!(shop.key_revisions(&html), expected);
         let claim = shop.verdict(&html).claim;
         assert_eq!(claim.question.filter.to_object(), selection.filter);
         assert_eq!(claim.question.form == Form::History, selection.all_revisions);
@@ -80,7 +83,7 @@ fn a_file_has_the_answer_to_a_range_a_key_a_history_and_an_earlier_position() {
 fn the_last_record_is_not_an_earlier_position() {
     let shop = Shop::provable();
     let as_of_seq = Some(shop.orders.put("o-4", doc! {}, None).unwrap().seq);
-    let html = shop.make(&Selection { as_of_seq, ..large() }).unwrap();
+    let html = shop.evidence_html(&Selection { as_of_seq, ..large_orders() }).unwrap();
     assert_eq!(earlier_position(&shop.verdict(&html).claim), None);
 }
 
@@ -89,15 +92,19 @@ fn without_an_answer_the_file_has_the_first_format_and_the_reason_is_returned() 
     let plain = Shop::new();
     let shop = Shop::provable();
     for (shop, selection, reason) in [
-        (&plain, large(), "provable=true"),
-        (&shop, of(doc! { "other": null }), "no provable index"),
-        (&shop, of(doc! { "total": { "$ne": 20 } }), "cannot be proven"),
-        (&shop, Selection { limit: Some(1), ..large() }, "the limit"),
-        (&shop, Selection { all_revisions: true, ..large() }, "needs one key"),
-        (&shop, Selection { as_of: Some("2999-01-01T00:00:00Z".into()), ..large() }, "of a time"),
+        (&plain, large_orders(), "provable=true"),
+        (&shop, select(doc! { "other": null }), "no provable index"),
+        (&shop, select(doc! { "total": { "$ne": 20 } }), "cannot be proven"),
+        (&shop, Selection { limit: Some(1), ..large_orders() }, "the limit"),
+        (&shop, Selection { all_revisions: true, ..large_orders() }, "needs one key"),
+        (
+            &shop,
+            Selection { as_of: Some("2999-01-01T00:00:00Z".into()), ..large_orders() },
+            "of a time",
+        ),
     ] {
         let evidence = collect(&shop.db, "orders", &selection, NOW).unwrap();
-        let why = evidence.unanswered.unwrap().detail;
+        let why = evidence.unproven_reason.unwrap().detail;
         assert!(why.contains(reason), "{why}");
         assert!(evidence.html.contains("\nblockdb/evidence@1\n"));
         let findings = shop.check(&evidence.html).unwrap().findings;
@@ -112,29 +119,30 @@ fn without_an_answer_the_file_has_the_first_format_and_the_reason_is_returned() 
 #[test]
 fn after_writes_between_the_query_and_the_answer_the_file_has_the_records_of_the_answer() {
     let shop = Shop::provable();
-    let limited = Selection { limit: Some(2), ..large() };
-    let [found, within_limit] = [&large(), &limited].map(|it| matches(&shop.orders, it).unwrap());
+    let limited = Selection { limit: Some(2), ..large_orders() };
+    let [found, within_limit] =
+        [&large_orders(), &limited].map(|it| find_matches(&shop.orders, it).unwrap());
     for (key, total) in [("o-2", 5), ("o-4", 50), ("o-5", 26)] {
         shop.orders.put(key, doc! { "total": total }, None).unwrap();
     }
-    let evidence = complete(&shop.db, "orders", &large(), found, NOW, ANYONE).unwrap();
-    assert_eq!(evidence.unanswered, None);
-    assert_eq!(shop.shown(&evidence.html), ["o-4/1", "o-1/2", "o-5/1"]);
+    let evidence = build_evidence(&shop.db, "orders", &large_orders(), found, NOW, ANYONE).unwrap();
+    assert_eq!(evidence.unproven_reason, None);
+    assert_eq!(shop.key_revisions(&evidence.html), ["o-4/1", "o-1/2", "o-5/1"]);
 
-    let evidence = complete(&shop.db, "orders", &limited, within_limit, NOW, ANYONE).unwrap();
-    assert!(evidence.unanswered.unwrap().detail.contains("the limit"));
-    assert_eq!(shop.shown(&evidence.html), ["o-1/2", "o-2/1"]);
+    let evidence = build_evidence(&shop.db, "orders", &limited, within_limit, NOW, ANYONE).unwrap();
+    assert!(evidence.unproven_reason.unwrap().detail.contains("the limit"));
+    assert_eq!(shop.key_revisions(&evidence.html), ["o-1/2", "o-2/1"]);
 }
 
 #[test]
 fn other_records_than_those_of_the_answer_are_refused() {
     let shop = Shop::provable();
-    let file = shop.file(&large());
+    let file = shop.file(&large_orders());
     let [first, second] = [0, 1].map(|at| file.receipts[at].clone());
     let withheld = Receipt { opening: None, ..Receipt::decode(&second).unwrap() }.encode();
     let other = shop.orders.prove("o-3").unwrap();
     let totals = ProveFindOptions { totals: true, ..Default::default() };
-    let totals = shop.orders.prove_find(large().filter, &totals).ok();
+    let totals = shop.orders.prove_find(large_orders().filter, &totals).ok();
     for (answer, receipts, reason) in [
         (&file.answer, vec![first.clone()], "which the file leaves out"),
         (&file.answer, vec![], "which the file leaves out"),
@@ -153,14 +161,17 @@ fn other_records_than_those_of_the_answer_are_refused() {
 #[test]
 fn the_answer_must_be_of_the_same_history() {
     let shop = Shop::provable();
-    let mut file = shop.file(&large());
+    let mut file = shop.file(&large_orders());
     let options = CollectionOptions::new().set("provable", true);
     let other = shop.db.create_collection("other", options).unwrap();
     other.insert(("x", doc! {})).unwrap();
     shop.orders.put("o-4", doc! {}, None).unwrap();
     for (answer, reason) in [
         (other.prove_find(doc! {}, &Default::default()), "another log"),
-        (shop.orders.prove_find(large().filter, &Default::default()), "no consistency proof"),
+        (
+            shop.orders.prove_find(large_orders().filter, &Default::default()),
+            "no consistency proof",
+        ),
     ] {
         file.answer = Some(answer.unwrap());
         let error = shop.check(page(&file)).unwrap_err();
@@ -171,13 +182,14 @@ fn the_answer_must_be_of_the_same_history() {
 #[test]
 fn receipts_of_a_later_checkpoint_are_linked_to_the_answer() {
     let shop = Shop::provable();
-    let mut file = shop.file(&large());
+    let mut file = shop.file(&large_orders());
     let records = shop.records(page(&file));
     let mut answer = Answer::decode(&file.answer.unwrap()).unwrap();
     shop.orders.put("o-4", doc! {}, None).unwrap();
     shop.orders.prove("o-4").unwrap();
-    let held = Some(&answer.head.checkpoint[..]);
-    (file.receipts, answer.head.since) = prove_all(&shop.orders, &records, held).unwrap();
+    let answer_checkpoint = Some(&answer.head.checkpoint[..]);
+    (file.receipts, answer.head.since) =
+        prove_all(&shop.orders, &records, answer_checkpoint).unwrap();
     assert!(answer.head.since.is_some());
     file.answer = Some(answer.encode());
     assert_eq!(shop.verdict(&page(&file)).records.len(), 2);
@@ -188,14 +200,14 @@ fn receipts_of_a_later_checkpoint_are_linked_to_the_answer() {
 #[test]
 fn a_removed_or_cut_answer_only_loses_the_claim() {
     let shop = Shop::provable();
-    let mut file = shop.file(&large());
+    let mut file = shop.file(&large_orders());
     file.answer = Some(Answer::decode(&file.answer.unwrap()).unwrap().head.encode());
     let findings = shop.check(page(&file)).unwrap().findings;
     assert!(
         matches!(findings.completeness, Completeness::Unverified(why) if why.contains("pages"))
     );
-    let cut = EvidenceFile { receipts: Vec::new(), ..file.clone() };
-    assert_eq!(shop.check(page(&cut)).unwrap_err().code(), Code::Unverified);
+    let truncated = EvidenceFile { receipts: Vec::new(), ..file.clone() };
+    assert_eq!(shop.check(page(&truncated)).unwrap_err().code(), Code::Unverified);
 
     file.answer = None;
     let findings = shop.check(page(&file)).unwrap().findings;
@@ -205,7 +217,7 @@ fn a_removed_or_cut_answer_only_loses_the_claim() {
 #[test]
 fn a_file_without_records_meets_the_options_with_its_answer() {
     let shop = Shop::provable();
-    let html = shop.make(&of(doc! { "$key": "o-9" })).unwrap();
+    let html = shop.evidence_html(&select(doc! { "$key": "o-9" })).unwrap();
     let code = |options| check(html.as_bytes(), &shop.keys(), options).err().map(|it| it.code());
     let none = CheckOptions::default();
     assert_eq!(code(CheckOptions { key: Some("o-9"), ..none }), None);
@@ -223,8 +235,10 @@ fn erased_records_are_in_the_answer_and_have_no_receipt() {
     let shop = Shop::provable();
     let options = EraseOptions { reason: "requested".to_owned(), ..Default::default() };
     shop.orders.erase(&["o-2"], &options).unwrap();
-    let html = shop.make(&Selection { sort: vec!["$key".into()], ..Selection::default() }).unwrap();
-    assert_eq!(shop.shown(&html), ["o-1/2", "o-3/1"]);
+    let html = shop
+        .evidence_html(&Selection { sort: vec!["$key".into()], ..Selection::default() })
+        .unwrap();
+    assert_eq!(shop.key_revisions(&html), ["o-1/2", "o-3/1"]);
     let verdict = shop.verdict(&html);
     assert_eq!((verdict.claim.erased, verdict.records.len()), (1, 3));
 }

@@ -1,11 +1,13 @@
 //! The messages of an export request: the names of their fields in JSON, with their numbers and types in Protobuf.
 
-use self::Kind::{Base64, Bool, Double, Enum, Fixed32, Fixed64, Hex, Int, List, One, Text, Uint32};
+use self::ProtoType::{
+    Base64, Bool, Double, Enum, Fixed32, Fixed64, Hex, Int, List, One, Text, Uint32,
+};
 use crate::schema;
 
 /// The type of a field.
 #[derive(Clone, Copy)]
-pub enum Kind {
+pub enum ProtoType {
     Text,
     Bool,
     Int,
@@ -19,13 +21,13 @@ pub enum Kind {
     Base64,
     /// An enumeration, with the function that finds the number of a name.
     Enum(fn(&str) -> Option<i32>),
-    One(Message),
-    List(Message),
+    One(MessageType),
+    List(MessageType),
 }
 
 /// A type of message.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Message {
+pub enum MessageType {
     LogsRequest,
     ResourceLogs,
     ScopeLogs,
@@ -46,30 +48,30 @@ pub enum Message {
 }
 
 /// The name, number and type of a field.
-pub type Definition = (&'static str, u32, Kind);
+pub type ProtoField = (&'static str, u32, ProtoType);
 
-const ATTRIBUTES: Kind = List(Message::KeyValue);
+const ATTRIBUTES: ProtoType = List(MessageType::KeyValue);
 
-impl Message {
+impl MessageType {
     /// The fields that are stored.
-    pub fn fields(self) -> &'static [Definition] {
+    pub fn fields(self) -> &'static [ProtoField] {
         match self {
-            Message::LogsRequest => &[("resourceLogs", 1, List(Message::ResourceLogs))],
-            Message::ResourceLogs => &[
-                ("resource", 1, One(Message::Resource)),
-                ("scopeLogs", 2, List(Message::ScopeLogs)),
+            MessageType::LogsRequest => &[("resourceLogs", 1, List(MessageType::ResourceLogs))],
+            MessageType::ResourceLogs => &[
+                ("resource", 1, One(MessageType::Resource)),
+                ("scopeLogs", 2, List(MessageType::ScopeLogs)),
                 ("schemaUrl", 3, Text),
             ],
-            Message::ScopeLogs => &[
-                ("scope", 1, One(Message::Scope)),
-                ("logRecords", 2, List(Message::LogRecord)),
+            MessageType::ScopeLogs => &[
+                ("scope", 1, One(MessageType::Scope)),
+                ("logRecords", 2, List(MessageType::LogRecord)),
                 ("schemaUrl", 3, Text),
             ],
-            Message::LogRecord => &[
+            MessageType::LogRecord => &[
                 ("timeUnixNano", 1, Fixed64),
                 ("severityNumber", 2, Enum(schema::severity_number)),
                 ("severityText", 3, Text),
-                ("body", 5, One(Message::AnyValue)),
+                ("body", 5, One(MessageType::AnyValue)),
                 ("attributes", 6, ATTRIBUTES),
                 ("droppedAttributesCount", 7, Uint32),
                 ("flags", 8, Fixed32),
@@ -78,18 +80,18 @@ impl Message {
                 ("observedTimeUnixNano", 11, Fixed64),
                 ("eventName", 12, Text),
             ],
-            Message::TracesRequest => &[("resourceSpans", 1, List(Message::ResourceSpans))],
-            Message::ResourceSpans => &[
-                ("resource", 1, One(Message::Resource)),
-                ("scopeSpans", 2, List(Message::ScopeSpans)),
+            MessageType::TracesRequest => &[("resourceSpans", 1, List(MessageType::ResourceSpans))],
+            MessageType::ResourceSpans => &[
+                ("resource", 1, One(MessageType::Resource)),
+                ("scopeSpans", 2, List(MessageType::ScopeSpans)),
                 ("schemaUrl", 3, Text),
             ],
-            Message::ScopeSpans => &[
-                ("scope", 1, One(Message::Scope)),
-                ("spans", 2, List(Message::Span)),
+            MessageType::ScopeSpans => &[
+                ("scope", 1, One(MessageType::Scope)),
+                ("spans", 2, List(MessageType::Span)),
                 ("schemaUrl", 3, Text),
             ],
-            Message::Span => &[
+            MessageType::Span => &[
                 ("traceId", 1, Hex),
                 ("spanId", 2, Hex),
                 ("traceState", 3, Text),
@@ -100,20 +102,20 @@ impl Message {
                 ("endTimeUnixNano", 8, Fixed64),
                 ("attributes", 9, ATTRIBUTES),
                 ("droppedAttributesCount", 10, Uint32),
-                ("events", 11, List(Message::Event)),
+                ("events", 11, List(MessageType::Event)),
                 ("droppedEventsCount", 12, Uint32),
-                ("links", 13, List(Message::Link)),
+                ("links", 13, List(MessageType::Link)),
                 ("droppedLinksCount", 14, Uint32),
-                ("status", 15, One(Message::Status)),
+                ("status", 15, One(MessageType::Status)),
                 ("flags", 16, Fixed32),
             ],
-            Message::Event => &[
+            MessageType::Event => &[
                 ("timeUnixNano", 1, Fixed64),
                 ("name", 2, Text),
                 ("attributes", 3, ATTRIBUTES),
                 ("droppedAttributesCount", 4, Uint32),
             ],
-            Message::Link => &[
+            MessageType::Link => &[
                 ("traceId", 1, Hex),
                 ("spanId", 2, Hex),
                 ("traceState", 3, Text),
@@ -121,34 +123,34 @@ impl Message {
                 ("droppedAttributesCount", 5, Uint32),
                 ("flags", 6, Fixed32),
             ],
-            Message::Status => &[("message", 2, Text), ("code", 3, Enum(schema::status_code))],
-            Message::Resource => {
+            MessageType::Status => &[("message", 2, Text), ("code", 3, Enum(schema::status_code))],
+            MessageType::Resource => {
                 &[("attributes", 1, ATTRIBUTES), ("droppedAttributesCount", 2, Uint32)]
             }
-            Message::Scope => &[
+            MessageType::Scope => &[
                 ("name", 1, Text),
                 ("version", 2, Text),
                 ("attributes", 3, ATTRIBUTES),
                 ("droppedAttributesCount", 4, Uint32),
             ],
-            Message::KeyValue => &[("key", 1, Text), ("value", 2, One(Message::AnyValue))],
-            Message::AnyValue => &[
+            MessageType::KeyValue => &[("key", 1, Text), ("value", 2, One(MessageType::AnyValue))],
+            MessageType::AnyValue => &[
                 ("stringValue", 1, Text),
                 ("boolValue", 2, Bool),
                 ("intValue", 3, Int),
                 ("doubleValue", 4, Double),
-                ("arrayValue", 5, One(Message::Array)),
-                ("kvlistValue", 6, One(Message::Map)),
+                ("arrayValue", 5, One(MessageType::Array)),
+                ("kvlistValue", 6, One(MessageType::Map)),
                 ("bytesValue", 7, Base64),
             ],
-            Message::Array => &[("values", 1, List(Message::AnyValue))],
-            Message::Map => &[("values", 1, ATTRIBUTES)],
+            MessageType::Array => &[("values", 1, List(MessageType::AnyValue))],
+            MessageType::Map => &[("values", 1, ATTRIBUTES)],
         }
     }
 
     /// The field with this name. Some senders write `trace_id` for `traceId`. OTLP does not allow this, but ignoring
     /// such fields would lose their records without an error.
-    pub fn field(self, name: &str) -> Option<&'static Definition> {
+    pub fn field(self, name: &str) -> Option<&'static ProtoField> {
         let find =
             |name: &str| self.fields().iter().find(|field| field.0.eq_ignore_ascii_case(name));
         find(name).or_else(|| find(&name.replace('_', "")))

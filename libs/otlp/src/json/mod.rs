@@ -12,12 +12,12 @@ use prost::encoding::{WireType, encode_key};
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use self::messages::{Definition, Kind, Message};
-use self::scalars::{content_of, put_bytes};
+use self::messages::{MessageType, ProtoField, ProtoType};
+use self::scalars::{put_bytes, unquote};
 use crate::Signal;
-use crate::batch::check_records;
+use crate::batch::check_record_count;
 use crate::limits::DEPTH_MAX;
-use crate::records::INVALID;
+use crate::records::INVALID_PREFIX;
 
 /// The length of a message is known only at its end, so it gets a varint of this fixed size. That is enough for 32
 /// GiB.
@@ -29,26 +29,26 @@ const STRING_VALUE: u32 = 1;
 
 /// A request in Protobuf.
 #[derive(Default)]
-pub struct Converted {
+pub struct ConvertedRequest {
     /// The encoded request.
     pub message: Vec<u8>,
     /// The first field whose value was malformed, and has become an attribute.
-    pub invalid: Option<&'static str>,
+    pub invalid_field: Option<&'static str>,
     records: u64,
 }
 
 /// Converts the body of a request.
-pub fn to_protobuf(signal: Signal, body: &[u8]) -> Result<Converted> {
+pub fn to_protobuf(signal: Signal, body: &[u8]) -> Result<ConvertedRequest> {
     let message = match signal {
-        Signal::Logs => Message::LogsRequest,
-        Signal::Traces => Message::TracesRequest,
+        Signal::Logs => MessageType::LogsRequest,
+        Signal::Traces => MessageType::TracesRequest,
     };
     // One byte that is not UTF-8 must not cost the whole request.
     let text = blockdb::hosting::text::decode(body).unwrap_or_else(|_| escape_invalid(body).into());
-    let mut out = Converted::default();
+    let mut out = ConvertedRequest::default();
     let mut parser = serde_json::Deserializer::from_str(&text);
-    let parsed = parser.deserialize_map(Object { out: &mut out, message, depth: 0 });
-    check_records(out.records)?;
+    let parsed = parser.deserialize_map(MessageVisitor { out: &mut out, message, depth: 0 });
+    check_record_count(out.records)?;
     parsed.and_then(|()| parser.end()).map_err(|error| {
         let what: String = error.to_string().chars().take(MESSAGE_CHARS_MAX).collect();
         Error::invalid(format!("the body is not valid OTLP in JSON: {what}"))
@@ -67,14 +67,14 @@ fn escape_invalid(body: &[u8]) -> String {
 }
 
 /// Converts the fields of one message.
-struct Object<'a> {
-    out: &'a mut Converted,
-    message: Message,
+struct MessageVisitor<'a> {
+    out: &'a mut ConvertedRequest,
+    message: MessageType,
     /// The number of arrays and maps of a value around it.
     depth: usize,
 }
 
-impl<'de> Visitor<'de> for Object<'_> {
+impl<'de> Visitor<'de> for MessageVisitor<'_> {
     type Value = ();
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -83,40 +83,45 @@ impl<'de> Visitor<'de> for Object<'_> {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<(), A::Error> {
         while let Some(name) = map.next_key::<&RawValue>()? {
-            let name = content_of(name.get());
+            let name = unquote(name.get());
             let name: Cow<'_, str> = String::from_utf8_lossy(&name);
             let Some(&(name, number, kind)) = self.message.field(&name) else {
                 map.next_value::<IgnoredAny>()?;
                 continue;
             };
-            let (Kind::One(message) | Kind::List(message)) = kind else {
+            let (ProtoType::One(message) | ProtoType::List(message)) = kind else {
                 let json = map.next_value::<&RawValue>()?.get();
-                self.scalar((name, number, kind), json).map_err(de::Error::custom)?;
+                self.convert_scalar((name, number, kind), json).map_err(de::Error::custom)?;
                 continue;
             };
-            let depth = self.depth + usize::from(matches!(message, Message::Array | Message::Map));
+            let depth =
+                self.depth + usize::from(matches!(message, MessageType::Array | MessageType::Map));
             if depth > DEPTH_MAX {
                 let json = map.next_value::<&RawValue>()?.get();
                 put_bytes(&mut self.out.message, STRING_VALUE, json.as_bytes());
                 continue;
             }
-            let object = Object { out: self.out, message, depth };
-            let is_list = matches!(kind, Kind::List(_));
-            map.next_value_seed(Nested { object, number, is_list })?;
+            let object = MessageVisitor { out: self.out, message, depth };
+            let is_list = matches!(kind, ProtoType::List(_));
+            map.next_value_seed(NestedVisitor { object, number, is_list })?;
         }
         Ok(())
     }
 }
 
-impl Object<'_> {
+impl MessageVisitor<'_> {
     /// Converts a field that is not a message. A malformed value is kept as text, so that it costs no record.
-    fn scalar(&mut self, (name, number, kind): Definition, json: &str) -> Result<(), String> {
+    fn convert_scalar(
+        &mut self,
+        (name, number, kind): ProtoField,
+        json: &str,
+    ) -> Result<(), String> {
         let out = &mut self.out.message;
-        if json == "null" || scalars::put(out, number, kind, json).is_some() {
+        if json == "null" || scalars::put_scalar(out, number, kind, json).is_some() {
             return Ok(());
         }
-        if self.message == Message::AnyValue {
-            put_bytes(out, STRING_VALUE, &content_of(json));
+        if self.message == MessageType::AnyValue {
+            put_bytes(out, STRING_VALUE, &unquote(json));
             return Ok(());
         }
         let Some(&(_, attributes, _)) = self.message.field("attributes") else {
@@ -124,23 +129,23 @@ impl Object<'_> {
         };
         let mut value = Vec::new();
         let mut pair = Vec::new();
-        put_bytes(&mut value, STRING_VALUE, &content_of(json));
-        put_bytes(&mut pair, 1, format!("{INVALID}{name}").as_bytes());
+        put_bytes(&mut value, STRING_VALUE, &unquote(json));
+        put_bytes(&mut pair, 1, format!("{INVALID_PREFIX}{name}").as_bytes());
         put_bytes(&mut pair, 2, &value);
         put_bytes(out, attributes, &pair);
-        self.out.invalid.get_or_insert(name);
+        self.out.invalid_field.get_or_insert(name);
         Ok(())
     }
 }
 
 /// Converts a field that is a message, a list of messages, or null.
-struct Nested<'a> {
-    object: Object<'a>,
+struct NestedVisitor<'a> {
+    object: MessageVisitor<'a>,
     number: u32,
     is_list: bool,
 }
 
-impl<'de> DeserializeSeed<'de> for Nested<'_> {
+impl<'de> DeserializeSeed<'de> for NestedVisitor<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -148,7 +153,7 @@ impl<'de> DeserializeSeed<'de> for Nested<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Nested<'_> {
+impl<'de> Visitor<'de> for NestedVisitor<'_> {
     type Value = ();
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -167,9 +172,13 @@ impl<'de> Visitor<'de> for Nested<'_> {
         if !self.is_list {
             return Err(de::Error::invalid_type(de::Unexpected::Seq, &self));
         }
-        let Nested { object: Object { out, message, depth }, number, .. } = self;
+        let NestedVisitor { object: MessageVisitor { out, message, depth }, number, .. } = self;
         loop {
-            let item = Nested { object: Object { out, message, depth }, number, is_list: false };
+            let item = NestedVisitor {
+                object: MessageVisitor { out, message, depth },
+                number,
+                is_list: false,
+            };
             if items.next_element_seed(item)?.is_none() {
                 return Ok(());
             }
@@ -180,15 +189,15 @@ impl<'de> Visitor<'de> for Nested<'_> {
         if self.is_list {
             return Err(de::Error::invalid_type(de::Unexpected::Map, &self));
         }
-        let Object { out, message, depth } = self.object;
-        if matches!(message, Message::LogRecord | Message::Span) {
+        let MessageVisitor { out, message, depth } = self.object;
+        if matches!(message, MessageType::LogRecord | MessageType::Span) {
             out.records += 1;
-            check_records(out.records).map_err(de::Error::custom)?;
+            check_record_count(out.records).map_err(de::Error::custom)?;
         }
         encode_key(self.number, WireType::LengthDelimited, &mut out.message);
         out.message.extend([0; LENGTH_BYTES]);
         let start = out.message.len();
-        Object { out, message, depth }.visit_map(map)?;
+        MessageVisitor { out, message, depth }.visit_map(map)?;
         let length = (out.message.len() - start) as u64;
         for (at, byte) in out.message[start - LENGTH_BYTES..start].iter_mut().enumerate() {
             let continues = if at + 1 < LENGTH_BYTES { 0x80 } else { 0 };

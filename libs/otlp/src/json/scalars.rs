@@ -10,7 +10,7 @@ use blockdb::hosting::text::unhex;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use serde::de::{Deserializer, Visitor};
 
-use super::messages::Kind;
+use super::messages::ProtoType;
 
 const PADDING: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
@@ -20,27 +20,31 @@ const BASE64: [GeneralPurpose; 2] =
 
 /// Appends the field `number` with the JSON value `json`. Returns `None` and appends nothing if it is not of this
 /// `kind`.
-pub fn put(out: &mut Vec<u8>, number: u32, kind: Kind, json: &str) -> Option<()> {
-    let content = content_of(json);
+pub fn put_scalar(out: &mut Vec<u8>, number: u32, kind: ProtoType, json: &str) -> Option<()> {
+    let content = unquote(json);
     // Numbers can be written as text.
-    let word = || str::from_utf8(&content).ok();
+    let text = || str::from_utf8(&content).ok();
     match kind {
-        Kind::Text => put_bytes(out, number, &content),
-        Kind::Hex => put_bytes(out, number, &unhex(word()?)?),
-        Kind::Base64 => {
+        ProtoType::Text => put_bytes(out, number, &content),
+        ProtoType::Hex => put_bytes(out, number, &unhex(text()?)?),
+        ProtoType::Base64 => {
             put_bytes(out, number, &BASE64.iter().find_map(|form| form.decode(&content).ok())?);
         }
-        Kind::Bool => put_varint(out, number, word()?.parse::<bool>().ok()?.into()),
-        Kind::Int => put_varint(out, number, integer::<i64>(word()?)? as u64),
-        Kind::Uint32 => put_varint(out, number, integer::<u32>(word()?)?.into()),
-        Kind::Enum(of_name) => {
-            let word = word()?;
-            put_varint(out, number, integer::<i32>(word).or_else(|| of_name(word))? as u64);
+        ProtoType::Bool => put_varint(out, number, text()?.parse::<bool>().ok()?.into()),
+        ProtoType::Int => put_varint(out, number, parse_integer::<i64>(text()?)? as u64),
+        ProtoType::Uint32 => put_varint(out, number, parse_integer::<u32>(text()?)?.into()),
+        ProtoType::Enum(number_by_name) => {
+            let text = text()?;
+            put_varint(
+                out,
+                number,
+                parse_integer::<i32>(text).or_else(|| number_by_name(text))? as u64,
+            );
         }
-        Kind::Fixed32 => put_fixed(out, number, &integer::<u32>(word()?)?.to_le_bytes()),
-        Kind::Fixed64 => put_fixed(out, number, &integer::<u64>(word()?)?.to_le_bytes()),
-        Kind::Double => put_fixed(out, number, &word()?.parse::<f64>().ok()?.to_le_bytes()),
-        Kind::One(_) | Kind::List(_) => return None,
+        ProtoType::Fixed32 => put_fixed(out, number, &parse_integer::<u32>(text()?)?.to_le_bytes()),
+        ProtoType::Fixed64 => put_fixed(out, number, &parse_integer::<u64>(text()?)?.to_le_bytes()),
+        ProtoType::Double => put_fixed(out, number, &text()?.parse::<f64>().ok()?.to_le_bytes()),
+        ProtoType::One(_) | ProtoType::List(_) => return None,
     }
     Some(())
 }
@@ -64,22 +68,24 @@ fn put_fixed(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
 }
 
 /// The bytes of a JSON string, or the JSON text of any other value.
-pub fn content_of(json: &str) -> Cow<'_, [u8]> {
+pub fn unquote(json: &str) -> Cow<'_, [u8]> {
     match json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
         Some(text) if !text.contains('\\') => text.as_bytes().into(),
         // Unlike a string, bytes can contain half of a surrogate pair. JavaScript sends one if it cuts a text in an
         // emoji.
-        Some(_) => match serde_json::Deserializer::from_str(json).deserialize_bytes(Unescaped) {
-            Ok(bytes) => bytes.into(),
-            Err(_) => json.as_bytes().into(),
-        },
+        Some(_) => {
+            match serde_json::Deserializer::from_str(json).deserialize_bytes(UnescapeVisitor) {
+                Ok(bytes) => bytes.into(),
+                Err(_) => json.as_bytes().into(),
+            }
+        }
         None => json.as_bytes().into(),
     }
 }
 
-struct Unescaped;
+struct UnescapeVisitor;
 
-impl Visitor<'_> for Unescaped {
+impl Visitor<'_> for UnescapeVisitor {
     type Value = Vec<u8>;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -92,11 +98,11 @@ impl Visitor<'_> for Unescaped {
 }
 
 /// Parses a whole number exactly, also in forms such as `5.0` and `1.7e18`.
-fn integer<N: TryFrom<i128>>(word: &str) -> Option<N> {
-    if let Ok(number) = word.parse::<i128>() {
+fn parse_integer<N: TryFrom<i128>>(text: &str) -> Option<N> {
+    if let Ok(number) = text.parse::<i128>() {
         return number.try_into().ok();
     }
-    let (mantissa, exponent) = word.split_once(['e', 'E']).unwrap_or((word, "0"));
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let fraction = fraction.trim_end_matches('0');
     let zeros = exponent.parse::<u32>().ok()?.checked_sub(fraction.len().try_into().ok()?)?;

@@ -11,12 +11,12 @@ use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Sta
 use super::*;
 use crate::limits::DEPTH_MAX;
 
-fn of_log(resource: Vec<KeyValue>, record: LogRecord) -> Document {
-    only_document(Signal::Logs, Encoding::Protobuf, &logs(resource, vec![record]))
+fn log_document(resource: Vec<KeyValue>, record: LogRecord) -> Document {
+    only_document(Signal::Logs, Encoding::Protobuf, &logs_request(resource, vec![record]))
 }
 
-fn of_json_log(record: &str) -> Document {
-    only_document(Signal::Logs, Encoding::Json, &json_logs(record))
+fn json_log_document(record: &str) -> Document {
+    only_document(Signal::Logs, Encoding::Json, &json_logs_request(record))
 }
 
 fn parsed(json: &str) -> Document {
@@ -58,8 +58,8 @@ fn a_log_record_has_the_same_document_in_both_encodings() {
         "n": -9223372036854775808, "b": {"$binary": "+/8="}, "l": [true, null], "otel.dropped_attributes_count": 2, "flags": 1,
         "trace_id": "abababababababababababababababab", "span_id": "cdcdcdcdcdcdcdcd", "event_name": "paid"}"#,
     );
-    assert_eq!(of_log(Vec::new(), record), expected);
-    assert_eq!(of_json_log(json), expected);
+    assert_eq!(log_document(Vec::new(), record), expected);
+    assert_eq!(json_log_document(json), expected);
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn a_span_has_the_same_document_in_both_encodings() {
         attributes: one("s"),
         dropped_attributes_count: 6,
     };
-    let of_resource = ResourceSpans {
+    let resource_group = ResourceSpans {
         resource: Some(Resource {
             attributes: one("service.name"),
             dropped_attributes_count: 7,
@@ -116,7 +116,8 @@ fn a_span_has_the_same_document_in_both_encodings() {
         }],
         schema_url: "ru".to_owned(),
     };
-    let request = ExportTraceServiceRequest { resource_spans: vec![of_resource] }.encode_to_vec();
+    let request =
+        ExportTraceServiceRequest { resource_spans: vec![resource_group] }.encode_to_vec();
     let json = r#"{"resourceSpans": [{"scopeSpans": [{"spans": [{"traceId": "01010101010101010101010101010101",
         "spanId": "0202020202020202", "traceState": "a=b", "parentSpanId": "0303030303030303", "flags": 257, "name": "call",
         "kind": 3, "startTimeUnixNano": "1001", "endTimeUnixNano": 3e3, "attributes": [{"key": "gen_ai.tool.name", V}],
@@ -147,7 +148,7 @@ fn a_span_has_the_same_document_in_both_encodings() {
 fn attributes_whose_names_are_taken_keep_their_values() {
     let names = ["a", "a", "a", "trace_id", "$binary", "$gt", "", "host.name", "otel.duplicates"];
     let attributes = (0..).zip(names).map(|(n, name)| pair(name, any(IntValue(n)))).collect();
-    let found = of_log(
+    let found = log_document(
         vec![pair("host.name", text("h"))],
         LogRecord { attributes, ..LogRecord::default() },
     );
@@ -174,7 +175,7 @@ fn values_that_no_document_can_contain_get_another_form() {
         severity_number: 17,
         ..line("caf?")
     };
-    let mut request = logs(Vec::new(), vec![record]);
+    let mut request = logs_request(Vec::new(), vec![record]);
     let at = request.windows(4).position(|four| four == b"caf?").unwrap();
     request[at + 3] = 0xe9;
     let expected = r#"{"nan": "NaN", "low": "-Infinity", "mark": [{"key": "$timestamp", "value": "x"}], "body": "caf\\xe9",
@@ -190,8 +191,9 @@ fn malformed_values_in_json_are_kept_and_reported() {
         {"key": "nan", "value": {"doubleValue": "NaN"}}, {"key": "none", "value": null}]}"#;
     let expected = r#"{"otel.invalid.timeUnixNano": "-5", "otel.invalid.traceId": "q6ur+w==", "severity": "INFO",
         "severity_number": 9, "body": "cut \\xed\\xa0\\xbd", "big": "100000000000000000000", "nan": "NaN", "none": null}"#;
-    assert_eq!(of_json_log(record), parsed(expected));
-    let warning = Batch::read(Signal::Logs, Encoding::Json, &json_logs(record)).unwrap().warning;
+    assert_eq!(json_log_document(record), parsed(expected));
+    let warning =
+        OtlpBatch::read(Signal::Logs, Encoding::Json, &json_logs_request(record)).unwrap().warning;
     assert!(warning.unwrap().contains("malformed timeUnixNano"));
 }
 
@@ -202,7 +204,7 @@ fn the_deep_part_of_a_value_is_stored_as_it_was_sent() {
         (0..levels).fold(text("end"), wrap)
     };
     let path = format!("body{}", ".k".repeat(DEPTH_MAX));
-    let found = of_log(
+    let found = log_document(
         Vec::new(),
         LogRecord { body: Some(wrapped(DEPTH_MAX + 110)), ..LogRecord::default() },
     );
@@ -229,8 +231,10 @@ fn attributes_are_found_and_indexed_by_their_names() {
         attributes: vec![pair("gen_ai.tool.name", text(tool)), pair("service", text("x"))],
         ..line("")
     };
-    let request =
-        logs(vec![pair("service.name", text("agent"))], ["search", "pay", "pay"].map(call).into());
+    let request = logs_request(
+        vec![pair("service.name", text("agent"))],
+        ["search", "pay", "pay"].map(call).into(),
+    );
     send(&db, Signal::Logs, Encoding::Protobuf, &request).unwrap();
     let logs = db.collection("logs");
     let count = || {

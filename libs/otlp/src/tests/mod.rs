@@ -15,7 +15,7 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use prost::Message;
 use tempfile::TempDir;
 
-use crate::{Batch, Encoding, Signal, Stored};
+use crate::{Encoding, IngestOutcome, OtlpBatch, Signal};
 
 fn any(value: any_value::Value) -> AnyValue {
     AnyValue { value: Some(value) }
@@ -34,23 +34,23 @@ fn line(body: &str) -> LogRecord {
 }
 
 /// A request with the attributes of one resource, and its log records.
-fn logs(attributes: Vec<KeyValue>, log_records: Vec<LogRecord>) -> Vec<u8> {
-    let of_resource = ResourceLogs {
+fn logs_request(attributes: Vec<KeyValue>, log_records: Vec<LogRecord>) -> Vec<u8> {
+    let resource_group = ResourceLogs {
         resource: Some(Resource { attributes, ..Resource::default() }),
         scope_logs: vec![ScopeLogs { log_records, ..ScopeLogs::default() }],
         ..ResourceLogs::default()
     };
-    ExportLogsServiceRequest { resource_logs: vec![of_resource] }.encode_to_vec()
+    ExportLogsServiceRequest { resource_logs: vec![resource_group] }.encode_to_vec()
 }
 
 /// A request in JSON with these log records, which are separated by commas.
-fn json_logs(records: &str) -> Vec<u8> {
+fn json_logs_request(records: &str) -> Vec<u8> {
     format!(r#"{{"resourceLogs": [{{"scopeLogs": [{{"logRecords": [{records}]}}]}}]}}"#)
         .into_bytes()
 }
 
 fn only_document(signal: Signal, encoding: Encoding, body: &[u8]) -> Document {
-    let mut batch = Batch::read(signal, encoding, body).unwrap();
+    let mut batch = OtlpBatch::read(signal, encoding, body).unwrap();
     assert_eq!((batch.documents.len(), batch.rejected), (1, 0));
     batch.documents.remove(0).1
 }
@@ -60,8 +60,8 @@ fn open() -> (Db, TempDir) {
     (Db::open(dir.path().join("data")).unwrap(), dir)
 }
 
-fn send(db: &Db, signal: Signal, encoding: Encoding, body: &[u8]) -> Result<Stored> {
-    let batch = Batch::read(signal, encoding, body)?;
-    crate::prepare(db, db.database(), signal.collection())?;
-    crate::store(&db.collection(signal.collection()), db.database(), batch)
+fn send(db: &Db, signal: Signal, encoding: Encoding, body: &[u8]) -> Result<IngestOutcome> {
+    let batch = OtlpBatch::read(signal, encoding, body)?;
+    crate::prepare(db, db.database(), signal.default_collection())?;
+    crate::store(&db.collection(signal.default_collection()), db.database(), batch)
 }

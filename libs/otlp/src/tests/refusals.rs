@@ -13,13 +13,13 @@ use crate::framing::{self, decompress, frame, unframe};
 use crate::limits::{RECORDS_MAX, VALUES_MAX};
 
 fn refusal(encoding: Encoding, body: &[u8]) -> blockdb::Error {
-    Batch::read(Signal::Logs, encoding, body).map(drop).unwrap_err()
+    OtlpBatch::read(Signal::Logs, encoding, body).map(drop).unwrap_err()
 }
 
 #[test]
 fn a_request_that_is_cut_anywhere_is_refused() {
-    let protobuf = logs(vec![pair("a", text("b"))], vec![line("one"), line("two")]);
-    let json = json_logs(r#"{"body": {"stringValue": "one"}}"#);
+    let protobuf = logs_request(vec![pair("a", text("b"))], vec![line("one"), line("two")]);
+    let json = json_logs_request(r#"{"body": {"stringValue": "one"}}"#);
     for (encoding, body) in [(Encoding::Protobuf, protobuf), (Encoding::Json, json)] {
         for end in 1..body.len() {
             assert_eq!(refusal(encoding, &body[..end]).code(), Code::InvalidArgument, "{end}");
@@ -30,22 +30,23 @@ fn a_request_that_is_cut_anywhere_is_refused() {
 #[test]
 fn json_of_the_wrong_shape_is_refused_with_its_position() {
     for record in [r#"{"body": "text"}"#, r#"{"attributes": {"a": 1}}"#, r#"{"body": []}"#, "7"] {
-        let error = refusal(Encoding::Json, &json_logs(record));
+        let error = refusal(Encoding::Json, &json_logs_request(record));
         assert!(
             error.detail().contains("expected an") && error.detail().contains("column"),
             "{error}"
         );
     }
-    let spans = Batch::read(Signal::Logs, Encoding::Json, br#"{"resourceSpans": [{}]}"#).unwrap();
+    let spans =
+        OtlpBatch::read(Signal::Logs, Encoding::Json, br#"{"resourceSpans": [{}]}"#).unwrap();
     assert!(spans.warning.unwrap().contains("no records"));
-    assert_eq!(Batch::read(Signal::Logs, Encoding::Json, b"{}").unwrap().warning, None);
+    assert_eq!(OtlpBatch::read(Signal::Logs, Encoding::Json, b"{}").unwrap().warning, None);
 }
 
 #[test]
 fn too_many_records_are_refused() {
     let count = RECORDS_MAX as usize + 1;
-    let protobuf = logs(Vec::new(), vec![LogRecord::default(); count]);
-    let json = json_logs(&vec!["{}"; count].join(","));
+    let protobuf = logs_request(Vec::new(), vec![LogRecord::default(); count]);
+    let json = json_logs_request(&vec!["{}"; count].join(","));
     for error in [refusal(Encoding::Protobuf, &protobuf), refusal(Encoding::Json, &json)] {
         assert_eq!(error.code(), Code::TooLarge);
         assert!(error.detail().contains("number of records"), "{error}");
@@ -55,7 +56,8 @@ fn too_many_records_are_refused() {
 #[test]
 fn a_large_resource_is_refused_before_it_is_copied_into_each_record() {
     let resource = vec![pair("a", text(&"x".repeat(1 << 20)))];
-    let error = refusal(Encoding::Protobuf, &logs(resource, vec![LogRecord::default(); 10_000]));
+    let error =
+        refusal(Encoding::Protobuf, &logs_request(resource, vec![LogRecord::default(); 10_000]));
     // The size of all records is known, so they were counted and not built.
     assert!(error.code() == Code::TooLarge && error.detail().contains("at least 10485"), "{error}");
 }
@@ -67,7 +69,7 @@ fn a_record_that_is_too_large_is_rejected_alone() {
         body: Some(any(any_value::Value::ArrayValue(ArrayValue { values }))),
         ..line("")
     };
-    let request = logs(Vec::new(), vec![many, line("small"), line(&"x".repeat(16 << 20))]);
+    let request = logs_request(Vec::new(), vec![many, line("small"), line(&"x".repeat(16 << 20))]);
     let (db, _dir) = open();
     let stored = send(&db, Signal::Logs, Encoding::Protobuf, &request).unwrap();
     assert_eq!((stored.rejected, db.collection("logs").count().unwrap()), (2, 1));
@@ -101,7 +103,7 @@ fn decompression_ends_at_the_limit() {
 
 #[test]
 fn a_byte_that_is_not_utf8_in_json_is_stored_as_an_escape() {
-    let mut body = json_logs(r#"{"body": {"stringValue": "caf?"}}"#);
+    let mut body = json_logs_request(r#"{"body": {"stringValue": "caf?"}}"#);
     *body.iter_mut().find(|byte| **byte == b'?').unwrap() = 0xe9;
     let document = only_document(Signal::Logs, Encoding::Json, &body);
     assert_eq!(document.text("body").unwrap(), Some(r"caf\xe9"));
@@ -122,10 +124,10 @@ proptest! {
     #[test]
     fn a_changed_request_that_the_generated_decoder_accepts_keeps_all_records(at in 0..1000_usize, byte: u8) {
         let record = LogRecord { attributes: vec![pair("k", text("v"))], time_unix_nano: 5, trace_id: vec![1; 16], ..line("x") };
-        let mut request = logs(vec![pair("a", text("b"))], vec![record; 2]);
+        let mut request = logs_request(vec![pair("a", text("b"))], vec![record; 2]);
         let at = at % request.len();
         request[at] = byte;
-        let read = Batch::read(Signal::Logs, Encoding::Protobuf, &request);
+        let read = OtlpBatch::read(Signal::Logs, Encoding::Protobuf, &request);
         match (ExportLogsServiceRequest::decode(&request[..]), read) {
             (Ok(decoded), Ok(batch)) => {
                 let scopes = decoded.resource_logs.iter().flat_map(|it| &it.scope_logs);

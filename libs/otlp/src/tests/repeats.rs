@@ -5,8 +5,8 @@ use blockdb::{CollectionOptions, EraseOptions, IndexOptions, doc};
 use super::*;
 
 /// Returns the result without the number of repeated records.
-fn send_logs(db: &Db, request: &[u8]) -> Stored {
-    Stored { repeated: 0, ..send(db, Signal::Logs, Encoding::Protobuf, request).unwrap() }
+fn send_logs(db: &Db, request: &[u8]) -> IngestOutcome {
+    IngestOutcome { duplicates: 0, ..send(db, Signal::Logs, Encoding::Protobuf, request).unwrap() }
 }
 
 fn line(body: &str) -> LogRecord {
@@ -20,28 +20,29 @@ fn count(db: &Db) -> u64 {
 #[test]
 fn equal_lines_are_all_kept_and_concurrent_repeats_add_nothing() {
     let (db, dir) = open();
-    let request = logs(Vec::new(), vec![line("same"); 200]);
+    let request = logs_request(Vec::new(), vec![line("same"); 200]);
     std::thread::scope(|scope| {
         for _ in 0..6 {
-            scope.spawn(|| assert_eq!(send_logs(&db, &request), Stored::default()));
+            scope.spawn(|| assert_eq!(send_logs(&db, &request), IngestOutcome::default()));
         }
     });
     db.close().unwrap();
     let db = Db::open(dir.path().join("data")).unwrap();
-    assert_eq!((send_logs(&db, &request), count(&db)), (Stored::default(), 200));
-    send_logs(&db, &logs(Vec::new(), vec![line("same"); 3]));
+    assert_eq!((send_logs(&db, &request), count(&db)), (IngestOutcome::default(), 200));
+    send_logs(&db, &logs_request(Vec::new(), vec![line("same"); 3]));
     assert_eq!(count(&db), 203);
 }
 
 #[test]
 fn a_repeat_is_counted_and_is_stored_on_request_or_without_times() {
     let (db, _dir) = open();
-    let timed = logs(Vec::new(), vec![line("same"); 2]);
-    let repeated = |request| send(&db, Signal::Logs, Encoding::Protobuf, request).unwrap().repeated;
+    let timed = logs_request(Vec::new(), vec![line("same"); 2]);
+    let repeated =
+        |request| send(&db, Signal::Logs, Encoding::Protobuf, request).unwrap().duplicates;
     assert_eq!([repeated(&timed), repeated(&timed), count(&db)], [0, 2, 2]);
-    let batch = Batch::read(Signal::Logs, Encoding::Protobuf, &timed).unwrap().keep_repeats();
+    let batch = OtlpBatch::read(Signal::Logs, Encoding::Protobuf, &timed).unwrap().keep_repeats();
     crate::store(&db.collection("logs"), db.database(), batch).unwrap();
-    let untimed = logs(Vec::new(), vec![super::line("door opened")]);
+    let untimed = logs_request(Vec::new(), vec![super::line("door opened")]);
     assert_eq!([repeated(&untimed), repeated(&untimed), count(&db)], [0, 0, 6]);
     let newest = db.collection("logs").scan(..).all().unwrap().pop().unwrap().document;
     assert!(newest.get("time").unwrap().is_some(), "{newest:?}");
@@ -52,29 +53,35 @@ fn a_repeat_completes_a_half_stored_request_and_adds_no_revision() {
     let (db, _dir) = open();
     let collection =
         db.create_collection("logs", CollectionOptions::new().revisions(true)).unwrap();
-    let request = logs(Vec::new(), vec![line("same"); 10]);
-    let mut half = Batch::read(Signal::Logs, Encoding::Protobuf, &request).unwrap();
+    let request = logs_request(Vec::new(), vec![line("same"); 10]);
+    let mut half = OtlpBatch::read(Signal::Logs, Encoding::Protobuf, &request).unwrap();
     half.documents.truncate(4);
     crate::store(&collection, db.database(), half).unwrap();
-    assert_eq!((send_logs(&db, &request), count(&db)), (Stored::default(), 10));
+    assert_eq!((send_logs(&db, &request), count(&db)), (IngestOutcome::default(), 10));
 }
 
 #[test]
 fn a_repeat_does_not_bring_back_an_erased_record() {
     let (db, _dir) = open();
-    let request = logs(Vec::new(), vec![line("secret"), line("other")]);
+    let request = logs_request(Vec::new(), vec![line("secret"), line("other")]);
     send_logs(&db, &request);
     let collection = db.collection("logs");
     let key = collection.scan(..).first().unwrap().unwrap().key;
     let options = EraseOptions { reason: "request".to_owned(), ..EraseOptions::default() };
     collection.erase(&[&key], &options).unwrap();
-    assert_eq!((send_logs(&db, &request), collection.count().unwrap()), (Stored::default(), 1));
+    assert_eq!(
+        (send_logs(&db, &request), collection.count().unwrap()),
+        (IngestOutcome::default(), 1)
+    );
 }
 
 #[test]
 fn a_key_confirms_no_guess_without_the_secret_and_a_request_from_before_an_upgrade_is_recognised() {
-    let request = logs(Vec::new(), vec![line("failed login of ada@example.org")]);
-    let plain = Batch::read(Signal::Logs, Encoding::Protobuf, &request).unwrap().plain_keys().at(0);
+    let request = logs_request(Vec::new(), vec![line("failed login of ada@example.org")]);
+    let plain = OtlpBatch::read(Signal::Logs, Encoding::Protobuf, &request)
+        .unwrap()
+        .legacy_keys()
+        .key_at(0);
     let key_in_new_database = || {
         let (db, _dir) = open();
         send_logs(&db, &request);
@@ -87,7 +94,7 @@ fn a_key_confirms_no_guess_without_the_secret_and_a_request_from_before_an_upgra
     let (db, _dir) = open();
     let collection = db.create_collection("logs", CollectionOptions::new()).unwrap();
     collection.insert((plain, doc! {})).unwrap();
-    assert_eq!((send_logs(&db, &request), count(&db)), (Stored::default(), 1));
+    assert_eq!((send_logs(&db, &request), count(&db)), (IngestOutcome::default(), 1));
 }
 
 #[test]
@@ -95,7 +102,7 @@ fn keys_are_in_the_order_of_requests_and_of_their_records() {
     let (db, _dir) = open();
     for second in [16, 2] {
         let record = |n: u64| LogRecord { time_unix_nano: second * 1_000_000_000 + n, ..line("") };
-        send_logs(&db, &logs(Vec::new(), (0..12).map(record).collect()));
+        send_logs(&db, &logs_request(Vec::new(), (0..12).map(record).collect()));
     }
     let records = db.collection("logs").scan(..).all().unwrap();
     let times: Vec<_> = records
@@ -125,10 +132,10 @@ fn records_that_the_rules_of_a_collection_refuse_are_counted_each_time_and_kept_
             .unwrap();
         for _ in 0..2 {
             let stored =
-                send_logs(&db, &logs(Vec::new(), vec![line("a"), line("a"), line("long")]));
+                send_logs(&db, &logs_request(Vec::new(), vec![line("a"), line("a"), line("long")]));
             assert_eq!((stored.rejected, count(&db)), (rejected, 3), "{stored:?}");
             let kept = collection.find(doc! { "refused.line": { "$exists": true } }).unwrap();
-            assert_eq!((stored.kept, kept.count().unwrap()), (rejected, rejected));
+            assert_eq!((stored.kept_as_text, kept.count().unwrap()), (rejected, rejected));
             assert!(stored.message.as_ref().unwrap().contains(reason), "{stored:?}");
         }
     }
@@ -139,8 +146,8 @@ fn a_collection_with_earlier_records_gets_the_index_of_traces_once() {
     let (db, _dir) = open();
     let collection = db.create_collection("logs", CollectionOptions::new()).unwrap();
     collection.insert(blockdb::doc! { "message": "earlier" }).unwrap();
-    send_logs(&db, &logs(Vec::new(), vec![line("a")]));
+    send_logs(&db, &logs_request(Vec::new(), vec![line("a")]));
     collection.drop_index(crate::trace::TRACE_INDEX).unwrap();
-    send_logs(&db, &logs(Vec::new(), vec![line("b")]));
+    send_logs(&db, &logs_request(Vec::new(), vec![line("b")]));
     assert!(collection.indexes().unwrap().is_empty());
 }

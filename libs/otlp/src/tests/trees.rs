@@ -24,7 +24,7 @@ fn every_record_is_shown_once_also_without_its_parent_and_in_a_cycle() {
     let log = format!(
         r#"{{"traceId": "{ID}", "spanId": "0000000000000002", "timeUnixNano": 25, "body": {{"stringValue": "log"}}}}"#
     );
-    send(&db, Signal::Logs, Encoding::Json, &json_logs(&format!("{log}, {{}}"))).unwrap();
+    send(&db, Signal::Logs, Encoding::Json, &json_logs_request(&format!("{log}, {{}}"))).unwrap();
     let nodes = trace::read(&[db.collection("logs"), db.collection("spans")], ID).unwrap();
     let shown = nodes.iter().map(|node| {
         let name =

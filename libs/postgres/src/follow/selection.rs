@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb::hosting::collections::is_near;
+use blockdb::hosting::collections::is_similar_name;
 
 use crate::exclusion::{Exclusion, matches};
 use crate::history::followed::{Followed, Rows};
@@ -148,8 +148,9 @@ impl Selection {
                     .filter(|it| exclusion.concerns(&it.name) || had_name(it)),
             );
             let mut columns = tables.iter().flat_map(|it| &it.columns).map(|it| &it.name);
-            let is_slip =
-                |pattern: &str, name: &str| !pattern.contains('*') && is_near(pattern, name);
+            let is_slip = |pattern: &str, name: &str| {
+                !pattern.contains('*') && is_similar_name(pattern, name)
+            };
             let meant = match &exclusion.column {
                 _ if tables.is_empty() => found
                     .iter()

@@ -1,6 +1,6 @@
 //! The collection of a table. It must accept every row that PostgreSQL accepts, and keep it unchanged.
 
-use blockdb::hosting::collections::accepts_all;
+use blockdb::hosting::collections::accepts_all_documents;
 use blockdb::{
     Aggregate, Code, Collection, CollectionInfo, CollectionOptions, Db, Document, Record, Result,
     doc,
@@ -51,7 +51,7 @@ pub(crate) fn problems(info: &CollectionInfo) -> Vec<String> {
         problems.push(format!("the collection {name} {fault}; {advice}"))
     };
     let schema = info.schema.as_ref().map(|it| Document::from_json(&it.source.to_string()));
-    if schema.is_some_and(|it| !it.is_ok_and(|it| accepts_all(&it.to_object()))) {
+    if schema.is_some_and(|it| !it.is_ok_and(|it| accepts_all_documents(&it.to_object()))) {
         add(
             "has a schema, which can refuse or change rows".to_owned(),
             format!(

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use blockdb::{Code, Error, Result};
 use blockdb_postgres::client::{Address, Connection, Mode, identifier, literal};
-use blockdb_test_support::postgres::Server;
+use blockdb_test_support::postgres::PostgresServer;
 use blockdb_test_support::wait;
 
 fn parse(text: &str) -> Result<Address> {
@@ -26,7 +26,7 @@ fn one(connection: &mut Connection, sql: &str) -> String {
 
 /// Logs in with both clients, and returns whether the connection has TLS. Both have their home in
 /// the server's folder, which `~` in `parameters` means.
-fn log_in(server: &Server, parameters: &str) -> Result<bool> {
+fn log_in(server: &PostgresServer, parameters: &str) -> Result<bool> {
     const SQL: &str = "SELECT ssl FROM pg_catalog.pg_stat_ssl WHERE pid = pg_backend_pid()";
     let home = server.folder().to_str().unwrap();
     let port = server.port();
@@ -42,12 +42,12 @@ fn log_in(server: &Server, parameters: &str) -> Result<bool> {
 }
 
 #[track_caller]
-fn refused(server: &Server, parameters: &str, cause: &str) {
+fn refused(server: &PostgresServer, parameters: &str, cause: &str) {
     let error = log_in(server, parameters).unwrap_err();
     assert!(!error.retryable() && error.detail().contains(cause), "{error}");
 }
 
-fn set_mode(server: &Server, name: &str, mode: u32) {
+fn set_mode(server: &PostgresServer, name: &str, mode: u32) {
     fs::set_permissions(server.folder().join(name), fs::Permissions::from_mode(mode)).unwrap();
 }
 
@@ -105,12 +105,13 @@ fn a_refused_address_names_its_fault_and_never_the_password() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn passwords_work_as_in_psql() {
-    let mut server = Server::start();
+    let mut server = PostgresServer::start();
     server.psql(
         r"CREATE USER scram PASSWORD 'é:\x'; CREATE USER plain PASSWORD 'p';
           SET password_encryption = md5; CREATE USER old PASSWORD 'o';",
     );
-    server.authenticate(&["host all plain 127.0.0.1/32 password", "host all all 127.0.0.1/32 md5"]);
+    server
+        .set_auth_rules(&["host all plain 127.0.0.1/32 password", "host all all 127.0.0.1/32 md5"]);
     server.restart();
     for login in [r"user=scram password=é:\\x", "user=plain password=p", "user=old password=o"] {
         assert!(!log_in(&server, login).unwrap());
@@ -159,7 +160,7 @@ issue odd db.test loose "$UUID=ASN1:NULL\nextendedKeyUsage=$UUID,serverAuth\nsub
   "-set_serial 0x$(printf '7f%.0s' $(seq 30))"
 "#;
 
-fn serve(server: &mut Server, name: &str) {
+fn serve(server: &mut PostgresServer, name: &str) {
     for (from, to) in [(name, "server"), ("root", "root")] {
         for kind in ["crt", "key"] {
             let content = fs::read(server.folder().join(format!("{from}.{kind}"))).unwrap();
@@ -172,12 +173,12 @@ fn serve(server: &mut Server, name: &str) {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn tls_accepts_and_refuses_the_same_certificates_as_psql() {
-    let mut server = Server::start();
+    let mut server = PostgresServer::start();
     let made = Command::new("sh").args(["-c", CERTIFICATES]).current_dir(server.folder()).output();
     assert!(made.as_ref().unwrap().status.success(), "{made:?}");
     server.psql("CREATE USER ada PASSWORD 'a'; CREATE USER plain");
     server.configure(&["ssl = on", "ssl_ca_file = 'root.crt'"]);
-    server.authenticate(&[
+    server.set_auth_rules(&[
         "hostssl all ada 127.0.0.1/32 scram-sha-256",
         "hostnossl all plain 127.0.0.1/32 trust",
         "hostssl all postgres 127.0.0.1/32 cert",
@@ -253,7 +254,7 @@ fn tls_accepts_and_refuses_the_same_certificates_as_psql() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn a_session_survives_errors_of_statements_and_reports_outages_as_retryable() {
-    let mut server = Server::start();
+    let mut server = PostgresServer::start();
     let mut connection = connect(&server.url(), Mode::Sql).unwrap();
     assert_eq!(connection.server_version().to_string(), server.psql("SHOW server_version_num"));
     let odd = "a'\"\\; --";
@@ -293,7 +294,7 @@ fn a_session_survives_errors_of_statements_and_reports_outages_as_retryable() {
 fn a_stream_carries_messages_both_ways_until_the_server_ends() {
     const START: &str =
         "START_REPLICATION SLOT s LOGICAL 0/0 (proto_version '1', publication_names 'p')";
-    let mut server = Server::start();
+    let mut server = PostgresServer::start();
     server.psql("CREATE TABLE t (a text); CREATE PUBLICATION p FOR TABLE t");
     let mut stream = connect(&server.url(), Mode::Replication).unwrap();
     assert!(!stream.start_copy_both(START).unwrap_err().retryable());

@@ -3,7 +3,7 @@
 use blockdb::{Document, Object, Value};
 use blockdb_postgres::client::{Address, Connection, Mode, literal};
 use blockdb_postgres::values::{Kind, Types};
-use blockdb_test_support::postgres::Server;
+use blockdb_test_support::postgres::PostgresServer;
 
 /// The type, the input for PostgreSQL, and the value in the JSON of a document.
 const CASES: &[(&str, &str, &str)] = &[
@@ -93,7 +93,7 @@ fn document(value: Value) -> Document {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn every_value_is_exact_whatever_the_settings_of_the_role() {
-    let server = Server::start();
+    let server = PostgresServer::start();
     server.psql(SCHEMA);
     let address = Address::parse_with(&server.url(), |_| None).unwrap();
     for mode in [Mode::Sql, Mode::Replication] {

@@ -14,7 +14,7 @@ pub(super) fn with_checksum(object: &[u8]) -> Bytes {
 }
 
 /// Whether `object` has a checksum, and differs from it.
-pub(super) fn differs(object: &[u8]) -> bool {
+pub(super) fn has_wrong_checksum(object: &[u8]) -> bool {
     let text = String::from_utf8_lossy(object);
     let parts = text.rsplit_once(FIELD);
     parts.is_some_and(|(fields, sum)| !sum.starts_with(&sha256(fields.as_bytes())))

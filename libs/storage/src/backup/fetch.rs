@@ -13,100 +13,114 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-use super::sums::{self, Sum};
-use super::{List, PARTS_AT_ONCE, Part, StoredFile, changed, damaged, lists, newest, sha256};
-use crate::Place;
+use super::hashes::{self, PartHash};
+use super::{
+    BucketManifest, FilePart, PARTS_AT_ONCE, StoredFile, corrupt_error, manifest_numbers,
+    newest_manifest, replaced_error, sha256,
+};
+use crate::ObjectStorage;
 use crate::runtime::blocking;
 
 /// A fetch fails if it has received nothing for this time.
-const PATIENCE: Duration = Duration::from_secs(120);
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Pause before the next attempt. Requests have longer ones of their own.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The files that were received so far.
-struct Received<'a> {
+struct Downloader<'a> {
     folder: &'a Path,
     /// The parts that each file contains, in order.
-    files: HashMap<String, Vec<Part>>,
+    files: HashMap<String, Vec<FilePart>>,
     /// When the last part or the first manifest was received; `None` before that manifest.
-    last: Option<Instant>,
+    last_progress: Option<Instant>,
     /// Whether the files of the collections are left out.
     omits_ledgers: bool,
 }
 
 /// Writes the files of the newest backup into the new folder `folder`.
-pub async fn fetch(place: &Place, folder: &Path) -> Result<()> {
-    Received { folder, files: HashMap::new(), last: None, omits_ledgers: false }
-        .complete(place)
+pub async fn fetch(storage: &ObjectStorage, folder: &Path) -> Result<()> {
+    Downloader { folder, files: HashMap::new(), last_progress: None, omits_ledgers: false }
+        .run(storage)
         .await
 }
 
 /// Returns a temporary folder with the keys and states of the newest backup. `None` unless it was sent from a local
 /// copy.
-pub(super) async fn fetch_states(place: &Place) -> Result<Option<TempDir>> {
-    if newest(place).await?.is_none_or(|(_, list)| list.is_direct()) {
+pub(super) async fn fetch_states(storage: &ObjectStorage) -> Result<Option<TempDir>> {
+    if newest_manifest(storage).await?.is_none_or(|(_, manifest)| manifest.is_direct()) {
         return Ok(None);
     }
-    let unmade = |error| Error::storage("create a folder in", &std::env::temp_dir(), error);
-    let temporary = tempfile::tempdir().map_err(unmade)?;
+    let create_error = |error| Error::storage("create a folder in", &std::env::temp_dir(), error);
+    let temporary = tempfile::tempdir().map_err(create_error)?;
     let folder = temporary.path();
-    Received { folder, files: HashMap::new(), last: None, omits_ledgers: true }
-        .complete(place)
+    Downloader { folder, files: HashMap::new(), last_progress: None, omits_ledgers: true }
+        .run(storage)
         .await?;
     Ok(Some(temporary))
 }
 
 /// Changes the local copy in `folder` into the newest backup, whose manifest is `manifest`. Only the parts from the
 /// first difference of each file on are received.
-pub async fn reset(place: &Place, list: List, folder: &Path) -> Result<()> {
+pub async fn reset_local_copy(
+    storage: &ObjectStorage,
+    manifest: BucketManifest,
+    folder: &Path,
+) -> Result<()> {
     let root = folder.to_owned();
-    let files = blocking(move || keep_matching(&root, list)).await?;
-    Received { folder, files, last: None, omits_ledgers: false }.complete(place).await
+    let files = blocking(move || truncate_to_matching(&root, manifest)).await?;
+    Downloader { folder, files, last_progress: None, omits_ledgers: false }.run(storage).await
 }
 
 /// Cuts each file in `folder` at the first part that differs from `manifest`. Returns the parts that remain.
-fn keep_matching(folder: &Path, list: List) -> Result<HashMap<String, Vec<Part>>> {
-    let mut listed: HashMap<_, _> = list.files.into_iter().map(|it| (it.path, it.parts)).collect();
-    let kept = sums::files(folder)?.into_iter().map(|file| {
+fn truncate_to_matching(
+    folder: &Path,
+    manifest: BucketManifest,
+) -> Result<HashMap<String, Vec<FilePart>>> {
+    let mut listed: HashMap<_, _> =
+        manifest.files.into_iter().map(|it| (it.path, it.parts)).collect();
+    let kept = hashes::list_files(folder)?.into_iter().map(|file| {
         let mut parts = listed.remove(&file.name).unwrap_or_default();
-        parts.truncate(file.matching(&parts.iter().map(Sum::from).collect::<Vec<_>>())?);
-        let cut = open(&file.path, false, parts.iter().map(|part| part.bytes).sum())?;
-        cut.sync_all().map_err(|error| Error::storage("sync", &file.path, error))?;
+        parts.truncate(
+            file.count_matching_parts(&parts.iter().map(PartHash::from).collect::<Vec<_>>())?,
+        );
+        let truncated = open(&file.path, false, parts.iter().map(|part| part.bytes).sum())?;
+        truncated.sync_all().map_err(|error| Error::storage("sync", &file.path, error))?;
         Ok((file.name, parts))
     });
     kept.collect()
 }
 
-impl Received<'_> {
-    /// Repeats [`Received::update`] while the storage fails or the backup is replaced.
-    async fn complete(mut self, place: &Place) -> Result<()> {
+impl Downloader<'_> {
+    /// Repeats [`Downloader::update`] while the storage fails or the backup is replaced.
+    async fn run(mut self, storage: &ObjectStorage) -> Result<()> {
         loop {
-            let Err(error) = self.update(place).await else { return Ok(()) };
+            let Err(error) = self.update(storage).await else { return Ok(()) };
             // Before the first manifest, the address or the network may be wrong.
-            let can_continue = self.last.is_some_and(|last| last.elapsed() < PATIENCE);
+            let can_continue =
+                self.last_progress.is_some_and(|last| last.elapsed() < STALL_TIMEOUT);
             if error.code() != Code::Unavailable || !can_continue {
                 return Err(error);
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     /// Changes the files into those of the newest backup.
-    async fn update(&mut self, place: &Place) -> Result<()> {
-        let Some((number, list)) = newest(place).await? else {
-            return Err(Error::new(Code::NotFound, format!("there is no backup in {place}")));
+    async fn update(&mut self, storage: &ObjectStorage) -> Result<()> {
+        let Some((number, manifest)) = newest_manifest(storage).await? else {
+            return Err(Error::new(Code::NotFound, format!("there is no backup in {storage}")));
         };
-        list.check_kind(place, false)?;
-        let mut files = list.files;
+        manifest.check_kind(storage, false)?;
+        let mut files = manifest.files;
         files.retain(|file| !(self.omits_ledgers && file.path.starts_with("collections/")));
-        self.last.get_or_insert_with(Instant::now);
+        self.last_progress.get_or_insert_with(Instant::now);
         // The manifest may have been changed by others, and must not name files elsewhere.
         let is_inside = |path: &str| {
             let mut parts = Path::new(path).components();
             !path.is_empty() && parts.all(|it| matches!(it, Component::Normal(_)))
         };
         if let Some(StoredFile { path, .. }) = files.iter().find(|file| !is_inside(&file.path)) {
-            return Err(damaged(place, "backups", &format!("invalid path {path:?}")));
+            return Err(corrupt_error(storage, "backups", &format!("invalid path {path:?}")));
         }
         for path in self.missing_in(&files) {
             let file = self.folder.join(&path);
@@ -114,7 +128,7 @@ impl Received<'_> {
             self.files.remove(&path);
         }
         for file in files {
-            self.update_file(place, number, file).await?;
+            self.update_file(storage, number, file).await?;
         }
         Ok(())
     }
@@ -127,52 +141,64 @@ impl Received<'_> {
     }
 
     /// Changes one file into that of the backup `number`. Most files only grow, so their first parts remain.
-    async fn update_file(&mut self, place: &Place, number: u64, file: StoredFile) -> Result<()> {
+    async fn update_file(
+        &mut self,
+        storage: &ObjectStorage,
+        number: u64,
+        file: StoredFile,
+    ) -> Result<()> {
         let StoredFile { path, parts } = file;
-        let to = self.folder.join(&path);
+        let target_path = self.folder.join(&path);
         let is_new = !self.files.contains_key(&path);
-        let held = self.files.entry(path).or_default();
-        let is_same = |(one, other): &(&Part, &Part)| one.sha256 == other.sha256;
-        let same = held.iter().zip(&parts).take_while(is_same).count();
-        if !is_new && same == held.len() && same == parts.len() {
+        let local_parts = self.files.entry(path).or_default();
+        let is_same = |(one, other): &(&FilePart, &FilePart)| one.sha256 == other.sha256;
+        let matching_parts = local_parts.iter().zip(&parts).take_while(is_same).count();
+        if !is_new && matching_parts == local_parts.len() && matching_parts == parts.len() {
             return Ok(());
         }
-        held.truncate(same);
-        let length: u64 = held.iter().map(|part| part.bytes).sum();
-        let path = to.clone();
+        local_parts.truncate(matching_parts);
+        let length: u64 = local_parts.iter().map(|part| part.bytes).sum();
+        let path = target_path.clone();
         let mut file = blocking(move || open(&path, is_new, length)).await?;
-        let receiving = parts.into_iter().skip(same).map(|part| async move {
-            let bytes = receive(place, number, &part).await?;
+        let receiving = parts.into_iter().skip(matching_parts).map(|part| async move {
+            let bytes = download_part(storage, number, &part).await?;
             Ok::<_, Error>((part, bytes))
         });
         let mut receiving = stream::iter(receiving).buffered(PARTS_AT_ONCE);
         while let Some((part, bytes)) = receiving.try_next().await? {
-            let path = to.clone();
+            let path = target_path.clone();
             let written = blocking(move || {
                 file.write_all(&bytes).map_err(|error| Error::storage("write", &path, error))?;
                 Ok(file)
             });
             file = written.await?;
-            held.push(part);
-            self.last = Some(Instant::now());
+            local_parts.push(part);
+            self.last_progress = Some(Instant::now());
         }
-        blocking(move || file.sync_all().map_err(|error| Error::storage("sync", &to, error))).await
+        blocking(move || {
+            file.sync_all().map_err(|error| Error::storage("sync", &target_path, error))
+        })
+        .await
     }
 }
 
 /// Returns the content of a part of the backup `number`. Fails with `unavailable` if a new backup has deleted it.
-pub(super) async fn receive(place: &Place, number: u64, part: &Part) -> Result<Bytes> {
-    let Some(bytes) = place.get(&part.object).await? else {
+pub(super) async fn download_part(
+    storage: &ObjectStorage,
+    number: u64,
+    part: &FilePart,
+) -> Result<Bytes> {
+    let Some(bytes) = storage.get(&part.object).await? else {
         // A backup deletes parts after its manifest is stored.
-        return Err(match lists(place).await?.last() == Some(&number) {
-            true => damaged(place, &part.object, "the part is missing"),
-            false => changed(place),
+        return Err(match manifest_numbers(storage).await?.last() == Some(&number) {
+            true => corrupt_error(storage, &part.object, "the part is missing"),
+            false => replaced_error(storage),
         });
     };
-    let (found, bytes) = blocking(move || Ok((sha256(&bytes), bytes))).await?;
-    match found == part.sha256 {
+    let (actual_hash, bytes) = blocking(move || Ok((sha256(&bytes), bytes))).await?;
+    match actual_hash == part.sha256 {
         true => Ok(bytes),
-        false => Err(damaged(place, &part.object, "the content differs from its hash")),
+        false => Err(corrupt_error(storage, &part.object, "the content differs from its hash")),
     }
 }
 

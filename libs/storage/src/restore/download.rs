@@ -17,23 +17,23 @@ use crate::folder::{create_folder, parent};
 const PREFIX: &str = ".blockdb-restore-";
 
 /// A folder that this process has locked.
-pub struct Download {
+pub struct DownloadFolder {
     folder: PathBuf,
     lock: File,
 }
 
-impl Download {
+impl DownloadFolder {
     /// Creates the folder for a restore into `database`, and the missing folders above it.
-    pub fn begin(database: &Path) -> Result<Download> {
+    pub fn create(database: &Path) -> Result<DownloadFolder> {
         let parent = parent(database);
         create_folder(parent)?;
-        let unlisted = |error| Error::storage("list", parent, error);
-        for entry in fs::read_dir(parent).map_err(unlisted)? {
-            let entry = entry.map_err(unlisted)?;
+        let list_error = |error| Error::storage("list", parent, error);
+        for entry in fs::read_dir(parent).map_err(list_error)? {
+            let entry = entry.map_err(list_error)?;
             let is_download = entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes())
                 && entry.file_type().is_ok_and(|kind| kind.is_dir());
-            match is_download.then(|| Download::lock(entry.path())) {
-                Some(Ok(Some(left))) => left.remove()?,
+            match is_download.then(|| DownloadFolder::lock(entry.path())) {
+                Some(Ok(Some(leftover))) => leftover.remove()?,
                 // It belongs to another user, or another restore has just removed it.
                 Some(Err(error))
                     if matches!(
@@ -51,7 +51,7 @@ impl Download {
         let builder = &mut DirBuilder::new();
         #[cfg(unix)]
         std::os::unix::fs::DirBuilderExt::mode(builder, 0o700);
-        match builder.create(&folder).and_then(|()| Download::lock(folder.clone())) {
+        match builder.create(&folder).and_then(|()| DownloadFolder::lock(folder.clone())) {
             Ok(Some(download)) => Ok(download),
             Err(error) if error.kind() != ErrorKind::AlreadyExists => {
                 Err(Error::storage("create", &folder, error))
@@ -65,18 +65,18 @@ impl Download {
     }
 
     /// Returns `None` if another process has the lock.
-    fn lock(folder: PathBuf) -> io::Result<Option<Download>> {
+    fn lock(folder: PathBuf) -> io::Result<Option<DownloadFolder>> {
         let lock =
             File::options().create(true).truncate(false).write(true).open(folder.join("lock"))?;
         match lock.try_lock() {
-            Ok(()) => Ok(Some(Download { folder, lock })),
+            Ok(()) => Ok(Some(DownloadFolder { folder, lock })),
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(error)) => Err(error),
         }
     }
 
     /// The path for the files of the backup.
-    pub fn backup(&self) -> PathBuf {
+    pub fn backup_path(&self) -> PathBuf {
         self.folder.join("backup")
     }
 

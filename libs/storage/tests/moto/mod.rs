@@ -29,7 +29,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpListener;
 use tokio::task::{spawn_blocking, yield_now};
 
-const NEEDS: &str = "run `cargo xtask test --only storage`, which sets BLOCKDB_MOTO_PYTHON";
+const SETUP_HINT: &str = "run `cargo xtask test --only storage`, which sets BLOCKDB_MOTO_PYTHON";
 
 /// A running server. It ends with its standard input, also if this process is killed.
 pub struct Moto {
@@ -42,7 +42,7 @@ pub struct Moto {
 
 impl Moto {
     pub fn start() -> Self {
-        let python = std::env::var("BLOCKDB_MOTO_PYTHON").expect(NEEDS);
+        let python = std::env::var("BLOCKDB_MOTO_PYTHON").expect(SETUP_HINT);
         let mut process = Command::new(python)
             .args(["-c", include_str!("serve.py")])
             .stdin(Stdio::piped())
@@ -69,23 +69,23 @@ impl Moto {
 
     /// How an object is retained: the mode and the time.
     pub fn retention(&mut self, bucket: &str, key: &str) -> String {
-        self.ask(&format!("retention {bucket} {key}"))
+        self.send_command(&format!("retention {bucket} {key}"))
     }
 
     /// The key of each version that begins with `prefix`.
     #[allow(dead_code, reason = "not each test program needs it")]
     pub fn versions(&mut self, bucket: &str, prefix: &str) -> Vec<String> {
-        let line = self.ask(&format!("versions {bucket} {prefix}"));
+        let line = self.send_command(&format!("versions {bucket} {prefix}"));
         line.split_whitespace().map(str::to_owned).collect()
     }
 
     /// Sets the versioning of a bucket to `Enabled` or `Suspended`.
     pub fn set_versioning(&mut self, bucket: &str, status: &str) {
-        assert_eq!(self.ask(&format!("versioning {bucket} {status}")), "\n");
+        assert_eq!(self.send_command(&format!("versioning {bucket} {status}")), "\n");
     }
 
-    fn ask(&mut self, question: &str) -> String {
-        writeln!(self.input.as_mut().unwrap(), "{question}").unwrap();
+    fn send_command(&mut self, command: &str) -> String {
+        writeln!(self.input.as_mut().unwrap(), "{command}").unwrap();
         let mut line = String::new();
         self.output.read_line(&mut line).unwrap();
         line
@@ -101,18 +101,18 @@ impl Drop for Moto {
 
 /// What happens to one request.
 #[derive(Clone, Debug)]
-pub enum Fault {
+pub enum ProxyFault {
     /// The connection is closed before the server gets the request.
-    Lost,
+    RequestLost,
     /// The server gets the request, but its response is lost.
-    Unanswered,
+    ResponseLost,
     /// The connection is closed in the middle of the response, or before an empty one.
     Partial,
     Status(u16),
     /// The client gets the response of Amazon for a bucket in this other region.
     OtherRegion(&'static str),
     /// The server does not get the request, and the client gets this status and content.
-    Answer(u16, String),
+    FakeResponse(u16, String),
     /// The response arrives later by this time.
     Late(Duration),
     /// The client gets no response. The receiver is notified when the server has carried out the request, or at once
@@ -127,7 +127,7 @@ pub enum Fault {
 /// `Host`, which is signed.
 pub async fn proxy(
     target: &str,
-    decide: impl Fn(&Request<Incoming>) -> Option<Fault> + Send + Sync + 'static,
+    decide: impl Fn(&Request<Incoming>) -> Option<ProxyFault> + Send + Sync + 'static,
 ) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -141,7 +141,7 @@ pub async fn proxy(
             let service = service_fn(move |request: Request<Incoming>| {
                 let fault = decide(&request);
                 let target = target.clone();
-                async move { answer(request, fault, &target).await }
+                async move { handle_request(request, fault, &target).await }
             });
             let connection =
                 server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service);
@@ -155,29 +155,29 @@ pub async fn proxy(
 type Content = UnsyncBoxBody<Bytes, Error>;
 
 /// An error closes the connection without a response.
-async fn answer(
+async fn handle_request(
     request: Request<Incoming>,
-    fault: Option<Fault>,
+    fault: Option<ProxyFault>,
     target: &str,
 ) -> Result<Response<Content>, Error> {
     let (mut head, body) = request.into_parts();
     let body = body.collect().await.map_err(Error::other)?.to_bytes();
     match &fault {
-        Some(Fault::Lost) => return Err(Error::other("lost")),
-        Some(Fault::Status(status)) => {
-            let mut response = Response::new(whole(Bytes::new()));
+        Some(ProxyFault::RequestLost) => return Err(Error::other("lost")),
+        Some(ProxyFault::Status(status)) => {
+            let mut response = Response::new(full_body(Bytes::new()));
             *response.status_mut() = StatusCode::from_u16(*status).unwrap();
             return Ok(response);
         }
-        Some(Fault::OtherRegion(region)) => {
+        Some(ProxyFault::OtherRegion(region)) => {
             let response = Response::builder().status(301).header("x-amz-bucket-region", *region);
-            return Ok(response.body(whole(Bytes::new())).unwrap());
+            return Ok(response.body(full_body(Bytes::new())).unwrap());
         }
-        Some(Fault::Answer(status, content)) => {
+        Some(ProxyFault::FakeResponse(status, content)) => {
             let response = Response::builder().status(*status).header("etag", "\"1\"");
-            return Ok(response.body(whole(content.clone().into())).unwrap());
+            return Ok(response.body(full_body(content.clone().into())).unwrap());
         }
-        Some(Fault::Held { is_carried_out: false, held }) => {
+        Some(ProxyFault::Held { is_carried_out: false, held }) => {
             held.send(()).unwrap();
             return pending().await;
         }
@@ -189,27 +189,27 @@ async fn answer(
     let (head, body) = response.map_err(Error::other)?.into_parts();
     let body = body.collect().await.map_err(Error::other)?.to_bytes();
     match fault {
-        Some(Fault::Partial) if !body.is_empty() => {
-            return Ok(Response::from_parts(head, half(&body)));
+        Some(ProxyFault::Partial) if !body.is_empty() => {
+            return Ok(Response::from_parts(head, truncated_body(&body)));
         }
-        Some(Fault::Unanswered | Fault::Partial) => return Err(Error::other("lost")),
+        Some(ProxyFault::ResponseLost | ProxyFault::Partial) => return Err(Error::other("lost")),
         // The delay is the fault.
-        Some(Fault::Late(time)) => spawn_blocking(move || wait::let_time_pass(time)).await?,
-        Some(Fault::Held { held, .. }) => {
+        Some(ProxyFault::Late(time)) => spawn_blocking(move || wait::let_time_pass(time)).await?,
+        Some(ProxyFault::Held { held, .. }) => {
             held.send(()).unwrap();
             return pending().await;
         }
         _ => {}
     }
-    Ok(Response::from_parts(head, whole(body)))
+    Ok(Response::from_parts(head, full_body(body)))
 }
 
-fn whole(content: Bytes) -> Content {
+fn full_body(content: Bytes) -> Content {
     Full::new(content).map_err(|never| match never {}).boxed_unsync()
 }
 
 /// The first half of a content, and then an error.
-fn half(content: &Bytes) -> Content {
+fn truncated_body(content: &Bytes) -> Content {
     let first = content.slice(..content.len() / 2);
     let first = stream::once(async move { Ok(Frame::data(first)) });
     let rest = stream::once(async {

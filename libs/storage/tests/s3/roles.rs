@@ -7,18 +7,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use blockdb::Result;
-use blockdb_storage::{Place, PlaceOptions};
+use blockdb_storage::{ObjectStorage, PlaceOptions};
 use blockdb_test_support::wait;
 use hyper::Request;
 use hyper::body::Incoming;
 use jiff::{SignedDuration, Timestamp};
 use tokio::task::spawn_blocking;
 
-use crate::moto::{Fault, proxy};
+use crate::moto::{ProxyFault, proxy};
 
 const TEST: &str = "roles::the_credentials_of_a_role_are_renewed_for_all_kinds_of_requests";
 /// Set for the second run of the test.
-const INNER: &str = "TEST_OF_ROLES";
+const CHILD_RUN_VARIABLE: &str = "TEST_OF_ROLES";
 /// Longer than the time for which object_store keeps credentials that expire soon.
 const PAUSE: Duration = Duration::from_millis(150);
 
@@ -31,7 +31,7 @@ struct Mock {
 }
 
 impl Mock {
-    fn answer(&mut self, request: &Request<Incoming>) -> Fault {
+    fn respond(&mut self, request: &Request<Incoming>) -> ProxyFault {
         let header = |name| request.headers().get(name).map_or("", |it| it.to_str().unwrap());
         let path = request.uri().path();
         let query = request.uri().query().unwrap_or_default();
@@ -58,9 +58,14 @@ impl Mock {
                     false => "<CopyObjectResult/>".to_owned(),
                 }
             }
-            _ => return Fault::Answer(403, "<Error><Code>Unknown</Code></Error>".to_owned()),
+            _ => {
+                return ProxyFault::FakeResponse(
+                    403,
+                    "<Error><Code>Unknown</Code></Error>".to_owned(),
+                );
+            }
         };
-        Fault::Answer(200, content)
+        ProxyFault::FakeResponse(200, content)
     }
 
     /// A new key, its token, and its end in a minute.
@@ -81,28 +86,29 @@ impl Mock {
 /// Sends a request of object_store, one that is signed again for object lock, and two that BlockDB signs itself.
 async fn use_bucket() -> Result<()> {
     let options = PlaceOptions { retain_days: Some(1), ..PlaceOptions::default() };
-    let place = Place::open("s3://bucket", &options)?;
-    place.list("").await?;
+    let storage = ObjectStorage::open("s3://bucket", &options)?;
+    storage.list("").await?;
     // The cached credentials expire during each pause.
     wait::let_time_pass(PAUSE);
-    place.put("a", "one".into()).await?;
+    storage.put("a", "one".into()).await?;
     wait::let_time_pass(PAUSE);
-    place.remains("").await?;
+    storage.list_leftovers("").await?;
     wait::let_time_pass(PAUSE);
-    place.copy_from(&place, "a", "b").await.map(drop)
+    storage.copy_from(&storage, "a", "b").await.map(drop)
 }
 
 /// Runs [`use_bucket`] with these variables. `URL` in a value means the mock, and `FILE` a file with `token`. Returns
 /// the mock, and the output of the run.
 async fn run(variables: &[(&str, &str)], token: &str) -> (Mock, String) {
     let mock = Arc::<Mutex<Mock>>::default();
-    let answering = mock.clone();
-    let address = proxy("", move |request| Some(answering.lock().unwrap().answer(request))).await;
+    let server_mock = mock.clone();
+    let address =
+        proxy("", move |request| Some(server_mock.lock().unwrap().respond(request))).await;
     let url = format!("http://{address}");
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), token).unwrap();
     let mut command = Command::new(env::current_exe().unwrap());
-    command.args(["--exact", "--nocapture", TEST]).env(INNER, "1");
+    command.args(["--exact", "--nocapture", TEST]).env(CHILD_RUN_VARIABLE, "1");
     for (name, _) in env::vars_os().filter(|it| it.0.to_string_lossy().starts_with("AWS_")) {
         command.env_remove(name);
     }
@@ -128,7 +134,7 @@ const POD: [(&str, &str); 2] = [
 
 #[tokio::test]
 async fn the_credentials_of_a_role_are_renewed_for_all_kinds_of_requests() {
-    if env::var_os(INNER).is_some() {
+    if env::var_os(CHILD_RUN_VARIABLE).is_some() {
         return println!("{:?}", use_bucket().await.map_err(|it| (it.code(), it.to_string())));
     }
     // Without other variables, the role is that of the machine.

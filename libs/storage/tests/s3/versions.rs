@@ -2,48 +2,51 @@
 
 use blockdb::Code;
 use blockdb_storage::backup::may_keep_deleted;
-use blockdb_storage::{Place, PlaceOptions};
+use blockdb_storage::{ObjectStorage, PlaceOptions};
 use hyper::body::Incoming;
 use hyper::{Method, Request};
 
-use crate::moto::{Fault, Moto, proxy};
+use crate::moto::{Moto, ProxyFault, proxy};
 
 /// Options that reach the server through a proxy with these faults.
-async fn through(
+async fn options_via_proxy(
     moto: &Moto,
-    decide: impl Fn(&Request<Incoming>) -> Option<Fault> + Send + Sync + 'static,
+    decide: impl Fn(&Request<Incoming>) -> Option<ProxyFault> + Send + Sync + 'static,
 ) -> PlaceOptions {
     let address = proxy(moto.options.endpoint.as_ref().unwrap(), decide).await;
     PlaceOptions { endpoint: Some(format!("http://{address}")), ..moto.options.clone() }
 }
 
-fn has(request: &Request<Incoming>, parameter: &str) -> bool {
+fn has_parameter(request: &Request<Incoming>, parameter: &str) -> bool {
     request.uri().query().is_some_and(|query| query.contains(parameter))
 }
 
-fn error(status: u16, code: &str) -> Fault {
-    Fault::Answer(status, format!("<Error><Code>{code}</Code><Message>No.</Message></Error>"))
+fn error(status: u16, code: &str) -> ProxyFault {
+    ProxyFault::FakeResponse(
+        status,
+        format!("<Error><Code>{code}</Code><Message>No.</Message></Error>"),
+    )
 }
 
 #[tokio::test]
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
 async fn an_object_from_before_versioning_leaves_no_version() {
     let mut moto = Moto::start();
-    let place = Place::open("s3://plain/old", &moto.options).unwrap();
+    let storage = ObjectStorage::open("s3://plain/old", &moto.options).unwrap();
     for name in ["a/only", "a/replaced", "a/deleted", "a/deleted-not"] {
-        place.put(name, "secret".into()).await.unwrap();
+        storage.put(name, "secret".into()).await.unwrap();
     }
     moto.set_versioning("plain", "Enabled");
-    place.put("a/replaced", "newer".into()).await.unwrap();
-    place.delete("a/deleted").await.unwrap();
-    assert_eq!(place.remains("a").await.unwrap(), ["a/deleted"]);
-    assert_eq!(place.remains("").await.unwrap(), ["a/deleted"]);
-    assert!(place.remains("b").await.unwrap().is_empty());
+    storage.put("a/replaced", "newer".into()).await.unwrap();
+    storage.delete("a/deleted").await.unwrap();
+    assert_eq!(storage.list_leftovers("a").await.unwrap(), ["a/deleted"]);
+    assert_eq!(storage.list_leftovers("").await.unwrap(), ["a/deleted"]);
+    assert!(storage.list_leftovers("b").await.unwrap().is_empty());
     for name in ["a/only", "a/replaced", "a/deleted", "a/never"] {
-        place.delete_versions(name).await.unwrap();
+        storage.delete_versions(name).await.unwrap();
     }
     assert_eq!(moto.versions("plain", "old/"), ["old/a/deleted-not"]);
-    assert!(place.remains("").await.unwrap().is_empty(), "no delete marker is left");
+    assert!(storage.list_leftovers("").await.unwrap().is_empty(), "no delete marker is left");
 }
 
 #[tokio::test]
@@ -51,17 +54,20 @@ async fn an_object_from_before_versioning_leaves_no_version() {
 async fn a_deletion_fails_with_its_cause_while_a_version_is_left() {
     let mut moto = Moto::start();
     let retaining = PlaceOptions { retain_days: Some(1), ..moto.options.clone() };
-    let locked = Place::open("s3://locked", &retaining).unwrap();
+    let locked = ObjectStorage::open("s3://locked", &retaining).unwrap();
     locked.put("a", "secret".into()).await.unwrap();
     let refused = locked.delete_versions("a").await.unwrap_err();
     assert!(refused.code() == Code::PermissionDenied && refused.detail().contains("object lock"));
 
-    let answering = async |moto: &Moto, fault: Fault| {
-        let options = through(moto, move |it| has(it, "versionId").then(|| fault.clone())).await;
-        Place::open("s3://plain", &options).unwrap()
+    let open_with_fault = async |moto: &Moto, fault: ProxyFault| {
+        let options = options_via_proxy(moto, move |it| {
+            has_parameter(it, "versionId").then(|| fault.clone())
+        })
+        .await;
+        ObjectStorage::open("s3://plain", &options).unwrap()
     };
-    let denied = answering(&moto, error(403, "AccessDenied")).await;
-    let ignored = answering(&moto, Fault::Status(204)).await;
+    let denied = open_with_fault(&moto, error(403, "AccessDenied")).await;
+    let ignored = open_with_fault(&moto, ProxyFault::Status(204)).await;
     for name in ["a", "b", "c"] {
         denied.put(name, "secret".into()).await.unwrap();
     }
@@ -70,9 +76,9 @@ async fn a_deletion_fails_with_its_cause_while_a_version_is_left() {
     moto.set_versioning("plain", "Enabled");
     let refused = denied.delete_versions("b").await.unwrap_err();
     assert!(refused.detail().contains("s3:DeleteObjectVersion"), "{refused}");
-    let left = ignored.delete_versions("c").await.unwrap_err();
-    assert!(left.detail().contains("still lists"), "{left}");
-    assert_eq!(denied.remains("").await.unwrap(), ["b", "c"]);
+    let still_listed = ignored.delete_versions("c").await.unwrap_err();
+    assert!(still_listed.detail().contains("still lists"), "{still_listed}");
+    assert_eq!(denied.list_leftovers("").await.unwrap(), ["b", "c"]);
 }
 
 #[tokio::test]
@@ -80,13 +86,16 @@ async fn a_deletion_fails_with_its_cause_while_a_version_is_left() {
 async fn a_service_that_lists_no_versions_deletes_the_object() {
     let moto = Moto::start();
     let other_list = "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>";
-    for fault in [Fault::Status(501), Fault::Answer(200, other_list.to_owned())] {
-        let options = through(&moto, move |it| has(it, "versions").then(|| fault.clone())).await;
-        let place = Place::open("s3://plain", &options).unwrap();
-        place.put("a", "secret".into()).await.unwrap();
-        place.delete_versions("a").await.unwrap();
-        assert_eq!(place.get("a").await.unwrap(), None);
-        assert!(place.remains("").await.unwrap().is_empty());
+    for fault in [ProxyFault::Status(501), ProxyFault::FakeResponse(200, other_list.to_owned())] {
+        let options = options_via_proxy(&moto, move |it| {
+            has_parameter(it, "versions").then(|| fault.clone())
+        })
+        .await;
+        let storage = ObjectStorage::open("s3://plain", &options).unwrap();
+        storage.put("a", "secret".into()).await.unwrap();
+        storage.delete_versions("a").await.unwrap();
+        assert_eq!(storage.get("a").await.unwrap(), None);
+        assert!(storage.list_leftovers("").await.unwrap().is_empty());
     }
 }
 
@@ -95,53 +104,55 @@ async fn a_service_that_lists_no_versions_deletes_the_object() {
 async fn direct_subfolders_are_listed_also_if_the_service_ignores_the_delimiter() {
     let moto = Moto::start();
     let names = ["top", "b/1", "a/y/z/1", "a/x/1", "a/x/2", "a/1"];
-    let only_delimited = through(&moto, |it| {
-        (it.method() == Method::GET && !has(it, "delimiter")).then_some(Fault::Status(400))
+    let only_delimited = options_via_proxy(&moto, |it| {
+        (it.method() == Method::GET && !has_parameter(it, "delimiter"))
+            .then_some(ProxyFault::Status(400))
     });
     let options = only_delimited.await;
     for address in ["s3://plain", "s3://locked/p/q"] {
-        let place = Place::open(address, &options).unwrap();
+        let storage = ObjectStorage::open(address, &options).unwrap();
         for name in names {
-            place.put(name, "one".into()).await.unwrap();
+            storage.put(name, "one".into()).await.unwrap();
         }
-        assert_eq!(place.folders("").await.unwrap(), ["a", "b"]);
-        assert_eq!(place.folders("a").await.unwrap(), ["a/x", "a/y"]);
-        assert!(place.folders("b").await.unwrap().is_empty());
+        assert_eq!(storage.folders("").await.unwrap(), ["a", "b"]);
+        assert_eq!(storage.folders("a").await.unwrap(), ["a/x", "a/y"]);
+        assert!(storage.folders("b").await.unwrap().is_empty());
     }
     let rest = "<Size>1</Size><LastModified>2020-01-01T00:00:00Z</LastModified>";
     let keys = names.map(|name| format!("<Contents><Key>p/{name}</Key>{rest}</Contents>")).concat();
-    let all = Fault::Answer(200, format!("<ListBucketResult>{keys}</ListBucketResult>"));
-    let options = through(&moto, move |_| Some(all.clone())).await;
-    let place = Place::open("s3://plain/p", &options).unwrap();
-    assert_eq!(place.folders("").await.unwrap(), ["a", "b"]);
-    assert_eq!(place.folders("a").await.unwrap(), ["a/x", "a/y"]);
+    let all = ProxyFault::FakeResponse(200, format!("<ListBucketResult>{keys}</ListBucketResult>"));
+    let options = options_via_proxy(&moto, move |_| Some(all.clone())).await;
+    let storage = ObjectStorage::open("s3://plain/p", &options).unwrap();
+    assert_eq!(storage.folders("").await.unwrap(), ["a", "b"]);
+    assert_eq!(storage.folders("a").await.unwrap(), ["a/x", "a/y"]);
 }
 
 #[tokio::test]
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
 async fn an_object_is_copied_within_its_service_or_not_at_all() {
     let moto = Moto::start();
-    let places = |options: &PlaceOptions| {
-        ["s3://plain/old", "s3://locked/new"].map(|address| Place::open(address, options).unwrap())
+    let open_both = |options: &PlaceOptions| {
+        ["s3://plain/old", "s3://locked/new"]
+            .map(|address| ObjectStorage::open(address, options).unwrap())
     };
-    let [source, target] = places(&moto.options);
+    let [source, target] = open_both(&moto.options);
     let name = "a/b+c=d ü";
     source.put(name, "content".into()).await.unwrap();
-    for place in [&source, &target] {
-        assert!(place.copy_from(&source, name, "copy").await.unwrap());
-        assert_eq!(place.get("copy").await.unwrap(), Some("content".into()));
+    for storage in [&source, &target] {
+        assert!(storage.copy_from(&source, name, "copy").await.unwrap());
+        assert_eq!(storage.get("copy").await.unwrap(), Some("content".into()));
     }
     assert_eq!(target.copy_from(&source, "none", "x").await.unwrap_err().code(), Code::NotFound);
-    let [elsewhere, _] = places(&through(&moto, |_| None).await);
+    let [elsewhere, _] = open_both(&options_via_proxy(&moto, |_| None).await);
     assert!(!target.copy_from(&elsewhere, name, "x").await.unwrap());
 
-    let copy_with = async |fault: Fault| {
+    let copy_with = async |fault: ProxyFault| {
         let decide = move |it: &Request<_>| (it.method() == Method::PUT).then(|| fault.clone());
-        let [source, target] = places(&through(&moto, decide).await);
+        let [source, target] = open_both(&options_via_proxy(&moto, decide).await);
         target.copy_from(&source, name, "x").await
     };
     // A service that ignores the header of the copy responds as for an empty object.
-    for fault in [error(403, "AccessDenied"), Fault::Status(501), Fault::Status(200)] {
+    for fault in [error(403, "AccessDenied"), ProxyFault::Status(501), ProxyFault::Status(200)] {
         assert!(!copy_with(fault).await.unwrap());
     }
     let late = copy_with(error(200, "InternalError")).await.unwrap_err();
@@ -153,19 +164,21 @@ async fn an_object_is_copied_within_its_service_or_not_at_all() {
 #[ignore = "needs moto, which `cargo xtask test --only storage` installs"]
 async fn a_backup_knows_whether_its_bucket_may_keep_deleted_parts() {
     let mut moto = Moto::start();
-    let place = Place::open("s3://plain/backup", &moto.options).unwrap();
+    let storage = ObjectStorage::open("s3://plain/backup", &moto.options).unwrap();
     for name in ["parts/1-a/first", "parts/1-a/second"] {
-        place.put(name, "secret".into()).await.unwrap();
+        storage.put(name, "secret".into()).await.unwrap();
     }
-    place.delete("parts/1-a/first").await.unwrap();
-    assert!(!may_keep_deleted(&place).await);
-    let denying =
-        through(&moto, |it| has(it, "versions").then(|| error(403, "AccessDenied"))).await;
-    assert!(may_keep_deleted(&Place::open("s3://plain/backup", &denying).unwrap()).await);
+    storage.delete("parts/1-a/first").await.unwrap();
+    assert!(!may_keep_deleted(&storage).await);
+    let denying = options_via_proxy(&moto, |it| {
+        has_parameter(it, "versions").then(|| error(403, "AccessDenied"))
+    })
+    .await;
+    assert!(may_keep_deleted(&ObjectStorage::open("s3://plain/backup", &denying).unwrap()).await);
 
     moto.set_versioning("plain", "Enabled");
-    place.delete("parts/1-a/second").await.unwrap();
-    assert!(may_keep_deleted(&place).await);
-    place.delete_versions("parts/1-a/second").await.unwrap();
-    assert!(!may_keep_deleted(&place).await);
+    storage.delete("parts/1-a/second").await.unwrap();
+    assert!(may_keep_deleted(&storage).await);
+    storage.delete_versions("parts/1-a/second").await.unwrap();
+    assert!(!may_keep_deleted(&storage).await);
 }

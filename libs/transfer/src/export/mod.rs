@@ -22,7 +22,7 @@ mod table;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
-use blockdb::hosting::collections::{FieldPath, Reached};
+use blockdb::hosting::collections::{FieldPath, PathValues};
 use blockdb::{Code, Collection, Error, LogBound, Record, Result};
 use serde::Serialize;
 
@@ -210,7 +210,7 @@ impl<'a> Export<'a> {
             }
             if !has_ended && let Some(field) = &field {
                 has_ended =
-                    !Reached::in_object(&record.document.try_to_object()?, field).is_missing();
+                    !PathValues::in_object(&record.document.try_to_object()?, field).is_missing();
             }
             Ok(record)
         });

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use blockdb::{Code, Collection, Error, LogBound, Place, Record, Records, Result};
+use blockdb::{Code, Collection, Error, LogBound, LogPosition, Record, Records, Result};
 
 use crate::advice::{AFTER, SKIP_DAMAGED};
 use crate::observer::Messages;
@@ -35,7 +35,7 @@ impl<'a> Salvage<'a> {
     ) -> Result<Self> {
         let last = match after {
             LogBound::Open => None,
-            LogBound::Place(Place::Seq(seq)) | LogBound::Record { seq, .. } => Some(seq),
+            LogBound::Place(LogPosition::Seq(seq)) | LogBound::Record { seq, .. } => Some(seq),
             _ => {
                 let detail = format!("{SKIP_DAMAGED} needs a sequence number in {AFTER}");
                 return Err(Error::invalid(detail));
@@ -50,7 +50,9 @@ impl<'a> Salvage<'a> {
     fn pass_damage(&mut self) -> Result<()> {
         for _ in 0..SINGLE_MAX {
             let seq = self.last.map_or(0, |last| last + 1);
-            let one = self.collection.changes(self.last.map(Place::Seq), Some(Place::Seq(seq)));
+            let one = self
+                .collection
+                .changes(self.last.map(LogPosition::Seq), Some(LogPosition::Seq(seq)));
             let one = one.and_then(|records| records.collect::<Result<Vec<_>>>());
             self.last = Some(seq);
             match one {
@@ -63,7 +65,7 @@ impl<'a> Salvage<'a> {
                 Err(error) => return Err(error),
             }
         }
-        self.records = self.collection.changes(self.last.map(Place::Seq), self.until)?;
+        self.records = self.collection.changes(self.last.map(LogPosition::Seq), self.until)?;
         Ok(())
     }
 }

@@ -55,7 +55,7 @@ pub(super) fn write(
 
 #[cfg(test)]
 mod tests {
-    use blockdb::internals::host::simulated::Dice;
+    use blockdb::internals::host::simulated::SeededRng;
     use blockdb::{Document, Object, Timestamp, Value, doc};
 
     use super::*;
@@ -95,8 +95,8 @@ mod tests {
 
     #[test]
     fn generated_texts_are_restored_from_a_table() {
-        let mut dice = Dice::new(7);
-        let text = |dice: &mut Dice| -> String {
+        let mut dice = SeededRng::new(7);
+        let text = |dice: &mut SeededRng| -> String {
             (0..dice.below(6)).map(|_| PARTS[dice.below(PARTS.len() as u64) as usize]).collect()
         };
         let mut records = Vec::new();

@@ -38,7 +38,7 @@ impl Pass {
             position: Position::default(),
             head: Vec::new(),
             is_tracked: parse.is_tracked,
-            ahead: ReadAhead::new(Workers::of(&Host::real())),
+            ahead: ReadAhead::new(Workers::for_host(&Host::real())),
         })
     }
 

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use blockdb::hosting::text::without_mark;
+use blockdb::hosting::text::strip_bom;
 use blockdb::{Code, Error, Result};
 use serde::de::IgnoredAny;
 use serde_json::Deserializer;
@@ -376,7 +376,7 @@ impl Documents {
 /// Whether more bytes are needed to detect a binary format or UTF-16. A pipe may deliver one short document and then
 /// block, so for JSON no more than two bytes are required.
 fn needs_more(first: &[u8]) -> bool {
-    let wanted = match without_mark(first).first().copied() {
+    let wanted = match strip_bom(first).first().copied() {
         None => 1 + first.len(),
         Some(b'{' | b'[' | b'"' | b' ' | b'\t' | b'\r' | b'\n' | RECORD_SEPARATOR) => 2,
         // UTF-16.

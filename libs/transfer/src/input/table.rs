@@ -33,7 +33,7 @@ mod types;
 pub mod values;
 mod whole;
 
-use blockdb::hosting::text::without_mark;
+use blockdb::hosting::text::strip_bom;
 use blockdb::{Error, Result};
 
 pub use cells::Cells;
@@ -208,7 +208,7 @@ impl Table {
         let row = escaped.as_ref().map_or(row, String::as_bytes);
         // Each of several joined files can begin with a byte-order mark.
         let may_have_mark = self.heading.is_some() && notation != Notation::Escaped;
-        self.splitter.split(if may_have_mark { without_mark(row) } else { row })?;
+        self.splitter.split(if may_have_mark { strip_bom(row) } else { row })?;
         for continuation in self.structure.continuations.get(&line).into_iter().flatten() {
             self.splitter.fields.append(continuation.place, &continuation.text);
         }

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::collections::HashSet;
 
-use blockdb::hosting::collections::{FieldPath, Reached};
+use blockdb::hosting::collections::{FieldPath, PathValues};
 use blockdb::{Object, Value};
 
 /// The column with the key.
@@ -73,8 +73,8 @@ impl Headings {
 
     /// The list of the values of a column, if its heading leads through an array of objects.
     pub fn in_arrays(&self, column: usize, object: &Object) -> Option<Value> {
-        let reached = Reached::in_object(object, self.paths[column].as_ref()?);
-        matches!(reached, Reached::Many(_)).then(|| reached.into_value().into_owned())
+        let reached = PathValues::in_object(object, self.paths[column].as_ref()?);
+        matches!(reached, PathValues::Many(_)).then(|| reached.into_value().into_owned())
     }
 
     /// Finds a field whose names, joined by dots, are `text`. `names` lead to `object`, and afterwards to the field.

@@ -1,4 +1,4 @@
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 use blockdb::{Code, CollectionOptions, Db, doc};
 
 use super::*;
@@ -220,7 +220,7 @@ fn random_queries_are_refused_or_mean_the_same_in_parentheses() {
         "2026-03-14",
     ];
     let seed = std::env::var("BLOCKDB_SEED").map_or(1, |seed| seed.parse().unwrap());
-    let mut dice = Dice::new(seed);
+    let mut dice = SeededRng::new(seed);
     let mut accepted = 0;
     for _ in 0..50_000 {
         let count = dice.below(10);

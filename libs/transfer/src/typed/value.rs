@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use blockdb::hosting::collections::{Phrase, QUOTES, Target, WORDS};
+use blockdb::hosting::collections::{Phrase, QUOTES, Target, WORDS_OPERATOR};
 use blockdb::{Document, Error, Object, Result, Timestamp, Value};
 
 use super::{joined, one};
@@ -16,7 +16,7 @@ pub(super) fn condition(field: &str, operator: &str, word: &str) -> Result<Objec
         let operand =
             Document::from_json(&format!("{{\"v\":{word}}}"))?.get("v")?.unwrap_or_default();
         let operator = match operator {
-            WORDS | "$in" => "$eq",
+            WORDS_OPERATOR | "$in" => "$eq",
             "$nin" => "$ne",
             other => other,
         };
@@ -35,7 +35,7 @@ pub(super) fn condition(field: &str, operator: &str, word: &str) -> Result<Objec
     let either = |first, second| joined("$or", vec![first, second]);
     let is_text = target.field().is_some_and(|it| it.reading().is_none());
     let is_bare = word == text;
-    let has_words = |word: &str| spellings(word, |it| is(WORDS, it.into()));
+    let has_words = |word: &str| spellings(word, |it| is(WORDS_OPERATOR, it.into()));
     let equal = || is("$eq", text.into());
     let like = |start, end| spellings(word, |it| is("$regex", pattern(start, it, end)));
     let is_missing = is_text && (text.is_empty() || word.eq_ignore_ascii_case("null"));
@@ -43,21 +43,23 @@ pub(super) fn condition(field: &str, operator: &str, word: &str) -> Result<Objec
         ("$nin", _) => one("$not", condition(field, "$in", word)?),
         ("$not", _) => one("$not", condition(field, "$regex", word)?),
         ("$in", _) if is_missing => is("$in", Value::Array(vec![Value::Null, text.into()])),
-        (WORDS | "$in", _) if word == "*" => is("$exists", true.into()),
+        (WORDS_OPERATOR | "$in", _) if word == "*" => is("$exists", true.into()),
         ("$in", _) if is_bare && text.contains('*') => like("^", "$"),
         ("$in", _) if is_bare && is_network(text) => either(is("$cidr", text.into()), equal()),
         // With `$eq`, the query counts the timestamps that it cannot compare with a day.
-        (WORDS | "$in", _) if is_text && is_day(text) => either(equal(), has_words(text)),
+        (WORDS_OPERATOR | "$in", _) if is_text && is_day(text) => either(equal(), has_words(text)),
         ("$in", _) => is("$in", Value::Array(operands)),
-        (WORDS, _) if !is_text || Phrase::all_in(word).is_empty() => {
+        (WORDS_OPERATOR, _) if !is_text || Phrase::parse_all(word).is_empty() => {
             is("$in", Value::Array(operands))
         }
-        (WORDS, _) if is_bare && has_inner_star(text) => like(r"(?i)(^|[\W_])", r"($|[\W_])"),
-        (WORDS, None) => has_words(word),
+        (WORDS_OPERATOR, _) if is_bare && has_inner_star(text) => {
+            like(r"(?i)(^|[\W_])", r"($|[\W_])")
+        }
+        (WORDS_OPERATOR, None) => has_words(word),
         // `status:5` must not find the numbers 5.25 and -5.
-        (WORDS, Some(scalar)) => either(
+        (WORDS_OPERATOR, Some(scalar)) => either(
             is("$eq", scalar),
-            one(field, Object::from_iter([(WORDS, word), ("$prefix", "")])),
+            one(field, Object::from_iter([(WORDS_OPERATOR, word), ("$prefix", "")])),
         ),
         ("$regex", _) => is("$regex", text.into()),
         (_, None) if is_bare && text.parse::<IpAddr>().is_ok() => {
@@ -76,7 +78,7 @@ pub(super) fn condition(field: &str, operator: &str, word: &str) -> Result<Objec
 pub(super) fn period(field: &str, operator: &str, word: &str) -> Option<Object> {
     let text = word.trim_matches(QUOTES).trim_end_matches(['*', '-', ':']).replace(' ', "T");
     let (first, last) = match text.len() {
-        _ if ![WORDS, "$in", "$nin"].contains(&operator) => return None,
+        _ if ![WORDS_OPERATOR, "$in", "$nin"].contains(&operator) => return None,
         4 => ("-01", "-12"),
         7 | 10 => ("", ""),
         13 => (":00", ":59:59.999999999"),
@@ -109,15 +111,17 @@ pub(super) fn hint(field: &str, operator: &str, word: &str) -> Option<String> {
     let is_sign = |it: char| !it.is_alphabetic() && it != '*';
     match operator {
         "$regex" if word.starts_with('/') => Some("a pattern needs no / around it".to_owned()),
-        WORDS | "$in" if word.contains(',') && !word.contains(QUOTES) => {
+        WORDS_OPERATOR | "$in" if word.contains(',') && !word.contains(QUOTES) => {
             Some(format!("{word} was searched as one value; for several, use OR"))
         }
         "$in" if word.contains(char::is_alphabetic) && scalar(word).is_none() => {
             Some(format!("= needs the whole value in its exact case; {field}:{word} does not"))
         }
-        WORDS | "$in" if word.contains(is_sign) && scalar(word).is_none() => Some(format!(
-            "{word} was searched as it is written; * is the only wildcard, patterns need =~, and ranges need >= and <="
-        )),
+        WORDS_OPERATOR | "$in" if word.contains(is_sign) && scalar(word).is_none() => {
+            Some(format!(
+                "{word} was searched as it is written; * is the only wildcard, patterns need =~, and ranges need >= and <="
+            ))
+        }
         _ => None,
     }
 }

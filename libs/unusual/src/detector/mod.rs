@@ -10,7 +10,7 @@
 
 mod extremes;
 mod floats;
-mod hours;
+mod hourly_means;
 mod range;
 #[cfg(test)]
 mod tests;
@@ -20,35 +20,35 @@ use std::collections::VecDeque;
 use blockdb::hosting::system::Field;
 
 use self::extremes::Extremes;
-use self::hours::{Bounds, Hours};
-use self::range::Range;
+use self::hourly_means::{HourlyMeans, NormalBounds};
+use self::range::ValueRange;
 use crate::{DAY_S, HOUR_S};
 
 /// The age of a series before its first strong finding. Each day of the week has been seen by then.
 pub const LEARNING_DAYS: i64 = 8;
 /// The number of values in the long mean.
-const RECENT: usize = 48;
+const RECENT_VALUES: usize = 48;
 /// An episode ends after this number of ordinary values.
-const QUIET: u32 = 12;
+const EPISODE_GAP_VALUES: u32 = 12;
 /// A strong rise is this multiple of the upper bound, and of each burst of the last four weeks.
-const RISE: f32 = 5.0;
+const RISE_FACTOR: f32 = 5.0;
 /// The sizes of sessions and jobs vary much, so a burst of a count is remembered as this multiple of its size.
 const COUNT_BURST_WEIGHT: f32 = 2.0;
 /// An hour with this multiple of the upper bound is a burst. Series of people and of irregular jobs have many.
-const BURST: f32 = 2.0;
+const BURST_FACTOR: f32 = 2.0;
 const BURST_DAYS: usize = 28;
 /// A strong drop is at most the lower bound divided by this.
-const DROP: f32 = 10.0;
+const DROP_FACTOR: f32 = 10.0;
 /// A drop needs a lower bound of this many events, because fewer can be missing by chance.
 const DROP_EVENTS_MIN: f32 = 30.0;
 /// Drops are also searched in this number of hours. That finds a slow source, and a daily job that did not run.
 const DROP_HOURS: i64 = 6;
 /// A slight finding in a count differs from the usual one by this many standard deviations of a Poisson distribution.
-const NOISE: f64 = 4.0;
+const NOISE_SIGMAS: f64 = 4.0;
 
 /// The meaning of the values of a series.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Quantity {
+pub enum SeriesKind {
     /// Each value is the number of events in a step.
     Count {
         /// The length of a step in seconds. It must divide an hour into at most 48 parts.
@@ -57,7 +57,7 @@ pub enum Quantity {
         rise_min: f32,
     },
     /// Each value is a measurement, such as a latency. Only its rises can be strong.
-    Level {
+    Gauge {
         /// A strong rise is at least this much above the ordinary values.
         rise_min: f32,
     },
@@ -65,34 +65,34 @@ pub enum Quantity {
 
 /// An unusual period.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Finding {
+pub struct SeriesAnomaly {
     /// The start of the period, in seconds since 1970.
     pub from_s: i64,
     /// The end of the period.
     pub to_s: i64,
     /// The number of events in the period, or the mean of a gauge.
-    pub seen: f64,
+    pub observed: f64,
     /// The typical value for this time in earlier weeks or days.
-    pub usual: f64,
+    pub baseline: f64,
     /// Whether it is strong. Only the first value of an episode has a slight finding, but each can have a strong one.
     pub is_strong: bool,
     /// Whether it begins an episode.
-    pub is_new: bool,
+    pub starts_episode: bool,
 }
 
 /// The mean of the values from one time up to the newest value.
 #[derive(Clone, Copy, Debug)]
-struct Span {
+struct WindowMean {
     from_s: i64,
     mean: f32,
 }
 
 /// The expectations for one hour. They are computed once in that hour.
 #[derive(Clone, Copy, Debug)]
-struct Expected {
+struct HourExpectation {
     hour: i64,
-    daily_range: Option<Range>,
-    bounds: Option<Bounds>,
+    daily_range: Option<ValueRange>,
+    bounds: Option<NormalBounds>,
 }
 
 /// The state of one series.
@@ -109,35 +109,35 @@ struct Expected {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Detector {
-    quantity: Quantity,
-    begun_s: i64,
+    kind: SeriesKind,
+    start_s: i64,
     /// The newest values with their times, the oldest first.
     recent: VecDeque<(i64, f32)>,
-    hours: Hours,
+    hours: HourlyMeans,
     /// The extremes of the value, of the long mean, and of the distance from the daily range.
     extremes: [Extremes; 3],
     /// The highest burst of each day, the day of the newest value first.
     bursts: [f32; BURST_DAYS],
     /// When the last strong rise was found.
-    risen_s: i64,
+    last_rise_s: i64,
     /// The number of ordinary values since the last unusual one.
-    quiet: u32,
-    expected: Option<Expected>,
+    normal_streak: u32,
+    expectation: Option<HourExpectation>,
 }
 
 impl Detector {
-    /// A detector for a series that begins at `begun_s`, in seconds since 1970.
-    pub fn new(quantity: Quantity, begun_s: i64) -> Self {
+    /// A detector for a series that begins at `start_s`, in seconds since 1970.
+    pub fn new(kind: SeriesKind, start_s: i64) -> Self {
         Detector {
-            quantity,
-            begun_s,
-            recent: VecDeque::with_capacity(RECENT),
-            hours: Hours::new(begun_s.div_euclid(HOUR_S)),
+            kind,
+            start_s,
+            recent: VecDeque::with_capacity(RECENT_VALUES),
+            hours: HourlyMeans::new(start_s.div_euclid(HOUR_S)),
             extremes: [Extremes::NEW; 3],
             bursts: [0.0; BURST_DAYS],
-            risen_s: begun_s - DAY_S,
-            quiet: QUIET,
-            expected: None,
+            last_rise_s: start_s - DAY_S,
+            normal_streak: EPISODE_GAP_VALUES,
+            expectation: None,
         }
     }
 
@@ -146,46 +146,48 @@ impl Detector {
     ///
     /// A time before the previous one counts as the previous one. If it is more than a day earlier, a clock was wrong, and
     /// learning begins again.
-    pub fn observe(&mut self, at_s: i64, value: f64) -> Option<Finding> {
+    pub fn observe(&mut self, at_s: i64, value: f64) -> Option<SeriesAnomaly> {
         let value = Some(value as f32).filter(|value| value.is_finite())?;
         if at_s < self.newest_s() - DAY_S {
-            *self = Detector::new(self.quantity, at_s);
+            *self = Detector::new(self.kind, at_s);
         }
         let at_s = at_s.max(self.newest_s());
-        self.remember(at_s, value);
+        self.push_value(at_s, value);
 
-        let of_hour = self.recent.iter().rev().take_while(|(time_s, _)| *time_s > at_s - HOUR_S);
-        let count = of_hour.count();
-        let last_hour = self.newest(count);
-        let expected = self.expected(at_s.div_euclid(HOUR_S));
+        let in_last_hour =
+            self.recent.iter().rev().take_while(|(time_s, _)| *time_s > at_s - HOUR_S);
+        let count = in_last_hour.count();
+        let last_hour = self.mean_of_newest(count);
+        let expected = self.expectation(at_s.div_euclid(HOUR_S));
         let slight = self.find_extreme(last_hour, expected.daily_range);
         let rise = self.find_rise(last_hour, count, expected.bounds);
         let strong = rise.or_else(|| self.find_drop(last_hour, count, expected.bounds));
 
-        let is_new = self.quiet >= QUIET;
+        let starts_episode = self.normal_streak >= EPISODE_GAP_VALUES;
         let is_unusual = slight.is_some() || strong.is_some();
-        self.quiet = if is_unusual { 0 } else { self.quiet.saturating_add(1) };
-        let finding = strong.or(slight.filter(|finding| is_new && !self.is_noise(finding)))?;
-        Some(Finding { is_new, is_strong: strong.is_some(), ..finding })
+        self.normal_streak = if is_unusual { 0 } else { self.normal_streak.saturating_add(1) };
+        let anomaly =
+            strong.or(slight.filter(|anomaly| starts_episode && !self.is_noise(anomaly)))?;
+        Some(SeriesAnomaly { starts_episode, is_strong: strong.is_some(), ..anomaly })
     }
 
     /// The usual value of a step in the hour of `at_s`, which must be less than a day after the newest value.
-    pub(crate) fn usual(&self, at_s: i64) -> Option<f64> {
-        self.hours.usual(at_s.div_euclid(HOUR_S), 1).map(f64::from)
+    pub(crate) fn baseline(&self, at_s: i64) -> Option<f64> {
+        self.hours.baseline(at_s.div_euclid(HOUR_S), 1).map(f64::from)
     }
 
     fn newest_s(&self) -> i64 {
-        self.recent.back().map_or(self.begun_s, |(at_s, _)| *at_s)
+        self.recent.back().map_or(self.start_s, |(at_s, _)| *at_s)
     }
 
-    fn remember(&mut self, at_s: i64, value: f32) {
+    fn push_value(&mut self, at_s: i64, value: f32) {
         let days = at_s.div_euclid(DAY_S) - self.newest_s().div_euclid(DAY_S);
         if days > 0 {
             let days = days.min(BURST_DAYS as i64) as usize;
             self.bursts.rotate_right(days);
             self.bursts[..days].fill(0.0);
         }
-        if self.recent.len() == RECENT {
+        if self.recent.len() == RECENT_VALUES {
             self.recent.pop_front();
         }
         self.recent.push_back((at_s, value));
@@ -193,116 +195,138 @@ impl Detector {
     }
 
     /// The newest `count` values, of which there must be at least one.
-    fn newest(&self, count: usize) -> Span {
+    fn mean_of_newest(&self, count: usize) -> WindowMean {
         let first = self.recent.len() - count;
         let sum: f64 = self.recent.range(first..).map(|(_, value)| f64::from(*value)).sum();
-        Span { from_s: self.recent[first].0, mean: (sum / count as f64) as f32 }
+        WindowMean { from_s: self.recent[first].0, mean: (sum / count as f64) as f32 }
     }
 
-    fn expected(&mut self, hour: i64) -> Expected {
-        let expected = self.expected.filter(|it| it.hour == hour).unwrap_or_else(|| Expected {
-            hour,
-            daily_range: self.hours.daily_range(hour),
-            bounds: self.hours.bounds(hour, 1),
-        });
-        *self.expected.insert(expected)
+    fn expectation(&mut self, hour: i64) -> HourExpectation {
+        let expected =
+            self.expectation.filter(|it| it.hour == hour).unwrap_or_else(|| HourExpectation {
+                hour,
+                daily_range: self.hours.daily_range(hour),
+                bounds: self.hours.bounds(hour, 1),
+            });
+        *self.expectation.insert(expected)
     }
 
     /// Adds the newest value to all extremes, and describes the first that it exceeds.
-    fn find_extreme(&mut self, last_hour: Span, daily_range: Option<Range>) -> Option<Finding> {
+    fn find_extreme(
+        &mut self,
+        last_hour: WindowMean,
+        daily_range: Option<ValueRange>,
+    ) -> Option<SeriesAnomaly> {
         let at_s = self.newest_s();
-        let value = self.newest(1);
-        let long = (self.recent.len() == RECENT).then(|| self.newest(RECENT));
-        let [of_values, of_long, of_distances] = &mut self.extremes;
-        let by_value = of_values.add(at_s, value.mean).map(|known| (value, known));
-        let by_long = long.and_then(|long| Some((long, of_long.add(at_s, long.mean)?)));
+        let value = self.mean_of_newest(1);
+        let long_mean =
+            (self.recent.len() == RECENT_VALUES).then(|| self.mean_of_newest(RECENT_VALUES));
+        let [value_extremes, mean_extremes, distance_extremes] = &mut self.extremes;
+        let by_value = value_extremes
+            .add(at_s, value.mean)
+            .map(|fallback_baseline| (value, fallback_baseline));
+        let by_long = long_mean
+            .and_then(|long_mean| Some((long_mean, mean_extremes.add(at_s, long_mean.mean)?)));
         let by_distance = daily_range.and_then(|range| {
             let distance = range.excess(last_hour.mean);
-            of_distances.add(at_s, distance).map(|_| (last_hour, last_hour.mean - distance))
+            distance_extremes.add(at_s, distance).map(|_| (last_hour, last_hour.mean - distance))
         });
-        let (span, known) = by_value.or(by_distance).or(by_long)?;
-        Some(self.describe(span, known))
+        let (span, fallback_baseline) = by_value.or(by_distance).or(by_long)?;
+        Some(self.to_anomaly(span, fallback_baseline))
     }
 
     /// Compares the last hour, which has `count` values, with its upper bound. Remembers it if it is only a burst.
-    fn find_rise(&mut self, hour: Span, count: usize, bounds: Option<Bounds>) -> Option<Finding> {
+    fn find_rise(
+        &mut self,
+        hour: WindowMean,
+        count: usize,
+        bounds: Option<NormalBounds>,
+    ) -> Option<SeriesAnomaly> {
         let bounds = bounds?;
         let at_s = self.newest_s();
-        let (seen, rise_min, burst_weight) = match self.quantity {
+        let (observed, rise_min, burst_weight) = match self.kind {
             // Steps that were not observed may have had no events.
-            Quantity::Count { step_s, rise_min } => {
+            SeriesKind::Count { step_s, rise_min } => {
                 let steps = HOUR_S as f32 / step_s as f32;
                 (hour.mean * (count as f32 / steps).min(1.0), rise_min / steps, COUNT_BURST_WEIGHT)
             }
-            Quantity::Level { rise_min } => (hour.mean, rise_min, 1.0),
+            SeriesKind::Gauge { rise_min } => (hour.mean, rise_min, 1.0),
         };
         let high = bounds.range.high;
         // The bursts of today are left out, so that a gradual rise does not raise its own limit.
         let highest = self.bursts[1..].iter().copied().fold(high, f32::max);
-        if seen > RISE * highest && seen - high >= rise_min && self.has_learned(bounds) {
-            self.risen_s = at_s;
+        if observed > RISE_FACTOR * highest
+            && observed - high >= rise_min
+            && self.has_learned(bounds)
+        {
+            self.last_rise_s = at_s;
             self.bursts[0] = 0.0;
-            return Some(self.describe(hour, high));
+            return Some(self.to_anomaly(hour, high));
         }
         // The beginning and the end of a strong rise are not ordinary bursts.
-        if seen > BURST * high && at_s - self.risen_s > HOUR_S {
-            self.bursts[0] = self.bursts[0].max(seen * burst_weight);
+        if observed > BURST_FACTOR * high && at_s - self.last_rise_s > HOUR_S {
+            self.bursts[0] = self.bursts[0].max(observed * burst_weight);
         }
         None
     }
 
     /// Compares the last hour with its lower bound. At the end of an hour, also compares the last [`DROP_HOURS`].
-    fn find_drop(&self, hour: Span, count: usize, bounds: Option<Bounds>) -> Option<Finding> {
-        let Quantity::Count { step_s, .. } = self.quantity else { return None };
+    fn find_drop(
+        &self,
+        hour: WindowMean,
+        count: usize,
+        bounds: Option<NormalBounds>,
+    ) -> Option<SeriesAnomaly> {
+        let SeriesKind::Count { step_s, .. } = self.kind else { return None };
         let step_s = i64::from(step_s);
         let at_s = self.newest_s();
         let end_s = at_s + step_s;
-        let judge = |span: Span, bounds: Bounds| {
+        let check_drop = |span: WindowMean, bounds: NormalBounds| {
             let low = bounds.range.low;
             let steps = (end_s - span.from_s) / step_s;
-            let is_drop = span.mean <= low / DROP && low * steps as f32 >= DROP_EVENTS_MIN;
-            (is_drop && self.has_learned(bounds)).then(|| self.describe(span, low))
+            let is_drop = span.mean <= low / DROP_FACTOR && low * steps as f32 >= DROP_EVENTS_MIN;
+            (is_drop && self.has_learned(bounds)).then(|| self.to_anomaly(span, low))
         };
-        let short = bounds.filter(|_| count as i64 * step_s >= HOUR_S);
-        short.and_then(|bounds| judge(hour, bounds)).or_else(|| {
+        let hour_bounds = bounds.filter(|_| count as i64 * step_s >= HOUR_S);
+        hour_bounds.and_then(|bounds| check_drop(hour, bounds)).or_else(|| {
             let last = (end_s % HOUR_S == 0).then_some(at_s.div_euclid(HOUR_S))?;
             let mean = self.hours.mean(last, DROP_HOURS)?;
-            let span = Span { from_s: end_s - DROP_HOURS * HOUR_S, mean };
-            judge(span, self.hours.bounds(last, DROP_HOURS)?)
+            let span = WindowMean { from_s: end_s - DROP_HOURS * HOUR_S, mean };
+            check_drop(span, self.hours.bounds(last, DROP_HOURS)?)
         })
     }
 
-    fn has_learned(&self, bounds: Bounds) -> bool {
-        bounds.knows_week && self.newest_s() - self.begun_s >= LEARNING_DAYS * DAY_S
+    fn has_learned(&self, bounds: NormalBounds) -> bool {
+        bounds.has_weekly_history && self.newest_s() - self.start_s >= LEARNING_DAYS * DAY_S
     }
 
     /// The anomaly for `span`. `fallback_baseline` is used if no earlier day has a value at this time.
-    fn describe(&self, span: Span, known: f32) -> Finding {
-        let Span { from_s, mean } = span;
-        let (to_s, steps) = match self.quantity {
-            Quantity::Count { step_s, .. } => {
+    fn to_anomaly(&self, span: WindowMean, fallback_baseline: f32) -> SeriesAnomaly {
+        let WindowMean { from_s, mean } = span;
+        let (to_s, steps) = match self.kind {
+            SeriesKind::Count { step_s, .. } => {
                 let to_s = self.newest_s() + i64::from(step_s);
                 (to_s, (to_s - from_s) as f64 / f64::from(step_s))
             }
-            Quantity::Level { .. } => (self.newest_s(), 1.0),
+            SeriesKind::Gauge { .. } => (self.newest_s(), 1.0),
         };
         // The whole hours that are nearest to the span.
         let length = ((to_s - from_s + HOUR_S / 2) / HOUR_S).max(1);
         let last = (from_s.midpoint(to_s) + (length - 1) * HOUR_S / 2).div_euclid(HOUR_S);
-        let usual = self.hours.usual(last, length).unwrap_or(known);
-        let seen = f64::from(mean) * steps;
-        let usual = f64::from(usual) * steps;
-        Finding { from_s, to_s, seen, usual, is_strong: false, is_new: false }
+        let baseline = self.hours.baseline(last, length).unwrap_or(fallback_baseline);
+        let observed = f64::from(mean) * steps;
+        let baseline = f64::from(baseline) * steps;
+        SeriesAnomaly { from_s, to_s, observed, baseline, is_strong: false, starts_episode: false }
     }
 
-    fn is_noise(&self, Finding { seen, usual, .. }: &Finding) -> bool {
-        let is_count = matches!(self.quantity, Quantity::Count { .. });
-        is_count && is_chance(*seen, *usual)
+    fn is_noise(&self, SeriesAnomaly { observed, baseline, .. }: &SeriesAnomaly) -> bool {
+        let is_count = matches!(self.kind, SeriesKind::Count { .. });
+        is_count && is_poisson_noise(*observed, *baseline)
     }
 
     /// Appends the state to `out`.
     pub(crate) fn save(&self, out: &mut Vec<u8>) {
-        (self.begun_s, self.risen_s, self.quiet, self.recent.len() as u8).put(out);
+        (self.start_s, self.last_rise_s, self.normal_streak, self.recent.len() as u8).put(out);
         self.recent.iter().for_each(|(at_s, value)| (*at_s, value.to_bits()).put(out));
         self.hours.put(out);
         self.extremes.iter().for_each(|extremes| extremes.put(out));
@@ -310,32 +334,32 @@ impl Detector {
     }
 
     /// Removes a saved state from the front of `from`. Returns `None` if the bytes are invalid.
-    pub(crate) fn load(quantity: Quantity, from: &mut &[u8]) -> Option<Self> {
-        let (begun_s, risen_s, quiet, count): (i64, i64, u32, u8) = Field::take(from)?;
-        let mut recent = VecDeque::with_capacity(RECENT);
-        for _ in 0..Some(usize::from(count)).filter(|count| *count <= RECENT)? {
+    pub(crate) fn load(kind: SeriesKind, from: &mut &[u8]) -> Option<Self> {
+        let (start_s, last_rise_s, normal_streak, count): (i64, i64, u32, u8) = Field::take(from)?;
+        let mut recent = VecDeque::with_capacity(RECENT_VALUES);
+        for _ in 0..Some(usize::from(count)).filter(|count| *count <= RECENT_VALUES)? {
             let (at_s, bits) = Field::take(from)?;
             recent.push_back((at_s, f32::from_bits(bits)));
         }
         let hours = Field::take(from)?;
         let extremes = [Field::take(from)?, Field::take(from)?, Field::take(from)?];
         let bursts = floats::take(from)?;
-        let expected = None;
+        let expectation = None;
         Some(Detector {
-            quantity,
-            begun_s,
+            kind,
+            start_s,
             recent,
             hours,
             extremes,
             bursts,
-            risen_s,
-            quiet,
-            expected,
+            last_rise_s,
+            normal_streak,
+            expectation,
         })
     }
 }
 
 /// Whether chance explains the difference between two counts.
-pub(crate) fn is_chance(seen: f64, usual: f64) -> bool {
-    (seen - usual).abs() <= NOISE * seen.max(usual).sqrt()
+pub(crate) fn is_poisson_noise(observed: f64, baseline: f64) -> bool {
+    (observed - baseline).abs() <= NOISE_SIGMAS * observed.max(baseline).sqrt()
 }

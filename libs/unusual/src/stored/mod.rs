@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use blockdb::hosting::supervision;
 use blockdb::{Aggregate, Code, Collection, Error, LeftOut, Period, Result, Timestamp, Value, doc};
 
-use self::history::History;
-use crate::detector::{Detector, Finding, LEARNING_DAYS, Quantity, is_chance};
+use self::history::CoveredHours;
+use crate::detector::{Detector, LEARNING_DAYS, SeriesAnomaly, SeriesKind, is_poisson_noise};
 use crate::{HOUR_S, SECOND_US};
 
 /// A strong rise has at least 100 more records in an hour than is ordinary.
-const RECORDS: Quantity = Quantity::Count { step_s: HOUR_S as u32, rise_min: 100.0 };
+const HOURLY_RECORDS: SeriesKind = SeriesKind::Count { step_s: HOUR_S as u32, rise_min: 100.0 };
 /// A group with fewer records in total cannot differ from chance.
 const RECORDS_MIN: u64 = 16;
 const LEARNING_HOURS: i64 = LEARNING_DAYS * 24;
@@ -35,7 +35,7 @@ const LATE_HOURS: i64 = 2;
 
 /// The records and the period in which anomalies are searched.
 #[derive(Clone, Debug, Default)]
-pub struct Question {
+pub struct AnomalyQuery {
     /// The records and their groups. Only `filter`, `by`, `time`, `all_revisions` and the moment may be set.
     pub records: Aggregate,
     /// Earlier hours are only learned.
@@ -55,16 +55,16 @@ pub struct Episode {
     /// The end of the last hour.
     pub to: Timestamp,
     /// The number of records.
-    pub seen: u64,
+    pub observed: u64,
     /// The usual number in these hours.
-    pub usual: u64,
+    pub baseline: u64,
     /// Whether a server would raise an alert for such a difference.
     pub is_strong: bool,
 }
 
 /// The result of an [`AnomalyQuery`].
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Judgement {
+pub struct AnomalyReport {
     /// The hours from the collection's first record to the end.
     pub history_hours: u64,
     /// The end of the last hour. `None` if no record has a time.
@@ -72,13 +72,13 @@ pub struct Judgement {
     /// The end of the last hour with a matching record, if the judged hours have none.
     pub silent_since: Option<Timestamp>,
     /// The matching records that were left out, because they have no time.
-    pub untimed: u64,
+    pub untimed_records: u64,
     /// The matching records that were left out, because their time is far from that of all others.
-    pub strays: u64,
+    pub time_outliers: u64,
     /// The values that the filter could not compare, and the other notes of `aggregate`.
-    pub left_out: Vec<LeftOut>,
+    pub skipped: Vec<LeftOut>,
     /// The hours that were judged: those after `since` and after the first [`LEARNING_DAYS`]. 0 if no record matches.
-    pub judged_hours: u64,
+    pub analyzed_hours: u64,
     /// The number of groups.
     pub groups: u64,
     /// The groups that were only searched for days with far more records, because there are too many groups. They are
@@ -89,14 +89,14 @@ pub struct Judgement {
 }
 
 /// The number of records of one group in each hour that has any.
-struct Series {
+struct HourlySeries {
     by: Value,
     counts: BTreeMap<i64, u64>,
 }
 
 /// The result of counting the records of a query per hour.
 struct HourlyCounts {
-    groups: Vec<Series>,
+    groups: Vec<HourlySeries>,
     /// The number of records without a time.
     untimed: u64,
     /// The values that the filter could not compare.
@@ -105,21 +105,21 @@ struct HourlyCounts {
 
 /// The hours to replay, numbered since 1970.
 #[derive(Clone, Copy)]
-struct Replay {
+struct ReplayWindow {
     first: i64,
     /// The first hour whose findings are returned.
-    judged: i64,
+    first_reported: i64,
     last: i64,
     /// Whether no more records can arrive in the last hour. Otherwise it can only have too many.
     is_complete: bool,
 }
 
 /// An [`Episode`] that can still grow.
-struct Growing {
+struct OpenEpisode {
     first: i64,
     end: i64,
-    seen: u64,
-    usual: f64,
+    observed: u64,
+    baseline: f64,
     is_rise: bool,
     is_strong: bool,
 }
@@ -133,39 +133,47 @@ fn start_of(hour: i64) -> Timestamp {
 }
 
 /// Finds the unusual hours of `collection`. Fails like `aggregate`, and with `too_large` if the history is too long.
-pub fn judge(collection: &Collection, question: &Question) -> Result<Judgement> {
-    let HourlyCounts { groups: all, untimed, skipped: left_out } =
-        count(collection, question.records.clone(), question.since)?;
-    let Some(History { oldest, newest }) = history(collection, question, &all)? else {
-        return Ok(Judgement { untimed, left_out, ..Judgement::default() });
+pub fn find_anomalies(collection: &Collection, query: &AnomalyQuery) -> Result<AnomalyReport> {
+    let HourlyCounts { groups, untimed: untimed_records, skipped } =
+        count_per_hour(collection, query.records.clone(), query.since)?;
+    let Some(CoveredHours { oldest, newest }) = covered_hours(collection, query, &groups)? else {
+        return Ok(AnomalyReport { untimed_records, skipped, ..AnomalyReport::default() });
     };
     // `until` can be the last moment of an hour, or the first one after it.
-    let after = |until: Timestamp, us| hour_of(Timestamp::from_micros(until.micros() + us));
-    let last = question.until.map_or(newest, |until| after(until, -1));
-    let is_complete = question.until.is_some_and(|until| after(until, 1) > last);
-    let judged = question.since.map_or(oldest, hour_of).max(oldest + LEARNING_HOURS);
-    let replay = Replay { first: oldest.max(judged - MEMORY_HOURS), judged, last, is_complete };
+    let hour_at_offset =
+        |until: Timestamp, us| hour_of(Timestamp::from_micros(until.micros() + us));
+    let last = query.until.map_or(newest, |until| hour_at_offset(until, -1));
+    let is_complete = query.until.is_some_and(|until| hour_at_offset(until, 1) > last);
+    let first_reported = query.since.map_or(oldest, hour_of).max(oldest + LEARNING_HOURS);
+    let window = ReplayWindow {
+        first: oldest.max(first_reported - MEMORY_HOURS),
+        first_reported,
+        last,
+        is_complete,
+    };
     let hours_from = |first: i64| (last + 1 - first).max(0).unsigned_abs();
-    let is_stray = |hour: i64| hour < oldest || (hour > last && question.until.is_none());
-    let counts = all.iter().flat_map(|series| &series.counts);
-    let active = counts.clone().map(|(hour, _)| *hour).filter(|hour| *hour <= last).max();
-    let mut judgement = Judgement {
+    let is_outlier = |hour: i64| hour < oldest || (hour > last && query.until.is_none());
+    let counts = groups.iter().flat_map(|series| &series.counts);
+    let last_active_hour = counts.clone().map(|(hour, _)| *hour).filter(|hour| *hour <= last).max();
+    let mut report = AnomalyReport {
         history_hours: hours_from(oldest),
         end: Some(start_of(last + 1)),
-        silent_since: active.filter(|hour| *hour < judged).map(|hour| start_of(hour + 1)),
-        untimed,
-        strays: counts.filter(|(hour, _)| is_stray(**hour)).map(|(_, count)| count).sum(),
-        left_out,
-        judged_hours: if all.is_empty() { 0 } else { hours_from(judged) },
-        groups: all.len() as u64,
+        silent_since: last_active_hour
+            .filter(|hour| *hour < first_reported)
+            .map(|hour| start_of(hour + 1)),
+        untimed_records,
+        time_outliers: counts.filter(|(hour, _)| is_outlier(**hour)).map(|(_, count)| count).sum(),
+        skipped,
+        analyzed_hours: if groups.is_empty() { 0 } else { hours_from(first_reported) },
+        groups: groups.len() as u64,
         coarse_groups: 0,
         episodes: Vec::new(),
     };
-    if judgement.judged_hours == 0 {
-        return Ok(judgement);
+    if report.analyzed_hours == 0 {
+        return Ok(report);
     }
 
-    let hours = hours_from(replay.first);
+    let hours = hours_from(window.first);
     if hours > HOURS_MAX {
         let detail = format!(
             "too many hours to judge: {hours}, the limit is {HOURS_MAX}; use a later start or an earlier end"
@@ -173,53 +181,54 @@ pub fn judge(collection: &Collection, question: &Question) -> Result<Judgement> 
         return Err(Error::new(Code::TooLarge, detail));
     }
     // Run the detector on the busiest groups. For the others, only whole days are compared.
-    let counts =
-        |series: &Series| Vec::from_iter(series.counts.range(replay.first..=last).map(|it| *it.1));
-    let large = all.iter().filter(|series| counts(series).iter().sum::<u64>() >= RECORDS_MIN);
-    let mut large: Vec<(usize, &Series)> = large.enumerate().collect();
+    let counts = |series: &HourlySeries| {
+        Vec::from_iter(series.counts.range(window.first..=last).map(|it| *it.1))
+    };
+    let large = groups.iter().filter(|series| counts(series).iter().sum::<u64>() >= RECORDS_MIN);
+    let mut large: Vec<(usize, &HourlySeries)> = large.enumerate().collect();
     large.sort_by_cached_key(|(_, series)| Reverse(counts(series).into_iter().max()));
-    let replayed = (REPLAYED_HOURS_MAX / hours) as usize;
-    judgement.coarse_groups = large.len().saturating_sub(replayed) as u64;
-    let mut found = BTreeMap::new();
-    for (rank, (place, series)) in large.into_iter().enumerate() {
-        found.insert(place, series.episodes(replay, rank < replayed)?);
+    let replayed_groups_max = (REPLAYED_HOURS_MAX / hours) as usize;
+    report.coarse_groups = large.len().saturating_sub(replayed_groups_max) as u64;
+    let mut episodes = BTreeMap::new();
+    for (rank, (index, series)) in large.into_iter().enumerate() {
+        episodes.insert(index, series.episodes(window, rank < replayed_groups_max)?);
     }
-    judgement.episodes = found.into_values().flatten().collect();
-    judgement.episodes.sort_by_key(|episode| episode.from);
-    Ok(judgement)
+    report.episodes = episodes.into_values().flatten().collect();
+    report.episodes.sort_by_key(|episode| episode.from);
+    Ok(report)
 }
 
 /// The hours that the collection covers. The `matching` records alone would hide a source that began late or has
 /// stopped.
-fn history(
+fn covered_hours(
     collection: &Collection,
-    question: &Question,
-    matching: &[Series],
-) -> Result<Option<History>> {
+    query: &AnomalyQuery,
+    matching: &[HourlySeries],
+) -> Result<Option<CoveredHours>> {
     let unfiltered;
-    let mut all = matching;
-    if !question.records.filter.is_empty() {
+    let mut groups = matching;
+    if !query.records.filter.is_empty() {
         let records =
-            Aggregate { filter: Default::default(), by: Vec::new(), ..question.records.clone() };
-        unfiltered = match count(collection, records, question.since) {
+            Aggregate { filter: Default::default(), by: Vec::new(), ..query.records.clone() };
+        unfiltered = match count_per_hour(collection, records, query.since) {
             // The filter may be there to exclude records whose time cannot be read. Then only the others can be counted.
             Err(error) if error.code() == Code::InvalidArgument => None,
             counted => Some(counted?.groups),
         };
-        all = unfiltered.as_deref().unwrap_or(matching);
+        groups = unfiltered.as_deref().unwrap_or(matching);
     }
     let mut counts = BTreeMap::new();
-    for (hour, count) in all.iter().flat_map(|series| &series.counts) {
+    for (hour, count) in groups.iter().flat_map(|series| &series.counts) {
         *counts.entry(*hour).or_default() += count;
     }
-    Ok(match question.records.time {
-        Some(_) => History::without_strays(&counts),
-        None => History::whole(&counts),
+    Ok(match query.records.time {
+        Some(_) => CoveredHours::without_outliers(&counts),
+        None => CoveredHours::from_counts(&counts),
     })
 }
 
 /// Counts the records of each group per hour.
-fn count(
+fn count_per_hour(
     collection: &Collection,
     records: Aggregate,
     since: Option<Timestamp>,
@@ -234,11 +243,11 @@ fn count(
     // The defaults would be those of the collection's event time.
     query.time.get_or_insert_with(|| "$time".to_owned());
     query.time_zone = Some("UTC".to_owned());
-    let mut all = Vec::<Series>::new();
+    let mut groups = Vec::<HourlySeries>::new();
     let mut untimed = 0;
-    let tally = blockdb::Tally::default();
+    let skip_counter = blockdb::QueryWarnings::default();
     // The groups are ordered by their values, and then by their time.
-    for group in collection.aggregate_tallying(&query, &tally)? {
+    for group in collection.aggregate_tallying(&query, &skip_counter)? {
         let Some(Value::Int(count)) = group.get("count")? else {
             return Err(Error::new(Code::Internal, "a group of the aggregation has no count"));
         };
@@ -250,87 +259,97 @@ fn count(
         let by = group.get("by")?.unwrap_or_default();
         let hour = hour_of(time);
         let count = count.unsigned_abs();
-        match all.last_mut().filter(|series| series.by == by) {
+        match groups.last_mut().filter(|series| series.by == by) {
             Some(series) => _ = series.counts.insert(hour, count),
-            None => all.push(Series { by, counts: BTreeMap::from([(hour, count)]) }),
+            None => groups.push(HourlySeries { by, counts: BTreeMap::from([(hour, count)]) }),
         }
     }
-    Ok(HourlyCounts { groups: all, untimed, skipped: tally.take() })
+    Ok(HourlyCounts { groups, untimed, skipped: skip_counter.take() })
 }
 
-impl Series {
+impl HourlySeries {
     fn count(&self, hour: i64) -> u64 {
         self.counts.get(&hour).copied().unwrap_or(0)
     }
 
     /// The episodes that the detector finds.
-    fn replayed(&self, replay: Replay) -> Result<Vec<Growing>> {
-        let mut detector = Detector::new(RECORDS, replay.first * HOUR_S);
-        let mut found: Vec<Growing> = Vec::new();
-        for hour in replay.first..=replay.last {
+    fn run_detector(&self, window: ReplayWindow) -> Result<Vec<OpenEpisode>> {
+        let mut detector = Detector::new(HOURLY_RECORDS, window.first * HOUR_S);
+        let mut episodes: Vec<OpenEpisode> = Vec::new();
+        for hour in window.first..=window.last {
             // A server cancels the query if its client has disconnected.
             supervision::check_now()?;
             let count = self.count(hour) as f64;
-            let is_open = hour == replay.last && !replay.is_complete;
-            let finding = detector.observe(hour * HOUR_S, count);
-            let usual = |hour: i64| detector.usual(hour * HOUR_S).unwrap_or(0.0);
-            if let Some(finding) = finding.filter(|it| !is_open || it.seen > it.usual) {
-                begin(&mut found, &finding);
+            let is_unfinished_hour = hour == window.last && !window.is_complete;
+            let anomaly = detector.observe(hour * HOUR_S, count);
+            let baseline = |hour: i64| detector.baseline(hour * HOUR_S).unwrap_or(0.0);
+            if let Some(anomaly) =
+                anomaly.filter(|it| !is_unfinished_hour || it.observed > it.baseline)
+            {
+                open_episode(&mut episodes, &anomaly);
             } else {
                 // The detector gets used to a silence or a rise, but the episode lasts until the rate is back.
-                let last = found.last().filter(|it| it.end == hour && it.is_strong);
-                let more = |later: i64| self.count(later) as f64 - usual(later);
-                let late: f64 = (hour + 1..=hour + LATE_HOURS).map(more).sum();
-                let is_late = usual(hour) > 0.0 && late > usual(hour) / 2.0;
-                let lasts = |it: &Growing| match it.is_rise {
-                    true => count > RISE_MULTIPLE * usual(hour).max(2.0),
-                    false => count <= DROP_SHARE * usual(hour) && !is_late,
+                let last = episodes.last().filter(|it| it.end == hour && it.is_strong);
+                let surplus = |later: i64| self.count(later) as f64 - baseline(later);
+                let late_surplus: f64 = (hour + 1..=hour + LATE_HOURS).map(surplus).sum();
+                let is_late = baseline(hour) > 0.0 && late_surplus > baseline(hour) / 2.0;
+                let lasts = |it: &OpenEpisode| match it.is_rise {
+                    true => count > RISE_MULTIPLE * baseline(hour).max(2.0),
+                    false => count <= DROP_SHARE * baseline(hour) && !is_late,
                 };
                 if !last.is_some_and(lasts) {
                     continue;
                 }
             }
-            let episode = found.last_mut().expect("an episode was begun or continues");
+            let episode = episodes.last_mut().expect("an episode was begun or continues");
             for added in episode.end..=hour {
-                episode.seen += self.count(added);
-                episode.usual += usual(added);
+                episode.observed += self.count(added);
+                episode.baseline += baseline(added);
             }
             episode.end = hour + 1;
         }
-        Ok(found)
+        Ok(episodes)
     }
 
-    fn episodes(&self, replay: Replay, is_replayed: bool) -> Result<Vec<Episode>> {
+    fn episodes(&self, window: ReplayWindow, is_replayed: bool) -> Result<Vec<Episode>> {
         supervision::check_now()?;
-        let mut found = if is_replayed { self.replayed(replay)? } else { Vec::new() };
-        self.add_unusual_days(replay, &mut found);
-        let judged = found.into_iter().filter(|it| it.end > replay.judged);
+        let mut episodes = if is_replayed { self.run_detector(window)? } else { Vec::new() };
+        self.add_unusual_days(window, &mut episodes);
+        let reported = episodes.into_iter().filter(|it| it.end > window.first_reported);
         // The sum of the usual hours can be nearer to the records than the detector expected.
-        let judged = judged.filter(|it| it.is_strong || !is_chance(it.seen as f64, it.usual));
-        let episode = |it: Growing| Episode {
+        let reported = reported
+            .filter(|it| it.is_strong || !is_poisson_noise(it.observed as f64, it.baseline));
+        let episode = |it: OpenEpisode| Episode {
             by: self.by.clone(),
             from: start_of(it.first),
             to: start_of(it.end),
-            seen: it.seen,
-            usual: it.usual.round() as u64,
+            observed: it.observed,
+            baseline: it.baseline.round() as u64,
             is_strong: it.is_strong,
         };
-        Ok(judged.map(episode).collect())
+        Ok(reported.map(episode).collect())
     }
 }
 
 /// Makes sure that `anomaly` belongs to the last of `episodes`. It continues an episode that it touches, if both have
 /// the same direction and strength. A strong anomaly replaces a slight episode that it touches.
-fn begin(found: &mut Vec<Growing>, finding: &Finding) {
-    let mut first = finding.from_s.div_euclid(HOUR_S);
-    let is_rise = finding.seen > finding.usual;
-    found.pop_if(|last| last.end >= first && finding.is_strong && !last.is_strong);
-    if let Some(last) = found.last().filter(|last| last.end >= first) {
-        if (last.is_rise, last.is_strong) == (is_rise, finding.is_strong) {
+fn open_episode(episodes: &mut Vec<OpenEpisode>, anomaly: &SeriesAnomaly) {
+    let mut first = anomaly.from_s.div_euclid(HOUR_S);
+    let is_rise = anomaly.observed > anomaly.baseline;
+    episodes.pop_if(|last| last.end >= first && anomaly.is_strong && !last.is_strong);
+    if let Some(last) = episodes.last().filter(|last| last.end >= first) {
+        if (last.is_rise, last.is_strong) == (is_rise, anomaly.is_strong) {
             return;
         }
         first = last.end;
     }
-    let is_strong = finding.is_strong;
-    found.push(Growing { first, end: first, seen: 0, usual: 0.0, is_rise, is_strong });
+    let is_strong = anomaly.is_strong;
+    episodes.push(OpenEpisode {
+        first,
+        end: first,
+        observed: 0,
+        baseline: 0.0,
+        is_rise,
+        is_strong,
+    });
 }

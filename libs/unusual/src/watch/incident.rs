@@ -4,49 +4,49 @@ use std::fmt;
 
 use blockdb::Timestamp;
 
-use super::{Measure, Subject};
-use crate::detector::Finding;
+use super::{ActivityMetric, ActivitySubject};
+use crate::detector::SeriesAnomaly;
 use crate::{HOUR_S, SECOND_US};
 
 /// A strong finding in one series of a server.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Incident {
     /// The collection or the token.
-    pub subject: Subject,
+    pub subject: ActivitySubject,
     /// The series.
-    pub measure: Measure,
+    pub measure: ActivityMetric,
     /// The period, the seen and the usual value.
-    pub finding: Finding,
+    pub anomaly: SeriesAnomaly,
 }
 
-impl fmt::Display for Subject {
+impl fmt::Display for ActivitySubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Subject::Collection(name) => write!(f, "collection {name:?}"),
-            Subject::Token(name) => write!(f, "token {name:?}"),
-            Subject::Anonymous => f.write_str("clients without a valid token"),
+            ActivitySubject::Collection(name) => write!(f, "collection {name:?}"),
+            ActivitySubject::Token(name) => write!(f, "token {name:?}"),
+            ActivitySubject::Anonymous => f.write_str("clients without a valid token"),
         }
     }
 }
 
 impl fmt::Display for Incident {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Finding { from_s, to_s, seen, usual, .. } = self.finding;
+        let SeriesAnomaly { from_s, to_s, observed, baseline, .. } = self.anomaly;
         let (unit, divisor, digits) = match self.measure {
-            Measure::Writes => ("writes", 1.0, 0),
-            Measure::Reads => ("reads", 1.0, 0),
-            Measure::Sent => ("MiB read", 1024.0, 1),
-            Measure::Refusals => ("refusals", 1.0, 0),
-            Measure::Latency => ("ms per request", 1.0, 1),
+            ActivityMetric::Writes => ("writes", 1.0, 0),
+            ActivityMetric::Reads => ("reads", 1.0, 0),
+            ActivityMetric::SentKib => ("MiB read", 1024.0, 1),
+            ActivityMetric::Refusals => ("refusals", 1.0, 0),
+            ActivityMetric::Latency => ("ms per request", 1.0, 1),
         };
-        let seen = seen / divisor;
-        let usual = usual / divisor;
-        write!(f, "{}: {seen:.digits$} {unit} in the ", self.subject)?;
+        let observed = observed / divisor;
+        let baseline = baseline / divisor;
+        write!(f, "{}: {observed:.digits$} {unit} in the ", self.subject)?;
         match (to_s - from_s) / HOUR_S {
             0 | 1 => f.write_str("hour")?,
             hours => write!(f, "{hours} hours")?,
         }
         let until = Timestamp::from_micros(to_s * SECOND_US).to_string().replace(".000000", "");
-        write!(f, " until {until}, usually {usual:.digits$}")
+        write!(f, " until {until}, usually {baseline:.digits$}")
     }
 }

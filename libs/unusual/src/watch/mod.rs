@@ -1,14 +1,14 @@
 //! Watches the activity of the collections and tokens of a server. The server supplies the counts and the time.
 
+mod encoding;
 mod incident;
-mod saved;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
 pub use self::incident::Incident;
-use crate::detector::{Detector, Quantity};
+use crate::detector::{Detector, SeriesKind};
 use crate::{HOUR_S, WEEK_S};
 
 /// The length of a step in seconds.
@@ -18,15 +18,15 @@ pub const SUBJECTS_MAX: usize = 500;
 /// A subject without activity for this time is forgotten. Its detectors know only zeros by then.
 const IDLE_S_MAX: i64 = 4 * WEEK_S;
 /// An incident ends this long after its last finding. Long drops are only searched once an hour.
-const HOLD_S: i64 = HOUR_S + STEP_S;
+const INCIDENT_HOLD_S: i64 = HOUR_S + STEP_S;
 /// The mean latency of fewer requests depends too much on a single one.
-const TIMED_MIN: u64 = 20;
+const TIMED_REQUESTS_MIN: u64 = 20;
 /// Incidents that the text of the alert describes.
-const DESCRIBED_MAX: usize = 5;
+const ALERT_INCIDENTS_MAX: usize = 5;
 
 /// A collection or a client whose activity is monitored.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Subject {
+pub enum ActivitySubject {
     /// The collection with this name.
     Collection(String),
     /// The token or the user with this name.
@@ -37,30 +37,35 @@ pub enum Subject {
 
 /// One series of a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Measure {
+pub enum ActivityMetric {
     /// The number of writes.
     Writes,
     /// The number of reads.
     Reads,
     /// The size of responses in KiB. One read can return a whole collection.
-    Sent,
+    SentKib,
     /// The number of refused requests.
     Refusals,
     /// The mean time of a request in milliseconds.
     Latency,
 }
 
-impl Measure {
-    const ALL: [Measure; 5] =
-        [Measure::Writes, Measure::Reads, Measure::Sent, Measure::Refusals, Measure::Latency];
+impl ActivityMetric {
+    const ALL: [ActivityMetric; 5] = [
+        ActivityMetric::Writes,
+        ActivityMetric::Reads,
+        ActivityMetric::SentKib,
+        ActivityMetric::Refusals,
+        ActivityMetric::Latency,
+    ];
 
-    fn quantity(self) -> Quantity {
-        let count = |rise_min| Quantity::Count { step_s: STEP_S as u32, rise_min };
+    fn series_kind(self) -> SeriesKind {
+        let count = |rise_min| SeriesKind::Count { step_s: STEP_S as u32, rise_min };
         match self {
-            Measure::Writes | Measure::Reads => count(1000.0),
-            Measure::Sent => count(10.0 * 1024.0),
-            Measure::Refusals => count(100.0),
-            Measure::Latency => Quantity::Level { rise_min: 50.0 },
+            ActivityMetric::Writes | ActivityMetric::Reads => count(1000.0),
+            ActivityMetric::SentKib => count(10.0 * 1024.0),
+            ActivityMetric::Refusals => count(100.0),
+            ActivityMetric::Latency => SeriesKind::Gauge { rise_min: 50.0 },
         }
     }
 }
@@ -77,21 +82,20 @@ pub struct Activity {
     /// The number of refused requests.
     pub refusals: Option<u64>,
     /// The number of requests whose time was measured.
-    pub timed: u64,
+    pub timed_requests: u64,
     /// Their total time in microseconds.
-    pub timed_us: u64,
+    pub total_latency_us: u64,
 }
 
 impl Activity {
-    fn value(&self, measure: Measure) -> Option<f64> {
+    fn value(&self, measure: ActivityMetric) -> Option<f64> {
         match measure {
-            Measure::Writes => self.writes.map(|count| count as f64),
-            Measure::Reads => self.reads.map(|count| count as f64),
-            Measure::Sent => self.sent_bytes.map(|bytes| bytes as f64 / 1024.0),
-            Measure::Refusals => self.refusals.map(|count| count as f64),
-            Measure::Latency => {
-                (self.timed >= TIMED_MIN).then(|| self.timed_us as f64 / self.timed as f64 / 1000.0)
-            }
+            ActivityMetric::Writes => self.writes.map(|count| count as f64),
+            ActivityMetric::Reads => self.reads.map(|count| count as f64),
+            ActivityMetric::SentKib => self.sent_bytes.map(|bytes| bytes as f64 / 1024.0),
+            ActivityMetric::Refusals => self.refusals.map(|count| count as f64),
+            ActivityMetric::Latency => (self.timed_requests >= TIMED_REQUESTS_MIN)
+                .then(|| self.total_latency_us as f64 / self.timed_requests as f64 / 1000.0),
         }
     }
 
@@ -109,37 +113,43 @@ struct LastIncident {
     until_s: i64,
 }
 
-/// The state of one subject. Its arrays have the order of [`Measure::ALL`].
+/// The state of one subject. Its arrays have the order of [`ActivityMetric::ALL`].
 #[derive(Clone, Debug, Default)]
-struct Watched {
+struct SubjectState {
     /// The last step with activity.
-    active_s: i64,
-    detectors: [Option<Detector>; Measure::ALL.len()],
+    last_active_s: i64,
+    detectors: [Option<Detector>; ActivityMetric::ALL.len()],
     /// The last incident of each series.
-    incidents: [Option<LastIncident>; Measure::ALL.len()],
+    incidents: [Option<LastIncident>; ActivityMetric::ALL.len()],
 }
 
-impl Watched {
-    fn observe(&mut self, subject: &Subject, at_s: i64, activity: &Activity) -> Vec<Incident> {
+impl SubjectState {
+    fn observe(
+        &mut self,
+        subject: &ActivitySubject,
+        at_s: i64,
+        activity: &Activity,
+    ) -> Vec<Incident> {
         let series = self.detectors.iter_mut().zip(&mut self.incidents);
-        let mut begun = Vec::new();
-        for (measure, (detector, last)) in Measure::ALL.into_iter().zip(series) {
+        let mut new_incidents = Vec::new();
+        for (measure, (detector, last)) in ActivityMetric::ALL.into_iter().zip(series) {
             let Some(value) = activity.value(measure) else { continue };
-            let detector = detector.get_or_insert_with(|| Detector::new(measure.quantity(), at_s));
-            let Some(finding) = detector.observe(at_s, value) else { continue };
+            let detector =
+                detector.get_or_insert_with(|| Detector::new(measure.series_kind(), at_s));
+            let Some(anomaly) = detector.observe(at_s, value) else { continue };
             // Fewer refusals are not a problem, and fewer responses are reported as fewer reads.
-            let is_rise = finding.seen > finding.usual;
-            if !finding.is_strong
-                || !(is_rise || matches!(measure, Measure::Writes | Measure::Reads))
+            let is_rise = anomaly.observed > anomaly.baseline;
+            if !anomaly.is_strong
+                || !(is_rise || matches!(measure, ActivityMetric::Writes | ActivityMetric::Reads))
             {
                 continue;
             }
-            let mut incident = Incident { subject: subject.clone(), measure, finding };
+            let mut incident = Incident { subject: subject.clone(), measure, anomaly };
             match last.take().filter(|it| is_recent(it.until_s, at_s)) {
-                None => begun.push(incident.clone()),
+                None => new_incidents.push(incident.clone()),
                 // A rise is described by its peak, and not by its end.
                 Some(LastIncident { incident: peak, .. })
-                    if is_rise && peak.finding.seen > finding.seen =>
+                    if is_rise && peak.anomaly.observed > anomaly.observed =>
                 {
                     incident = peak
                 }
@@ -147,76 +157,82 @@ impl Watched {
             }
             *last = Some(LastIncident { incident, until_s: at_s + STEP_S });
         }
-        begun
+        new_incidents
     }
 }
 
 /// All that a server has learned about usual activity.
 #[derive(Debug, Default)]
-pub struct Watch {
-    subjects: BTreeMap<Subject, Watched>,
+pub struct ActivityMonitor {
+    subjects: BTreeMap<ActivitySubject, SubjectState>,
     /// The series of a token that has never been used.
-    unused: Watched,
+    idle_token_baseline: SubjectState,
 }
 
-impl Watch {
+impl ActivityMonitor {
     /// Judges and learns the activity in the step that begins at `at_s`. Returns the incidents that begin with it.
     ///
-    /// A collection or a token is watched from its first activity, if [`Watch::has_room`]. From then on, the caller must also
-    /// pass its steps without activity. [`Subject::Anonymous`] is watched from its first step, because it is usually idle.
-    pub fn observe(&mut self, subject: &Subject, at_s: i64, activity: &Activity) -> Vec<Incident> {
-        let is_kept = !activity.is_idle() || *subject == Subject::Anonymous;
-        if is_kept && !self.subjects.contains_key(subject) && self.has_room(subject) {
-            self.subjects.insert(subject.clone(), Watched::default());
+    /// A collection or a token is watched from its first activity, if [`ActivityMonitor::has_capacity`]. From then on, the caller must also
+    /// pass its steps without activity. [`ActivitySubject::Anonymous`] is watched from its first step, because it is usually idle.
+    pub fn observe(
+        &mut self,
+        subject: &ActivitySubject,
+        at_s: i64,
+        activity: &Activity,
+    ) -> Vec<Incident> {
+        let is_active = !activity.is_idle() || *subject == ActivitySubject::Anonymous;
+        if is_active && !self.subjects.contains_key(subject) && self.has_capacity(subject) {
+            self.subjects.insert(subject.clone(), SubjectState::default());
         }
-        let Some(watched) = self.subjects.get_mut(subject) else { return Vec::new() };
-        if is_kept {
-            watched.active_s = at_s;
+        let Some(state) = self.subjects.get_mut(subject) else { return Vec::new() };
+        if is_active {
+            state.last_active_s = at_s;
         }
-        watched.observe(subject, at_s, activity)
+        state.observe(subject, at_s, activity)
     }
 
     /// Learns that the tokens that are not watched sent no request in the step that begins at `at_s`.
     pub fn observe_unused(&mut self, at_s: i64) {
-        let none = Some(0);
-        let writes = none;
-        let reads = none;
-        let sent_bytes = none;
-        let refusals = none;
+        let zero = Some(0);
+        let writes = zero;
+        let reads = zero;
+        let sent_bytes = zero;
+        let refusals = zero;
         let idle = Activity { writes, reads, sent_bytes, refusals, ..Activity::default() };
-        self.unused.observe(&Subject::Anonymous, at_s, &idle);
+        self.idle_token_baseline.observe(&ActivitySubject::Anonymous, at_s, &idle);
     }
 
-    /// Begins to watch an old token with the history of [`Watch::observe_unused`], so that its first activity is judged.
+    /// Begins to watch an old token with the history of [`ActivityMonitor::observe_unused`], so that its first activity is judged.
     /// Without this call it learns for [`LEARNING_DAYS`](crate::LEARNING_DAYS) first, as a new token should.
-    pub fn wake(&mut self, token: &Subject, activity: &Activity) {
-        if !activity.is_idle() && !self.subjects.contains_key(token) && self.has_room(token) {
-            self.subjects.insert(token.clone(), self.unused.clone());
+    pub fn track_dormant_token(&mut self, token: &ActivitySubject, activity: &Activity) {
+        if !activity.is_idle() && !self.subjects.contains_key(token) && self.has_capacity(token) {
+            self.subjects.insert(token.clone(), self.idle_token_baseline.clone());
         }
     }
 
     /// Whether `subject` is watched, or fewer than [`SUBJECTS_MAX`] of its kind are.
-    pub fn has_room(&self, subject: &Subject) -> bool {
+    pub fn has_capacity(&self, subject: &ActivitySubject) -> bool {
         let kind = std::mem::discriminant(subject);
-        let of_kind = self.subjects().filter(|it| std::mem::discriminant(*it) == kind);
-        self.subjects.contains_key(subject) || of_kind.count() < SUBJECTS_MAX
+        let same_kind = self.subjects().filter(|it| std::mem::discriminant(*it) == kind);
+        self.subjects.contains_key(subject) || same_kind.count() < SUBJECTS_MAX
     }
 
     /// The watched subjects.
-    pub fn subjects(&self) -> impl Iterator<Item = &Subject> {
+    pub fn subjects(&self) -> impl Iterator<Item = &ActivitySubject> {
         self.subjects.keys()
     }
 
     /// Forgets the subjects that have been idle for four weeks, and those for which `exists` returns false.
-    pub fn forget(&mut self, now_s: i64, exists: impl Fn(&Subject) -> bool) {
-        self.subjects.retain(|subject, it| now_s - it.active_s < IDLE_S_MAX && exists(subject));
+    pub fn prune(&mut self, now_s: i64, exists: impl Fn(&ActivitySubject) -> bool) {
+        self.subjects
+            .retain(|subject, it| now_s - it.last_active_s < IDLE_S_MAX && exists(subject));
     }
 
     /// The text of the alert, if an incident has not ended.
-    pub fn complaint(&self, now_s: i64) -> Option<String> {
-        let all = self.subjects.values().flat_map(|watched| watched.incidents.iter().flatten());
+    pub fn alert_text(&self, now_s: i64) -> Option<String> {
+        let all = self.subjects.values().flat_map(|state| state.incidents.iter().flatten());
         let mut current = all.filter(|it| is_recent(it.until_s, now_s));
-        let described = current.by_ref().take(DESCRIBED_MAX);
+        let described = current.by_ref().take(ALERT_INCIDENTS_MAX);
         let mut texts: Vec<String> = described.map(|it| it.incident.to_string()).collect();
         match current.count() {
             0 => {}
@@ -226,7 +242,7 @@ impl Watch {
     }
 }
 
-/// Whether an incident lasts at `now_s`. It also ends if the clock is set back by more than [`HOLD_S`].
+/// Whether an incident lasts at `now_s`. It also ends if the clock is set back by more than [`INCIDENT_HOLD_S`].
 fn is_recent(until_s: i64, now_s: i64) -> bool {
-    (now_s - until_s).abs() < HOLD_S
+    (now_s - until_s).abs() < INCIDENT_HOLD_S
 }

@@ -47,8 +47,12 @@ impl<'a> DocumentRef<'a> {
     /// Passes all texts at any depth, and optionally the digits of all numbers, to `is_match` until it returns true.
     /// The names of fields are not texts.
     #[doc(hidden)]
-    pub fn any_text(&self, numbers: bool, mut is_found: impl FnMut(&str) -> bool) -> Result<bool> {
-        decode::any_text(&mut { self.0 }, 1, numbers, &mut is_found)
+    pub fn any_text(
+        &self,
+        includes_numbers: bool,
+        mut is_match: impl FnMut(&str) -> bool,
+    ) -> Result<bool> {
+        decode::any_text(&mut { self.0 }, 1, includes_numbers, &mut is_match)
     }
 
     /// Sets each of `values` to the top-level field with the name at the same index, or to null. `names` must be in

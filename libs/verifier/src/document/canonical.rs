@@ -5,9 +5,7 @@
 use minicbor::Decoder;
 use minicbor::data::Type;
 
-use super::encode::{
-    MICROS_PART, SECONDS_PART, TIMESTAMP_TAG, check_depth, float_bytes, head_bytes,
-};
+use super::encode::{MICROS_KEY, SECONDS_KEY, TIMESTAMP_TAG, check_depth, float_bytes, head_bytes};
 use super::{Timestamp, check_field_name, check_size};
 use crate::error::{Code, Error, Result};
 
@@ -15,22 +13,22 @@ use crate::error::{Code, Error, Result};
 /// `invalid_argument` with the offset of the first deviation, or `too_large` with the limit.
 pub fn check_canonical(bytes: &[u8]) -> Result<()> {
     check_size(bytes.len())?;
-    let mut check = Check { decoder: Decoder::new(bytes), bytes };
+    let mut check = Validator { decoder: Decoder::new(bytes), bytes };
     match check.object(1) {
         Ok(()) if check.decoder.position() == bytes.len() => Ok(()),
-        Ok(()) => Err(check.error(Deviation::Is("bytes after the document"))),
+        Ok(()) => Err(check.error(Deviation::NotCanonical("bytes after the document"))),
         Err(deviation) => Err(check.error(deviation)),
     }
 }
 
-struct Check<'b> {
+struct Validator<'b> {
     decoder: Decoder<'b>,
     bytes: &'b [u8],
 }
 
 enum Deviation {
     /// Well-formed CBOR that is not canonical, or that no document may contain.
-    Is(&'static str),
+    NotCanonical(&'static str),
     /// Malformed CBOR, or another type than expected.
     Malformed(minicbor::decode::Error),
     /// A violation of a rule that applies to documents from all sources.
@@ -49,33 +47,33 @@ impl From<super::Refusal> for Deviation {
     }
 }
 
-impl<'b> Check<'b> {
+impl<'b> Validator<'b> {
     fn error(&self, deviation: Deviation) -> Error {
         let (code, what) = match deviation {
-            Deviation::Is(what) => (Code::InvalidArgument, what.to_owned()),
+            Deviation::NotCanonical(what) => (Code::InvalidArgument, what.to_owned()),
             Deviation::Malformed(error) => (Code::InvalidArgument, error.to_string()),
             Deviation::Refused(refusal) => (refusal.code, refusal.to_string()),
         };
-        let place = self.decoder.position();
-        Error::new(code, format!("not a canonical document, before byte {place}: {what}"))
+        let offset = self.decoder.position();
+        Error::new(code, format!("not a canonical document, before byte {offset}: {what}"))
     }
 
     fn object(&mut self, depth: usize) -> Result<(), Deviation> {
         check_depth(depth)?;
         let start = self.decoder.position();
         let Some(fields) = self.decoder.map()? else {
-            return Err(Deviation::Is("an object of indefinite length"));
+            return Err(Deviation::NotCanonical("an object of indefinite length"));
         };
-        self.shortest(start, fields, 0)?;
+        self.check_shortest_head(start, fields, 0)?;
         let mut previous: &'b [u8] = &[];
         for _ in 0..fields {
             let start = self.decoder.position();
             let name = self.decoder.str()?;
-            self.shortest(start, name.len() as u64, name.len())?;
+            self.check_shortest_head(start, name.len() as u64, name.len())?;
             check_field_name(name)?;
             let encoded = &self.bytes[start..self.decoder.position()];
             if previous >= encoded {
-                return Err(Deviation::Is("fields out of order or given twice"));
+                return Err(Deviation::NotCanonical("fields out of order or given twice"));
             }
             previous = encoded;
             self.value(depth)?;
@@ -93,16 +91,16 @@ impl<'b> Check<'b> {
             Type::F16 | Type::F32 | Type::F64 => self.float(start),
             Type::String => {
                 let text = self.decoder.str()?;
-                self.shortest(start, text.len() as u64, text.len())
+                self.check_shortest_head(start, text.len() as u64, text.len())
             }
             Type::Bytes => {
                 let bytes = self.decoder.bytes()?;
-                self.shortest(start, bytes.len() as u64, bytes.len())
+                self.check_shortest_head(start, bytes.len() as u64, bytes.len())
             }
             Type::Array => self.array(depth + 1),
             Type::Map => self.object(depth + 1),
             Type::Tag => self.timestamp(start),
-            _ => Err(Deviation::Is("an item that no document holds")),
+            _ => Err(Deviation::NotCanonical("an item that no document holds")),
         }
     }
 
@@ -110,9 +108,9 @@ impl<'b> Check<'b> {
         check_depth(depth)?;
         let start = self.decoder.position();
         let Some(items) = self.decoder.array()? else {
-            return Err(Deviation::Is("an array of indefinite length"));
+            return Err(Deviation::NotCanonical("an array of indefinite length"));
         };
-        self.shortest(start, items, 0)?;
+        self.check_shortest_head(start, items, 0)?;
         for _ in 0..items {
             self.value(depth)?;
         }
@@ -123,17 +121,17 @@ impl<'b> Check<'b> {
         let start = self.decoder.position();
         let value = self.decoder.i64()?;
         // CBOR encodes a negative integer n as -1 - n, which is its bitwise complement.
-        self.shortest(start, (value ^ (value >> 63)) as u64, 0)?;
+        self.check_shortest_head(start, (value ^ (value >> 63)) as u64, 0)?;
         Ok(value)
     }
 
     fn float(&mut self, start: usize) -> Result<(), Deviation> {
         let value = self.decoder.f64()?;
         if !value.is_finite() {
-            return Err(Deviation::Is("NaN or an infinity"));
+            return Err(Deviation::NotCanonical("NaN or an infinity"));
         }
         if self.decoder.position() - start != 1 + float_bytes(value) {
-            return Err(Deviation::Is("a float that has a shorter form"));
+            return Err(Deviation::NotCanonical("a float that has a shorter form"));
         }
         Ok(())
     }
@@ -141,31 +139,36 @@ impl<'b> Check<'b> {
     fn timestamp(&mut self, start: usize) -> Result<(), Deviation> {
         let tag = self.decoder.tag()?.as_u64();
         if tag != TIMESTAMP_TAG {
-            return Err(Deviation::Is("a tag other than 1001"));
+            return Err(Deviation::NotCanonical("a tag other than 1001"));
         }
-        self.shortest(start, tag, 0)?;
+        self.check_shortest_head(start, tag, 0)?;
         let start = self.decoder.position();
         let parts = self.decoder.map()?;
-        self.shortest(start, 2, 0)?;
-        let seconds = (self.int()? == SECONDS_PART).then(|| self.int()).transpose()?;
-        let micros = (self.int()? == MICROS_PART).then(|| self.int()).transpose()?;
+        self.check_shortest_head(start, 2, 0)?;
+        let seconds = (self.int()? == SECONDS_KEY).then(|| self.int()).transpose()?;
+        let micros = (self.int()? == MICROS_KEY).then(|| self.int()).transpose()?;
         match (parts, seconds, micros) {
             (Some(2), Some(seconds), Some(micros))
                 if Timestamp::from_seconds_and_micros(seconds, micros).is_some() =>
             {
                 Ok(())
             }
-            _ => {
-                Err(Deviation::Is("a time that is not seconds and microseconds of years 0 to 9999"))
-            }
+            _ => Err(Deviation::NotCanonical(
+                "a time that is not seconds and microseconds of years 0 to 9999",
+            )),
         }
     }
 
     /// Checks that the head of the current item is the shortest for `number`. The item starts at
     /// `start`, and its head is followed by `payload` bytes.
-    fn shortest(&self, start: usize, number: u64, payload: usize) -> Result<(), Deviation> {
+    fn check_shortest_head(
+        &self,
+        start: usize,
+        number: u64,
+        payload: usize,
+    ) -> Result<(), Deviation> {
         if self.decoder.position() - start != head_bytes(number) + payload {
-            return Err(Deviation::Is("a number or length that has a shorter form"));
+            return Err(Deviation::NotCanonical("a number or length that has a shorter form"));
         }
         Ok(())
     }

@@ -11,13 +11,13 @@ use serde::de::{
 };
 use serde::forward_to_deserialize_any;
 
-use super::from_json::{binary_of, timestamp_of};
+use super::from_json::{parse_binary, parse_timestamp};
 use super::{BINARY_FIELD, Document, Object, Refusal, TIMESTAMP_FIELD, Timestamp, Value};
 use crate::error::Result;
 
 /// Converts a value into a serde type.
 pub(super) fn from_value<T: DeserializeOwned>(value: Value) -> Result<T> {
-    T::deserialize(FromValue(value)).map_err(Into::into)
+    T::deserialize(ValueDeserializer(value)).map_err(Into::into)
 }
 
 impl de::Error for Refusal {
@@ -28,7 +28,7 @@ impl de::Error for Refusal {
 
 impl<'de> Deserialize<'de> for Value {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(AnyValue)
+        deserializer.deserialize_any(ValueVisitor)
     }
 }
 
@@ -61,7 +61,7 @@ impl<'de> Deserialize<'de> for Timestamp {
             // Other types of times write nanoseconds. Reading them changes no stored value.
             Value::String(text) => match Timestamp::parse_loosely(&text) {
                 Some(time) => Ok(time),
-                None => timestamp_of(&text).map_err(de::Error::custom),
+                None => parse_timestamp(&text).map_err(de::Error::custom),
             },
             other => {
                 let found = other.type_name();
@@ -71,9 +71,9 @@ impl<'de> Deserialize<'de> for Timestamp {
     }
 }
 
-struct AnyValue;
+struct ValueVisitor;
 
-impl<'de> Visitor<'de> for AnyValue {
+impl<'de> Visitor<'de> for ValueVisitor {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -143,10 +143,10 @@ impl<'de> Visitor<'de> for AnyValue {
         }
         match &fields[..] {
             [(name, Value::String(text))] if name == BINARY_FIELD => {
-                binary_of(text).map(Value::Binary)
+                parse_binary(text).map(Value::Binary)
             }
             [(name, Value::String(text))] if name == TIMESTAMP_FIELD => {
-                timestamp_of(text).map(Value::Timestamp)
+                parse_timestamp(text).map(Value::Timestamp)
             }
             _ => Object::from_fields(fields).map(Value::Object),
         }
@@ -155,18 +155,18 @@ impl<'de> Visitor<'de> for AnyValue {
 }
 
 /// Deserializes the fields of an object. Errors get the name of their field.
-struct Fields {
+struct FieldAccess {
     fields: std::vec::IntoIter<(String, Value)>,
     current: Option<(String, Value)>,
 }
 
-impl Fields {
+impl FieldAccess {
     fn new(object: Object) -> Self {
-        Fields { fields: object.into_iter(), current: None }
+        FieldAccess { fields: object.into_iter(), current: None }
     }
 }
 
-impl<'de> MapAccess<'de> for Fields {
+impl<'de> MapAccess<'de> for FieldAccess {
     type Error = Refusal;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(
@@ -183,7 +183,7 @@ impl<'de> MapAccess<'de> for Fields {
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Refusal> {
         let field = self.current.take();
         let (name, value) = field.ok_or_else(|| Refusal::new("a value without a field name"))?;
-        seed.deserialize(FromValue(value)).map_err(|refusal| refusal.under(&name))
+        seed.deserialize(ValueDeserializer(value)).map_err(|refusal| refusal.prepend_segment(&name))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -247,17 +247,17 @@ impl<'de> Deserializer<'de> for FieldName {
 }
 
 /// Deserializes a value.
-struct FromValue(Value);
+struct ValueDeserializer(Value);
 
-impl<'de> IntoDeserializer<'de, Refusal> for FromValue {
-    type Deserializer = FromValue;
+impl<'de> IntoDeserializer<'de, Refusal> for ValueDeserializer {
+    type Deserializer = ValueDeserializer;
 
-    fn into_deserializer(self) -> FromValue {
+    fn into_deserializer(self) -> ValueDeserializer {
         self
     }
 }
 
-impl<'de> Deserializer<'de> for FromValue {
+impl<'de> Deserializer<'de> for ValueDeserializer {
     type Error = Refusal;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
@@ -269,21 +269,21 @@ impl<'de> Deserializer<'de> for FromValue {
             Value::String(value) => visitor.visit_string(value),
             Value::Binary(value) => visitor.visit_byte_buf(value),
             Value::Timestamp(value) => {
-                let marked = Object::from_iter([(TIMESTAMP_FIELD, value.to_string())]);
-                visitor.visit_map(Fields::new(marked))
+                let tagged = Object::from_iter([(TIMESTAMP_FIELD, value.to_string())]);
+                visitor.visit_map(FieldAccess::new(tagged))
             }
             Value::Array(items) => {
-                let items: Vec<_> = items.into_iter().map(FromValue).collect();
+                let items: Vec<_> = items.into_iter().map(ValueDeserializer).collect();
                 visit_items(items, visitor)
             }
-            Value::Object(object) => visitor.visit_map(Fields::new(object)),
+            Value::Object(object) => visitor.visit_map(FieldAccess::new(object)),
         }
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
         match self.0 {
             Value::Timestamp(value) => visitor.visit_string(value.to_string()),
-            other => FromValue(other).deserialize_any(visitor),
+            other => ValueDeserializer(other).deserialize_any(visitor),
         }
     }
 
@@ -294,7 +294,7 @@ impl<'de> Deserializer<'de> for FromValue {
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
         match self.0 {
             Value::Binary(bytes) => visit_items(bytes, visitor),
-            other => FromValue(other).deserialize_any(visitor),
+            other => ValueDeserializer(other).deserialize_any(visitor),
         }
     }
 
@@ -305,7 +305,7 @@ impl<'de> Deserializer<'de> for FromValue {
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
         match self.0 {
             Value::Null => visitor.visit_none(),
-            other => visitor.visit_some(FromValue(other)),
+            other => visitor.visit_some(ValueDeserializer(other)),
         }
     }
 
@@ -325,7 +325,7 @@ impl<'de> Deserializer<'de> for FromValue {
     ) -> Result<V::Value, Refusal> {
         match self.0 {
             Value::String(variant) => FieldName(variant).deserialize_enum(name, variants, visitor),
-            Value::Object(object) => visitor.visit_enum(Variant(Fields::new(object))),
+            Value::Object(object) => visitor.visit_enum(Variant(FieldAccess::new(object))),
             other => {
                 let found = other.type_name();
                 Err(Refusal::new(format!("expected a variant of {name}, found {found}")))
@@ -351,7 +351,7 @@ where
 }
 
 /// An enum variant with its payload, encoded as an object with one field.
-struct Variant(Fields);
+struct Variant(FieldAccess);
 
 impl<'de> EnumAccess<'de> for Variant {
     type Error = Refusal;
@@ -375,15 +375,15 @@ impl<'de> VariantAccess<'de> for Payload {
     type Error = Refusal;
 
     fn unit_variant(self) -> Result<(), Refusal> {
-        Deserialize::deserialize(FromValue(self.0))
+        Deserialize::deserialize(ValueDeserializer(self.0))
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Refusal> {
-        seed.deserialize(FromValue(self.0))
+        seed.deserialize(ValueDeserializer(self.0))
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Refusal> {
-        FromValue(self.0).deserialize_seq(visitor)
+        ValueDeserializer(self.0).deserialize_seq(visitor)
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -393,7 +393,7 @@ impl<'de> VariantAccess<'de> for Payload {
     ) -> Result<V::Value, Refusal> {
         match self.0 {
             Value::Object(object) => Deserializer::deserialize_any(
-                MapAccessDeserializer::new(Fields::new(object)),
+                MapAccessDeserializer::new(FieldAccess::new(object)),
                 visitor,
             ),
             other => Err(Refusal::new(format!("expected an object, found {}", other.type_name()))),

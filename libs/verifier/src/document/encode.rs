@@ -11,9 +11,9 @@ use crate::limits::DOCUMENT_DEPTH_MAX;
 /// The tag of RFC 9581 for a time as a map.
 pub(super) const TIMESTAMP_TAG: u64 = 1001;
 /// Map key of the whole seconds since the epoch.
-pub(super) const SECONDS_PART: i64 = 1;
+pub(super) const SECONDS_KEY: i64 = 1;
 /// Map key of the remaining microseconds.
-pub(super) const MICROS_PART: i64 = -6;
+pub(super) const MICROS_KEY: i64 = -6;
 
 const VEC_WRITES: &str = "writing to a vector cannot fail";
 
@@ -80,7 +80,7 @@ pub(super) fn encode_object(
     for (name, value) in object.iter() {
         check_field_name(name)?;
         put_text(out, name);
-        encode_value(value, out, depth).map_err(|refusal| refusal.under(name))?;
+        encode_value(value, out, depth).map_err(|refusal| refusal.prepend_segment(name))?;
     }
     Ok(())
 }
@@ -100,7 +100,7 @@ pub(super) fn encode_value(value: &Value, out: &mut Vec<u8>, depth: usize) -> Re
             put_array_head(out, items.len());
             for (index, item) in items.iter().enumerate() {
                 encode_value(item, out, depth + 1)
-                    .map_err(|refusal| refusal.under(&index.to_string()))?;
+                    .map_err(|refusal| refusal.prepend_segment(&index.to_string()))?;
             }
         }
         Value::Object(object) => encode_object(object, out, depth + 1)?,
@@ -185,8 +185,8 @@ pub(super) fn put_timestamp(out: &mut Vec<u8>, time: Timestamp) -> Result<(), Re
     Encoder::new(out)
         .tag(Tag::new(TIMESTAMP_TAG))
         .and_then(|encoder| encoder.map(2))
-        .and_then(|encoder| encoder.i64(SECONDS_PART)?.i64(seconds))
-        .and_then(|encoder| encoder.i64(MICROS_PART)?.i64(micros))
+        .and_then(|encoder| encoder.i64(SECONDS_KEY)?.i64(seconds))
+        .and_then(|encoder| encoder.i64(MICROS_KEY)?.i64(micros))
         .expect(VEC_WRITES);
     Ok(())
 }

@@ -27,7 +27,7 @@ pub struct FlatWriter {
 #[derive(Clone, Debug)]
 struct EncodedName {
     /// The caller's number for the field.
-    place: usize,
+    index: usize,
     bytes: Vec<u8>,
 }
 
@@ -35,19 +35,19 @@ impl FlatWriter {
     /// A field is identified by its index in `names`. Entries without a name are skipped. Returns `None` if a name is
     /// reserved or repeated.
     pub fn new(names: &[Option<&str>]) -> Option<Self> {
-        let mut places: Vec<usize> = (0..names.len()).filter(|at| names[*at].is_some()).collect();
-        let name = |place: usize| names[place].unwrap_or_default();
-        places.sort_unstable_by(|a, b| compare_names(name(*a), name(*b)));
-        let is_repeated = places.windows(2).any(|pair| name(pair[0]) == name(pair[1]));
-        if is_repeated || places.iter().any(|place| check_field_name(name(*place)).is_err()) {
+        let mut indexes: Vec<usize> = (0..names.len()).filter(|at| names[*at].is_some()).collect();
+        let name = |index: usize| names[index].unwrap_or_default();
+        indexes.sort_unstable_by(|a, b| compare_names(name(*a), name(*b)));
+        let is_repeated = indexes.windows(2).any(|pair| name(pair[0]) == name(pair[1]));
+        if is_repeated || indexes.iter().any(|index| check_field_name(name(*index)).is_err()) {
             return None;
         }
-        let encode = |place: usize| {
+        let encode = |index: usize| {
             let mut bytes = Vec::new();
-            put_text(&mut bytes, name(place));
-            EncodedName { place, bytes }
+            put_text(&mut bytes, name(index));
+            EncodedName { index, bytes }
         };
-        Some(FlatWriter { names: places.into_iter().map(encode).collect(), fields: Vec::new() })
+        Some(FlatWriter { names: indexes.into_iter().map(encode).collect(), fields: Vec::new() })
     }
 
     /// Encodes the values that `value_at` returns for the indexes. Returns `None` if `value_at` does, or if
@@ -59,7 +59,7 @@ impl FlatWriter {
         self.fields.clear();
         let mut count = 0;
         for name in &self.names {
-            match value_at(name.place)? {
+            match value_at(name.index)? {
                 FlatValue::Missing => continue,
                 FlatValue::Text(text) => {
                     self.fields.extend_from_slice(&name.bytes);
@@ -80,7 +80,7 @@ impl FlatWriter {
         let mut out = Vec::with_capacity(head_bytes(count as u64) + self.fields.len());
         put_map_head(&mut out, count);
         out.extend_from_slice(&self.fields);
-        Document::within_limit(out).ok()
+        Document::from_encoded(out).ok()
     }
 }
 
@@ -94,7 +94,7 @@ mod tests {
         let mut writer = FlatWriter::new(&[Some("long"), None, Some("b"), Some("a")]).unwrap();
         for length in [0, 23, 24, 255, 256] {
             let text = "x".repeat(length);
-            let written = writer.write(|place| match place {
+            let written = writer.write(|index| match index {
                 0 => Some(FlatValue::Text(&text)),
                 2 => Some(FlatValue::Missing),
                 3 => Some(FlatValue::Owned(Value::Float(0.5))),

@@ -16,7 +16,7 @@ use super::encode::{
     put_text, put_timestamp,
 };
 use super::mistake::explain;
-use super::number::{losses, may_lose, too_large};
+use super::number::{lossy_numbers, may_lose_digits, too_large};
 use super::{BINARY_FIELD, Refusal, TIMESTAMP_FIELD, Timestamp, check_field_name, not_an_object};
 use crate::error::{Error, Result};
 
@@ -27,7 +27,7 @@ const FIELDS_EXPECTED: usize = 32;
 
 /// The treatment of decimals that a float cannot represent with all digits.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Decimals {
+pub(super) enum DecimalPolicy {
     /// They are refused.
     Exact,
     /// They are rounded to the nearest float and counted.
@@ -35,15 +35,15 @@ pub(super) enum Decimals {
 }
 
 /// The canonical encoding of the JSON object `text`, and the number of rounded decimals.
-pub(super) fn read_json(text: &[u8], decimals: Decimals) -> Result<(Vec<u8>, u64)> {
-    let text = crate::text::without_mark(text);
+pub(super) fn read_json(text: &[u8], decimals: DecimalPolicy) -> Result<(Vec<u8>, u64)> {
+    let text = crate::text::strip_bom(text);
     let mut writer = Writer::default();
     writer.read(text)?;
     let mut rounded = 0;
-    if writer.has_float && may_lose(text, writer.has_tiny) {
-        for loss in losses(text) {
-            if loss.is_integer || decimals == Decimals::Exact {
-                let refused_number = Some((loss.place, loss.detail()));
+    if writer.has_float && may_lose_digits(text, writer.has_tiny) {
+        for loss in lossy_numbers(text) {
+            if loss.is_integer || decimals == DecimalPolicy::Exact {
+                let refused_number = Some((loss.index, loss.detail()));
                 Writer { refused_number, ..Writer::default() }.read(text)?;
             }
             rounded += 1;
@@ -61,7 +61,7 @@ pub(super) fn read_json(text: &[u8], decimals: Decimals) -> Result<(Vec<u8>, u64
 struct Writer {
     out: Vec<u8>,
     /// The fields of all objects that are currently being read, innermost last.
-    fields: Vec<Field>,
+    fields: Vec<FieldSpan>,
     scratch: Vec<u8>,
     /// Count of numbers read so far.
     numbers: u64,
@@ -76,9 +76,9 @@ struct Writer {
 
 /// The position of a field in the output: its encoded name, then its value.
 #[derive(Clone, Copy)]
-struct Field {
+struct FieldSpan {
     start: usize,
-    value: usize,
+    value_start: usize,
     end: usize,
 }
 
@@ -90,7 +90,7 @@ impl Writer {
         // One check of the whole text is faster than one for each string.
         let json = std::str::from_utf8(text).map_err(|fault| crate::text::not_utf8(text, fault))?;
         let mut parser = serde_json::Deserializer::from_str(json);
-        let outcome = Item { writer: self, depth: 0 }.deserialize(&mut parser);
+        let outcome = ItemVisitor { writer: self, depth: 0 }.deserialize(&mut parser);
         match (outcome.and_then(|()| parser.end()), self.refusal.take()) {
             (Ok(()), None) => Ok(()),
             (_, Some(refusal)) => Err(refusal.into()),
@@ -107,15 +107,18 @@ impl Writer {
         error
     }
 
-    fn accept<E: serde::de::Error>(&mut self, outcome: Result<(), Refusal>) -> Result<(), E> {
+    fn check_outcome<E: serde::de::Error>(
+        &mut self,
+        outcome: Result<(), Refusal>,
+    ) -> Result<(), E> {
         outcome.map_err(|refusal| self.refuse(refusal))
     }
 
     /// Adds the container's segment to the path of a refusal that is being returned.
-    fn pass<E>(&mut self, error: E, segment: impl FnOnce(&Self) -> String) -> E {
+    fn add_path_segment<E>(&mut self, error: E, segment: impl FnOnce(&Self) -> String) -> E {
         if let Some(refusal) = self.refusal.take() {
             let segment = segment(self);
-            self.refusal = Some(refusal.under(&segment));
+            self.refusal = Some(refusal.prepend_segment(&segment));
         }
         error
     }
@@ -142,8 +145,8 @@ impl Writer {
     }
 
     /// The encoded name of a field.
-    fn name(&self, field: &Field) -> &[u8] {
-        &self.out[field.start..field.value]
+    fn name(&self, field: &FieldSpan) -> &[u8] {
+        &self.out[field.start..field.value_start]
     }
 
     /// Sorts the fields from `first` on into canonical order and writes the head of their object.
@@ -155,7 +158,7 @@ impl Writer {
             fields.sort_unstable_by(|a, b| self.name(a).cmp(self.name(b)));
             if let Some(pair) = fields.windows(2).find(|p| self.name(&p[0]) == self.name(&p[1])) {
                 let refusal = Refusal::new("the field is given twice");
-                return Err(refusal.under(&text_of(self.name(&pair[0]))));
+                return Err(refusal.prepend_segment(&text_of(self.name(&pair[0]))));
             }
             self.scratch.clear();
             for field in fields.iter() {
@@ -171,25 +174,25 @@ impl Writer {
     }
 
     /// Replaces the head byte at `head` by the value of the reserved field `name`.
-    fn put_marked(&mut self, head: usize, name: &str, text: &str) -> Result<(), Refusal> {
+    fn put_tagged(&mut self, head: usize, name: &str, text: &str) -> Result<(), Refusal> {
         self.out.truncate(head);
         if name == BINARY_FIELD {
-            put_binary(&mut self.out, &binary_of(text)?);
+            put_binary(&mut self.out, &parse_binary(text)?);
             return Ok(());
         }
-        put_timestamp(&mut self.out, timestamp_of(text)?)
+        put_timestamp(&mut self.out, parse_timestamp(text)?)
     }
 }
 
 /// Decodes the text of `$binary`.
-pub(super) fn binary_of(text: &str) -> Result<Vec<u8>, Refusal> {
+pub(super) fn parse_binary(text: &str) -> Result<Vec<u8>, Refusal> {
     STANDARD
         .decode(text)
         .map_err(|error| Refusal::new(format!("not base64 of RFC 4648 with padding: {error}")))
 }
 
 /// Parses the text of `$timestamp`.
-pub(super) fn timestamp_of(text: &str) -> Result<Timestamp, Refusal> {
+pub(super) fn parse_timestamp(text: &str) -> Result<Timestamp, Refusal> {
     Timestamp::parse(text).map_err(|error| Refusal::new(error.detail()))
 }
 
@@ -199,12 +202,12 @@ fn text_of(encoded: &[u8]) -> String {
 }
 
 /// Reads one item in a container at level `depth` into the writer.
-struct Item<'w> {
+struct ItemVisitor<'w> {
     writer: &'w mut Writer,
     depth: usize,
 }
 
-impl<'de> DeserializeSeed<'de> for Item<'_> {
+impl<'de> DeserializeSeed<'de> for ItemVisitor<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -212,7 +215,7 @@ impl<'de> DeserializeSeed<'de> for Item<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Item<'_> {
+impl<'de> Visitor<'de> for ItemVisitor<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -247,7 +250,7 @@ impl<'de> Visitor<'de> for Item<'_> {
         self.writer.has_tiny |= value.abs() < f64::MIN_POSITIVE;
         self.writer.count_number()?;
         let outcome = put_float(&mut self.writer.out, value);
-        self.writer.accept(outcome)
+        self.writer.check_outcome(outcome)
     }
 
     fn visit_str<E>(self, value: &str) -> Result<(), E> {
@@ -256,17 +259,17 @@ impl<'de> Visitor<'de> for Item<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        let Item { writer, depth } = self;
+        let ItemVisitor { writer, depth } = self;
         let depth = depth + 1;
-        writer.accept(check_depth(depth))?;
+        writer.check_outcome(check_depth(depth))?;
         let head = writer.out.len();
         writer.out.push(0);
         let mut count = 0;
         loop {
-            match items.next_element_seed(Item { writer: &mut *writer, depth }) {
+            match items.next_element_seed(ItemVisitor { writer: &mut *writer, depth }) {
                 Ok(Some(())) => count += 1,
                 Ok(None) => break,
-                Err(error) => return Err(writer.pass(error, |_| count.to_string())),
+                Err(error) => return Err(writer.add_path_segment(error, |_| count.to_string())),
             }
         }
         writer.put_head(head, count, put_array_head);
@@ -274,47 +277,50 @@ impl<'de> Visitor<'de> for Item<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let Item { writer, depth } = self;
+        let ItemVisitor { writer, depth } = self;
         let depth = depth + 1;
         let head = writer.out.len();
         writer.out.push(0);
         let first = writer.fields.len();
         loop {
             let start = writer.out.len();
-            let Some(reserved) = map.next_key_seed(Name { writer: &mut *writer })? else { break };
+            let Some(reserved) = map.next_key_seed(NameVisitor { writer: &mut *writer })? else {
+                break;
+            };
             if let Some(name) = reserved {
-                return read_marked(writer, map, head, start, name);
+                return read_tagged(writer, map, head, start, name);
             }
-            writer.accept(check_depth(depth))?;
-            let value = writer.out.len();
-            map.next_value_seed(Item { writer: &mut *writer, depth })
-                .map_err(|error| writer.pass(error, |writer| text_of(&writer.out[start..value])))?;
-            writer.fields.push(Field { start, value, end: writer.out.len() });
+            writer.check_outcome(check_depth(depth))?;
+            let value_start = writer.out.len();
+            map.next_value_seed(ItemVisitor { writer: &mut *writer, depth }).map_err(|error| {
+                writer.add_path_segment(error, |writer| text_of(&writer.out[start..value_start]))
+            })?;
+            writer.fields.push(FieldSpan { start, value_start, end: writer.out.len() });
         }
-        writer.accept(check_depth(depth))?;
+        writer.check_outcome(check_depth(depth))?;
         let outcome = writer.finish_object(head, first);
-        writer.accept(outcome)
+        writer.check_outcome(outcome)
     }
 }
 
 /// Reads the text of the reserved field `name`, which must be the only field of its object.
-fn read_marked<'de, A: MapAccess<'de>>(
+fn read_tagged<'de, A: MapAccess<'de>>(
     writer: &mut Writer,
     mut map: A,
     head: usize,
     start: usize,
     name: &'static str,
 ) -> Result<(), A::Error> {
-    let alone = start == head + 1;
-    let text: Option<String> = if alone {
+    let is_first_field = start == head + 1;
+    let text: Option<String> = if is_first_field {
         map.next_value::<serde_json::Value>()?.as_str().map(str::to_owned)
     } else {
         None
     };
     match text {
         Some(text) if map.next_key::<String>()?.is_none() => {
-            let outcome = writer.put_marked(head, name, &text);
-            writer.accept(outcome)
+            let outcome = writer.put_tagged(head, name, &text);
+            writer.check_outcome(outcome)
         }
         _ => {
             let refusal = check_field_name(name).err();
@@ -324,11 +330,11 @@ fn read_marked<'de, A: MapAccess<'de>>(
 }
 
 /// Reads a field name into the writer. A reserved name is returned instead.
-struct Name<'w> {
+struct NameVisitor<'w> {
     writer: &'w mut Writer,
 }
 
-impl<'de> DeserializeSeed<'de> for Name<'_> {
+impl<'de> DeserializeSeed<'de> for NameVisitor<'_> {
     type Value = Option<&'static str>;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
@@ -336,7 +342,7 @@ impl<'de> DeserializeSeed<'de> for Name<'_> {
     }
 }
 
-impl Visitor<'_> for Name<'_> {
+impl Visitor<'_> for NameVisitor<'_> {
     type Value = Option<&'static str>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

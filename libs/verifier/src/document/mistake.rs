@@ -25,28 +25,28 @@ pub enum End {
     Unknown,
 }
 
-const NUMBER: &str = "JSON has no such number: write null, or leave the field out";
-const PYTHON: &str = "this is the notation of Python: write the document with json.dumps";
-const JAVASCRIPT: &str = "JSON has no such value: write null, or leave the field out";
-const COMMENT: &str = "JSON has no comments: remove it";
-const QUOTES: &str =
+const NUMBER_ADVICE: &str = "JSON has no such number: write null, or leave the field out";
+const PYTHON_ADVICE: &str = "this is the notation of Python: write the document with json.dumps";
+const JAVASCRIPT_ADVICE: &str = "JSON has no such value: write null, or leave the field out";
+const COMMENT_ADVICE: &str = "JSON has no comments: remove it";
+const QUOTES_ADVICE: &str =
     "JSON needs double quotes: write the document with json.dumps or JSON.stringify";
-const COMMA: &str = "JSON allows no comma before a closing bracket: remove it";
+const COMMA_ADVICE: &str = "JSON allows no comma before a closing bracket: remove it";
 
 /// Describes why the parser refused `text`, with the cause if it is a common mistake.
 pub fn explain(text: &[u8], error: &serde_json::Error) -> String {
     let (mistake, end) = scan(text);
     let mistake = mistake.or_else(|| comment_after(text, end));
-    let found = mistake.map(|mistake| (place(text, mistake.at), mistake));
+    let found = mistake.map(|mistake| (line_and_column(text, mistake.at), mistake));
     match found {
         // A mistake after the refused position is not the reason.
-        Some((place, mistake)) if place <= (error.line(), error.column()) => {
-            let (line, column) = place;
-            let place = match line {
+        Some((position, mistake)) if position <= (error.line(), error.column()) => {
+            let (line, column) = position;
+            let position = match line {
                 1 => format!("column {column}"),
                 _ => format!("line {line} column {column}"),
             };
-            format!("found {} at {place}; {}", mistake.found, mistake.advice)
+            format!("found {} at {position}; {}", mistake.found, mistake.advice)
         }
         _ => error.to_string(),
     }
@@ -62,7 +62,7 @@ pub fn find_end(text: &[u8]) -> End {
 }
 
 /// Line and column of an offset, both from 1.
-fn place(text: &[u8], at: usize) -> (usize, usize) {
+fn line_and_column(text: &[u8], at: usize) -> (usize, usize) {
     let before = &text[..at];
     let start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     (1 + before.iter().filter(|byte| **byte == b'\n').count(), 1 + at - start)
@@ -70,7 +70,7 @@ fn place(text: &[u8], at: usize) -> (usize, usize) {
 
 /// Finds the first mistake and the end of the first value.
 fn scan(text: &[u8]) -> (Option<Mistake>, End) {
-    let mut first = None;
+    let mut first_mistake = None;
     let mut at = 0;
     let mut depth = 0_usize;
     let mut is_after_comma = false;
@@ -84,7 +84,7 @@ fn scan(text: &[u8]) -> (Option<Mistake>, End) {
         };
         match length {
             Ok(length) => at += length,
-            Err(end) => return (first, end),
+            Err(end) => return (first_mistake, end),
         }
         let advice = match byte {
             _ if byte.is_ascii_whitespace() => continue,
@@ -94,20 +94,20 @@ fn scan(text: &[u8]) -> (Option<Mistake>, End) {
             }
             b'}' | b']' if depth > 0 => {
                 depth -= 1;
-                is_after_comma.then_some(COMMA)
+                is_after_comma.then_some(COMMA_ADVICE)
             }
             b'"' | b':' | b',' => None,
-            b'\'' => Some(QUOTES),
-            b'/' | b'#' => Some(COMMENT),
+            b'\'' => Some(QUOTES_ADVICE),
+            b'/' | b'#' => Some(COMMENT_ADVICE),
             _ if is_word(byte) => match word_advice(&text[start..at]) {
                 Ok(advice) => advice,
-                Err(()) => return (first, End::Unknown),
+                Err(()) => return (first_mistake, End::Unknown),
             },
-            _ => return (first, End::Unknown),
+            _ => return (first_mistake, End::Unknown),
         };
         is_after_comma = byte == b',';
         if let Some(advice) = advice
-            && first.is_none()
+            && first_mistake.is_none()
         {
             let found = String::from_utf8_lossy(&text[start..at]);
             let found = match byte {
@@ -115,13 +115,13 @@ fn scan(text: &[u8]) -> (Option<Mistake>, End) {
                 b'\'' => "a string in single quotes".to_owned(),
                 _ => format!("\"{found}\""),
             };
-            first = Some(Mistake { at: start, found, advice });
+            first_mistake = Some(Mistake { at: start, found, advice });
         }
         if depth == 0 {
-            return (first, End::At(at));
+            return (first_mistake, End::At(at));
         }
     }
-    (first, End::Missing)
+    (first_mistake, End::Missing)
 }
 
 /// A comment after the end of a complete document.
@@ -131,7 +131,7 @@ fn comment_after(text: &[u8], end: End) -> Option<Mistake> {
     let at = end + rest;
     let is_comment =
         text[at] == b'#' || text[at..].starts_with(b"//") || text[at..].starts_with(b"/*");
-    is_comment.then(|| Mistake { at, found: "a comment".to_owned(), advice: COMMENT })
+    is_comment.then(|| Mistake { at, found: "a comment".to_owned(), advice: COMMENT_ADVICE })
 }
 
 /// Length of the string at the beginning of `text`, with its quotes.
@@ -170,9 +170,9 @@ fn word_advice(word: &[u8]) -> Result<Option<&'static str>, ()> {
     let text = String::from_utf8_lossy(word);
     let plain = text.trim_start_matches(['+', '-']).to_ascii_lowercase();
     match (&*text, &*plain) {
-        (_, "nan" | "inf" | "infinity") => Ok(Some(NUMBER)),
-        ("None" | "True" | "False", _) => Ok(Some(PYTHON)),
-        ("undefined", _) => Ok(Some(JAVASCRIPT)),
+        (_, "nan" | "inf" | "infinity") => Ok(Some(NUMBER_ADVICE)),
+        ("None" | "True" | "False", _) => Ok(Some(PYTHON_ADVICE)),
+        ("undefined", _) => Ok(Some(JAVASCRIPT_ADVICE)),
         _ => Err(()),
     }
 }

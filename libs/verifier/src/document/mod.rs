@@ -54,7 +54,7 @@ use serde::de::DeserializeOwned;
 use crate::error::{Code, Error, Result, check_limit};
 use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX};
 
-use from_json::Decimals;
+use from_json::DecimalPolicy;
 
 pub use borrowed::DocumentRef;
 pub use canonical::check_canonical;
@@ -66,7 +66,7 @@ pub use literal::Literal;
 pub use object::Object;
 #[doc(hidden)]
 pub use object::compare_names;
-pub(crate) use route::PROTECTED;
+pub(crate) use route::ESCAPABLE;
 #[doc(hidden)]
 pub use route::{Route, Unescaped};
 pub use timestamp::Timestamp;
@@ -103,7 +103,7 @@ impl Document {
         // With the exact capacity, the vector never grows and becomes the document as it is.
         let mut out = Vec::with_capacity(encode::object_bytes(object, 1));
         encode::encode_object(object, &mut out, 1)?;
-        Document::within_limit(out)
+        Document::from_encoded(out)
     }
 
     /// Parses a JSON object. Numbers without fraction and exponent become integers, all others
@@ -115,7 +115,7 @@ impl Document {
 
     /// [`Document::from_json`] for bytes, which must be UTF-8.
     pub fn from_json_slice(text: &[u8]) -> Result<Self> {
-        Document::within_limit(from_json::read_json(text, Decimals::Exact)?.0)
+        Document::from_encoded(from_json::read_json(text, DecimalPolicy::Exact)?.0)
     }
 
     /// Like [`Document::from_json_slice`], but decimals that would lose digits are rounded to the
@@ -130,8 +130,8 @@ impl Document {
     /// # Ok::<(), blockdb::Error>(())
     /// ```
     pub fn from_json_rounded(text: &[u8]) -> Result<(Self, u64)> {
-        let (bytes, rounded) = from_json::read_json(text, Decimals::Rounded)?;
-        Ok((Document::within_limit(bytes)?, rounded))
+        let (bytes, rounded) = from_json::read_json(text, DecimalPolicy::Rounded)?;
+        Ok((Document::from_encoded(bytes)?, rounded))
     }
 
     /// Validates canonical bytes from outside with [`check_canonical`].
@@ -253,7 +253,7 @@ impl Document {
         to_json::write_json(&self.0, out).inspect_err(|_| out.truncate(start))
     }
 
-    fn within_limit(bytes: Vec<u8>) -> Result<Self> {
+    fn from_encoded(bytes: Vec<u8>) -> Result<Self> {
         check_size(bytes.len())?;
         Ok(Document(bytes.into()))
     }
@@ -293,21 +293,22 @@ impl TryFrom<Object> for Document {
 struct Refusal {
     code: Code,
     path: String,
-    what: String,
+    message: String,
 }
 
 impl Refusal {
-    fn new(what: impl Into<String>) -> Self {
-        Refusal { code: Code::InvalidArgument, path: String::new(), what: what.into() }
+    fn new(message: impl Into<String>) -> Self {
+        Refusal { code: Code::InvalidArgument, path: String::new(), message: message.into() }
     }
 
     fn too_deep() -> Self {
-        let what = format!("the nesting of a document is limited to {DOCUMENT_DEPTH_MAX} levels");
-        Refusal { code: Code::TooLarge, ..Refusal::new(what) }
+        let message =
+            format!("the nesting of a document is limited to {DOCUMENT_DEPTH_MAX} levels");
+        Refusal { code: Code::TooLarge, ..Refusal::new(message) }
     }
 
     /// Prepends `segment`, the position of the value in its object or array.
-    fn under(mut self, segment: &str) -> Self {
+    fn prepend_segment(mut self, segment: &str) -> Self {
         let dot = if self.path.is_empty() { "" } else { "." };
         self.path = format!("{segment}{dot}{}", self.path);
         self
@@ -319,7 +320,7 @@ impl fmt::Display for Refusal {
         if !self.path.is_empty() {
             write!(f, "field {}: ", self.path)?;
         }
-        f.write_str(&self.what)
+        f.write_str(&self.message)
     }
 }
 
@@ -334,8 +335,8 @@ impl From<Refusal> for Error {
 /// Refuses the two field names that are reserved for binary data and timestamps in JSON.
 fn check_field_name(name: &str) -> Result<(), Refusal> {
     if name == BINARY_FIELD || name == TIMESTAMP_FIELD {
-        let what = format!("the field name {name} is reserved for {{\"{name}\": text}}");
-        return Err(Refusal::new(what).under(name));
+        let message = format!("the field name {name} is reserved for {{\"{name}\": text}}");
+        return Err(Refusal::new(message).prepend_segment(name));
     }
     Ok(())
 }

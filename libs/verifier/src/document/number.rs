@@ -13,28 +13,28 @@ use std::io::Write;
 use memchr::{memchr_iter, memchr2};
 
 /// Significant digits that every normal float preserves.
-const DIGITS_KEPT: usize = 15;
+const DIGITS_PRESERVED: usize = 15;
 /// Length of the shortest number that may lose a digit: one more digit, and a decimal point.
-const SUSPECT_BYTES: usize = DIGITS_KEPT + 2;
+const LOSSY_BYTES_MIN: usize = DIGITS_PRESERVED + 2;
 /// Maximum number of significant digits in the exact decimal expansion of a float.
 const DIGITS_EXACT: usize = 767;
 /// Maximum length of a number quoted in an error message.
-const SHOWN_BYTES: usize = 40;
+const QUOTED_BYTES_MAX: usize = 40;
 
 /// A number that a document cannot represent exactly.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Loss<'a> {
+pub(super) struct LossyNumber<'a> {
     /// Its index among the numbers of the text, starting at 0.
-    pub place: u64,
+    pub index: u64,
     /// Whether it is an integer.
     pub is_integer: bool,
     token: &'a [u8],
 }
 
-impl Loss<'_> {
+impl LossyNumber<'_> {
     /// The error message for the number.
     pub fn detail(&self) -> String {
-        let shown = String::from_utf8_lossy(&self.token[..self.token.len().min(SHOWN_BYTES)]);
+        let shown = String::from_utf8_lossy(&self.token[..self.token.len().min(QUOTED_BYTES_MAX)]);
         if self.is_integer {
             return too_large(&shown);
         }
@@ -54,14 +54,14 @@ pub(super) fn too_large(shown: &str) -> String {
 /// Whether `text`, which must be valid JSON, may contain a number that a document cannot represent.
 /// Nearly always false, after reading only every 16th byte. `has_tiny` must be true if a zero or
 /// subnormal float was read.
-pub(super) fn may_lose(text: &[u8], has_tiny: bool) -> bool {
+pub(super) fn may_lose_digits(text: &[u8], has_tiny: bool) -> bool {
     (has_tiny && has_small_exponent(text)) || has_long_loss(text)
 }
 
 /// All numbers of `text`, which must be valid JSON, that a document cannot represent.
-pub(super) fn losses(text: &[u8]) -> impl Iterator<Item = Loss<'_>> {
+pub(super) fn lossy_numbers(text: &[u8]) -> impl Iterator<Item = LossyNumber<'_>> {
     let mut at = 0;
-    let mut place = 0;
+    let mut index = 0;
     std::iter::from_fn(move || {
         while let Some(byte) = text.get(at) {
             match byte {
@@ -69,10 +69,10 @@ pub(super) fn losses(text: &[u8]) -> impl Iterator<Item = Loss<'_>> {
                 b'-' | b'0'..=b'9' => {
                     let token = token_from(text, at);
                     at += token.len();
-                    place += 1;
-                    if !is_kept(token) {
+                    index += 1;
+                    if !is_representable(token) {
                         let is_integer = is_integer(token);
-                        return Some(Loss { place: place - 1, is_integer, token });
+                        return Some(LossyNumber { index: index - 1, is_integer, token });
                     }
                 }
                 _ => at += 1,
@@ -83,21 +83,21 @@ pub(super) fn losses(text: &[u8]) -> impl Iterator<Item = Loss<'_>> {
 }
 
 /// Searches for a long number that loses digits. This may also find digits inside strings; the
-/// exact search by [`losses`] then finds nothing.
+/// exact search by [`lossy_numbers`] then finds nothing.
 fn has_long_loss(text: &[u8]) -> bool {
-    let mut at = SUSPECT_BYTES - 2;
+    let mut at = LOSSY_BYTES_MIN - 2;
     while let Some(byte) = text.get(at) {
         let mut end = at;
-        if in_number(byte) {
-            let before = text[..at].iter().rev().take_while(|byte| in_number(byte)).count();
+        if is_number_byte(byte) {
+            let before = text[..at].iter().rev().take_while(|byte| is_number_byte(byte)).count();
             let token = token_from(text, at - before);
             end = at - before + token.len();
             let is_text = text[..at - before].ends_with(b"\"");
-            if token.len() >= SUSPECT_BYTES && !is_text && !is_kept(token) {
+            if token.len() >= LOSSY_BYTES_MIN && !is_text && !is_representable(token) {
                 return true;
             }
         }
-        at = end + SUSPECT_BYTES - 1;
+        at = end + LOSSY_BYTES_MIN - 1;
     }
     false
 }
@@ -113,11 +113,11 @@ fn has_small_exponent(text: &[u8]) -> bool {
 }
 
 fn token_from(text: &[u8], start: usize) -> &[u8] {
-    let length = text[start..].iter().take_while(|byte| in_number(byte)).count();
+    let length = text[start..].iter().take_while(|byte| is_number_byte(byte)).count();
     &text[start..start + length]
 }
 
-fn in_number(byte: &u8) -> bool {
+fn is_number_byte(byte: &u8) -> bool {
     matches!(byte, b'0'..=b'9' | b'+' | b'-' | b'.' | b'e' | b'E')
 }
 
@@ -143,19 +143,19 @@ fn parse<T: std::str::FromStr>(token: &[u8]) -> Option<T> {
 }
 
 /// Whether a document can represent the number. False if `token` is not a number.
-fn is_kept(token: &[u8]) -> bool {
+fn is_representable(token: &[u8]) -> bool {
     if is_integer(token) {
         return parse::<i64>(token).is_some();
     }
     match (Decimal::read(token), parse::<f64>(token)) {
-        (Some(written), Some(value)) => written.is_kept_by(value),
+        (Some(written), Some(value)) => written.round_trips(value),
         _ => false,
     }
 }
 
 /// The absolute value of a decimal: its significant digits, without leading and trailing zeros.
 struct Decimal<'a> {
-    whole: &'a [u8],
+    integer_part: &'a [u8],
     fraction: &'a [u8],
     /// The power of ten of the first digit.
     exponent: i64,
@@ -173,33 +173,33 @@ impl<'a> Decimal<'a> {
         };
         let mantissa = &token[..end];
         let point = mantissa.iter().position(|byte| *byte == b'.').unwrap_or(end);
-        let mut whole = &mantissa[..point];
+        let mut integer_part = &mantissa[..point];
         let mut fraction = mantissa.get(point + 1..).unwrap_or_default();
-        if !whole.iter().chain(fraction).all(u8::is_ascii_digit) {
+        if !integer_part.iter().chain(fraction).all(u8::is_ascii_digit) {
             return None;
         }
-        whole = without_first_zeros(whole);
-        let first = match whole.len() {
+        integer_part = trim_leading_zeros(integer_part);
+        let first = match integer_part.len() {
             0 => {
                 let zeros = fraction.len();
-                fraction = without_first_zeros(fraction);
+                fraction = trim_leading_zeros(fraction);
                 -1 - (zeros - fraction.len()) as i64
             }
             digits => digits as i64 - 1,
         };
-        fraction = without_last_zeros(fraction);
+        fraction = trim_trailing_zeros(fraction);
         if fraction.is_empty() {
-            whole = without_last_zeros(whole);
+            integer_part = trim_trailing_zeros(integer_part);
         }
-        Some(Decimal { whole, fraction, exponent: exponent.saturating_add(first) })
+        Some(Decimal { integer_part, fraction, exponent: exponent.saturating_add(first) })
     }
 
     fn len(&self) -> usize {
-        self.whole.len() + self.fraction.len()
+        self.integer_part.len() + self.fraction.len()
     }
 
     fn digits(&self) -> impl Iterator<Item = &u8> {
-        self.whole.iter().chain(self.fraction)
+        self.integer_part.iter().chain(self.fraction)
     }
 
     fn is_same(&self, text: &[u8]) -> bool {
@@ -210,9 +210,9 @@ impl<'a> Decimal<'a> {
     }
 
     /// Whether `value`, the nearest float, gives the same digits.
-    fn is_kept_by(&self, value: f64) -> bool {
+    fn round_trips(&self, value: f64) -> bool {
         let length = self.len();
-        if length == 0 || (length <= DIGITS_KEPT && value.abs() >= f64::MIN_POSITIVE) {
+        if length == 0 || (length <= DIGITS_PRESERVED && value.abs() >= f64::MIN_POSITIVE) {
             return true;
         }
         // The shortest digits that identify the float. Most programs print these, and so does
@@ -253,15 +253,15 @@ impl<'a> Decimal<'a> {
                 exponent += 1;
             }
         }
-        exponent == self.exponent && self.digits().eq(without_last_zeros(&digits))
+        exponent == self.exponent && self.digits().eq(trim_trailing_zeros(&digits))
     }
 }
 
-fn without_first_zeros(digits: &[u8]) -> &[u8] {
+fn trim_leading_zeros(digits: &[u8]) -> &[u8] {
     &digits[digits.iter().take_while(|digit| **digit == b'0').count()..]
 }
 
-fn without_last_zeros(digits: &[u8]) -> &[u8] {
+fn trim_trailing_zeros(digits: &[u8]) -> &[u8] {
     &digits[..digits.len() - digits.iter().rev().take_while(|digit| **digit == b'0').count()]
 }
 
@@ -315,23 +315,23 @@ mod tests {
             "1125899906842624.4",
         ];
         for text in kept {
-            assert!(is_kept(text.as_bytes()), "{text}");
-            assert!(is_kept(format!("-{text}").replace("--", "-").as_bytes()), "-{text}");
+            assert!(is_representable(text.as_bytes()), "{text}");
+            assert!(is_representable(format!("-{text}").replace("--", "-").as_bytes()), "-{text}");
         }
         for text in lost {
-            assert!(!is_kept(text.as_bytes()), "{text}");
-            assert!(!is_kept(format!("-{text}").as_bytes()), "-{text}");
+            assert!(!is_representable(text.as_bytes()), "{text}");
+            assert!(!is_representable(format!("-{text}").as_bytes()), "-{text}");
         }
     }
 
     #[test]
     fn long_digits_in_strings_are_not_treated_as_numbers() {
         let text = br#"{"a":"1 \" 12345678901234567.89","b":"99999999999999999999","c":[1,2.5]}"#;
-        assert_eq!(losses(text).count(), 0);
-        assert!(!may_lose(br#"{"card":"99999999999999999999"}"#, true));
+        assert_eq!(lossy_numbers(text).count(), 0);
+        assert!(!may_lose_digits(br#"{"card":"99999999999999999999"}"#, true));
         let text = br#"{"a\\":"x","b":[1,0.5,12345678901234567.89]}"#;
-        assert!(may_lose(text, false));
-        assert_eq!(losses(text).map(|loss| loss.place).collect::<Vec<_>>(), [2]);
+        assert!(may_lose_digits(text, false));
+        assert_eq!(lossy_numbers(text).map(|loss| loss.index).collect::<Vec<_>>(), [2]);
     }
 
     proptest! {
@@ -349,16 +349,16 @@ mod tests {
             ] {
                 // With fewer digits the text may denote another float, which must preserve it as
                 // well.
-                prop_assert!(is_kept(text.as_bytes()) || is_integer(text.as_bytes()), "{}", text);
+                prop_assert!(is_representable(text.as_bytes()) || is_integer(text.as_bytes()), "{}", text);
             }
         }
 
         #[test]
         fn a_number_that_loses_digits_is_found_at_any_position(before in 0_usize..40, after in 0_usize..40) {
             let text = format!("{{{}\"n\":1234567890123456.78{}}}", " ".repeat(before), " ".repeat(after));
-            prop_assert!(may_lose(text.as_bytes(), false), "{}", text);
+            prop_assert!(may_lose_digits(text.as_bytes(), false), "{}", text);
             let text = format!("[{}1e-400]", " ".repeat(before));
-            prop_assert!(may_lose(text.as_bytes(), true) && !may_lose(text.as_bytes(), false));
+            prop_assert!(may_lose_digits(text.as_bytes(), true) && !may_lose_digits(text.as_bytes(), false));
         }
     }
 }

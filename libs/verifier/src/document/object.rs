@@ -25,7 +25,7 @@ impl Object {
     pub fn insert(&mut self, name: impl Into<String>, value: impl Into<Value>) -> Option<Value> {
         let name = name.into();
         let value = value.into();
-        match self.place(&name) {
+        match self.search(&name) {
             Ok(at) => Some(std::mem::replace(&mut self.0[at].1, value)),
             Err(at) => {
                 self.0.insert(at, (name, value));
@@ -36,22 +36,22 @@ impl Object {
 
     /// The value of a field.
     pub fn get(&self, name: &str) -> Option<&Value> {
-        self.place(name).ok().map(|at| &self.0[at].1)
+        self.search(name).ok().map(|at| &self.0[at].1)
     }
 
     /// The value of a field, for changes.
     pub fn get_mut(&mut self, name: &str) -> Option<&mut Value> {
-        self.place(name).ok().map(|at| &mut self.0[at].1)
+        self.search(name).ok().map(|at| &mut self.0[at].1)
     }
 
     /// Removes a field. Returns its value.
     pub fn remove(&mut self, name: &str) -> Option<Value> {
-        self.place(name).ok().map(|at| self.0.remove(at).1)
+        self.search(name).ok().map(|at| self.0.remove(at).1)
     }
 
     /// Whether the field exists, even if it is null.
     pub fn contains(&self, name: &str) -> bool {
-        self.place(name).is_ok()
+        self.search(name).is_ok()
     }
 
     /// The number of fields.
@@ -78,7 +78,7 @@ impl Object {
     pub(super) fn from_fields(mut fields: Vec<(String, Value)>) -> Result<Self, Refusal> {
         fields.sort_by(|(a, _), (b, _)| compare_names(a, b));
         match fields.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-            Some(pair) => Err(Refusal::new("the field is given twice").under(&pair[0].0)),
+            Some(pair) => Err(Refusal::new("the field is given twice").prepend_segment(&pair[0].0)),
             None => Ok(Object(fields)),
         }
     }
@@ -94,7 +94,7 @@ impl Object {
 
     /// The position of the field, or the position at which to insert it. The end is checked first,
     /// because fields are usually added in order.
-    fn place(&self, name: &str) -> Result<usize, usize> {
+    fn search(&self, name: &str) -> Result<usize, usize> {
         match self.0.last() {
             Some((last, _)) if compare_names(last, name).is_lt() => Err(self.0.len()),
             _ => self.0.binary_search_by(|(other, _)| compare_names(other, name)),

@@ -9,7 +9,7 @@
 //! route.
 
 /// The characters that a backslash protects. Before any other character, a backslash is a part of the name.
-pub(crate) const PROTECTED: [char; 6] = ['.', '$', '\\', ',', '-', ' '];
+pub(crate) const ESCAPABLE: [char; 6] = ['.', '$', '\\', ',', '-', ' '];
 
 /// The text of a path without the backslashes that protect a character.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -30,18 +30,17 @@ impl Unescaped {
         let mut dots = Vec::new();
         let mut characters = path.chars().peekable();
         while let Some(character) = characters.next() {
-            let protected =
-                characters.next_if(|next| character == '\\' && PROTECTED.contains(next));
-            dots.extend((protected == Some('.')).then_some(text.len()));
-            text.push(protected.unwrap_or(character));
+            let escaped = characters.next_if(|next| character == '\\' && ESCAPABLE.contains(next));
+            dots.extend((escaped == Some('.')).then_some(text.len()));
+            text.push(escaped.unwrap_or(character));
         }
-        let protected_dots = dots.into_iter().map(|at| text.len() - at).collect();
-        (text.len() < path.len()).then_some(Unescaped { text, protected_dots })
+        let escaped_dots = dots.into_iter().map(|at| text.len() - at).collect();
+        (text.len() < path.len()).then_some(Unescaped { text, protected_dots: escaped_dots })
     }
 
     /// The route from the top of a document.
     pub fn route(&self) -> Route<'_> {
-        Route { text: &self.text, protected_dots: &self.protected_dots, has_dotted_names: true }
+        Route { text: &self.text, escaped_dots: &self.protected_dots, has_dotted_names: true }
     }
 }
 
@@ -50,7 +49,7 @@ impl Unescaped {
 #[doc(hidden)]
 pub struct Route<'p> {
     text: &'p str,
-    protected_dots: &'p [usize],
+    escaped_dots: &'p [usize],
     has_dotted_names: bool,
 }
 
@@ -58,7 +57,7 @@ impl<'p> Route<'p> {
     /// The route in which every character stands for itself.
     #[inline]
     pub fn as_written(text: &'p str) -> Self {
-        Route { text, protected_dots: &[], has_dotted_names: true }
+        Route { text, escaped_dots: &[], has_dotted_names: true }
     }
 
     /// The route in which every dot separates two names.
@@ -77,7 +76,7 @@ impl<'p> Route<'p> {
     pub fn steps(self) -> impl Iterator<Item = (&'p str, Option<Route<'p>>)> {
         let mut next = Some(0);
         std::iter::from_fn(move || {
-            let Some(at) = (next.take()?..self.text.len()).find(|at| self.separates(*at)) else {
+            let Some(at) = (next.take()?..self.text.len()).find(|at| self.is_separator(*at)) else {
                 return Some((self.text, None));
             };
             next = self.has_dotted_names.then_some(at + 1);
@@ -88,7 +87,7 @@ impl<'p> Route<'p> {
     /// The route inside the field `name`, if it is one of the [steps](Route::steps) before the last one.
     #[inline]
     pub fn inside(self, name: &[u8]) -> Option<Route<'p>> {
-        let is_step = self.separates(name.len()) && self.text.as_bytes().starts_with(name);
+        let is_step = self.is_separator(name.len()) && self.text.as_bytes().starts_with(name);
         (is_step && self.allows(name)).then(|| self.after_dot(name.len()))
     }
 
@@ -111,9 +110,9 @@ impl<'p> Route<'p> {
     }
 
     #[inline]
-    fn separates(self, at: usize) -> bool {
+    fn is_separator(self, at: usize) -> bool {
         self.text.as_bytes().get(at) == Some(&b'.')
-            && !self.protected_dots.contains(&(self.text.len() - at))
+            && !self.escaped_dots.contains(&(self.text.len() - at))
     }
 
     #[inline]

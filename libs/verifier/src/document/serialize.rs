@@ -6,12 +6,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::ser::{self, Serialize, SerializeMap, Serializer};
 
-use super::from_json::{binary_of, timestamp_of};
+use super::from_json::{parse_binary, parse_timestamp};
 use super::{BINARY_FIELD, Document, Object, Refusal, TIMESTAMP_FIELD, Timestamp, Value};
 
 /// Converts any serde type into a value.
 pub(super) fn to_value<T: Serialize + ?Sized>(value: &T) -> Result<Value, Refusal> {
-    value.serialize(ToValue)
+    value.serialize(ValueSerializer)
 }
 
 impl ser::Error for Refusal {
@@ -22,7 +22,7 @@ impl ser::Error for Refusal {
 
 impl Serialize for Timestamp {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serialize_marked(serializer, TIMESTAMP_FIELD, &self.to_string())
+        serialize_tagged(serializer, TIMESTAMP_FIELD, &self.to_string())
     }
 }
 
@@ -35,7 +35,7 @@ impl Serialize for Value {
             Value::Float(value) => serializer.serialize_f64(*value),
             Value::String(value) => serializer.serialize_str(value),
             Value::Binary(value) => {
-                serialize_marked(serializer, BINARY_FIELD, &STANDARD.encode(value))
+                serialize_tagged(serializer, BINARY_FIELD, &STANDARD.encode(value))
             }
             Value::Timestamp(value) => value.serialize(serializer),
             Value::Array(items) => items.serialize(serializer),
@@ -56,7 +56,7 @@ impl Serialize for Document {
     }
 }
 
-fn serialize_marked<S: Serializer>(
+fn serialize_tagged<S: Serializer>(
     serializer: S,
     field: &str,
     text: &str,
@@ -66,7 +66,7 @@ fn serialize_marked<S: Serializer>(
     map.end()
 }
 
-struct ToValue;
+struct ValueSerializer;
 
 /// Collects the items of an array or of an enum variant's payload.
 struct Items {
@@ -87,14 +87,14 @@ impl Items {
     }
 
     fn push<T: Serialize + ?Sized>(&mut self, item: &T) -> Result<(), Refusal> {
-        let item =
-            to_value(item).map_err(|refusal| refusal.under(&self.items.len().to_string()))?;
+        let item = to_value(item)
+            .map_err(|refusal| refusal.prepend_segment(&self.items.len().to_string()))?;
         self.items.push(item);
         Ok(())
     }
 
     fn finish(self) -> Result<Value, Refusal> {
-        Ok(tagged(self.variant, Value::Array(self.items)))
+        Ok(wrap_in_variant(self.variant, Value::Array(self.items)))
     }
 }
 
@@ -105,7 +105,7 @@ impl Fields {
     }
 
     fn push<T: Serialize + ?Sized>(&mut self, name: String, value: &T) -> Result<(), Refusal> {
-        let value = to_value(value).map_err(|refusal| refusal.under(&name))?;
+        let value = to_value(value).map_err(|refusal| refusal.prepend_segment(&name))?;
         self.fields.push((name, value));
         Ok(())
     }
@@ -113,18 +113,18 @@ impl Fields {
     fn finish(self) -> Result<Value, Refusal> {
         let value = match &self.fields[..] {
             [(name, Value::String(text))] if name == BINARY_FIELD => {
-                Value::Binary(binary_of(text)?)
+                Value::Binary(parse_binary(text)?)
             }
             [(name, Value::String(text))] if name == TIMESTAMP_FIELD => {
-                Value::Timestamp(timestamp_of(text)?)
+                Value::Timestamp(parse_timestamp(text)?)
             }
             _ => Value::Object(Object::from_fields(self.fields)?),
         };
-        Ok(tagged(self.variant, value))
+        Ok(wrap_in_variant(self.variant, value))
     }
 }
 
-fn tagged(variant: Option<&'static str>, value: Value) -> Value {
+fn wrap_in_variant(variant: Option<&'static str>, value: Value) -> Value {
     match variant {
         Some(variant) => Value::Object(Object::from_iter([(variant, value)])),
         None => value,
@@ -144,7 +144,7 @@ macro_rules! integers {
     };
 }
 
-impl Serializer for ToValue {
+impl Serializer for ValueSerializer {
     type Ok = Value;
     type Error = Refusal;
     type SerializeSeq = Items;
@@ -225,8 +225,8 @@ impl Serializer for ToValue {
         variant: &'static str,
         value: &T,
     ) -> Result<Value, Refusal> {
-        let value = to_value(value).map_err(|refusal| refusal.under(variant))?;
-        Ok(tagged(Some(variant), value))
+        let value = to_value(value).map_err(|refusal| refusal.prepend_segment(variant))?;
+        Ok(wrap_in_variant(Some(variant), value))
     }
 
     fn serialize_seq(self, length: Option<usize>) -> Result<Items, Refusal> {

@@ -523,10 +523,10 @@ fn serde_faults_name_their_field() {
 
     #[derive(Deserialize, Debug)]
     #[expect(dead_code, reason = "only its shape matters")]
-    struct Wanted {
+    struct IntegerMap {
         nested: std::collections::BTreeMap<String, i64>,
     }
-    let error = vector_document().deserialize::<Wanted>().unwrap_err();
+    let error = vector_document().deserialize::<IntegerMap>().unwrap_err();
     assert!(error.detail().starts_with("field nested.a: "), "{error}");
 }
 

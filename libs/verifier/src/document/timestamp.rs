@@ -63,7 +63,7 @@ impl Timestamp {
     /// Parses an RFC 3339 text with any offset. Returns `invalid_argument` if it is malformed, is
     /// outside the years 0 to 9999 in UTC, has a leap second, or is finer than a microsecond.
     pub fn parse(text: &str) -> Result<Self> {
-        read(text.as_bytes()).ok_or_else(|| {
+        parse_rfc3339(text.as_bytes()).ok_or_else(|| {
             let shown: String = text.chars().take(48).collect();
             Error::invalid(format!(
                 "{shown:?} is not a time in RFC 3339 with at most six decimals, such as \
@@ -124,18 +124,18 @@ impl Timestamp {
     }
 }
 
-fn read(text: &[u8]) -> Option<Timestamp> {
+fn parse_rfc3339(text: &[u8]) -> Option<Timestamp> {
     let (head, tail) = text.split_at_checked(19)?;
-    let marks = [(4, b'-'), (7, b'-'), (10, b'T'), (13, b':'), (16, b':')];
-    if marks.iter().any(|&(at, mark)| head[at].to_ascii_uppercase() != mark) {
+    let separators = [(4, b'-'), (7, b'-'), (10, b'T'), (13, b':'), (16, b':')];
+    if separators.iter().any(|&(at, separator)| head[at].to_ascii_uppercase() != separator) {
         return None;
     }
-    let field = |at: usize| digits(&head[at..at + 2]).and_then(|n| i8::try_from(n).ok());
-    let year = i16::try_from(digits(&head[..4])?).ok()?;
+    let field = |at: usize| parse_digits(&head[at..at + 2]).and_then(|n| i8::try_from(n).ok());
+    let year = i16::try_from(parse_digits(&head[..4])?).ok()?;
     let civil =
         DateTime::new(year, field(5)?, field(8)?, field(11)?, field(14)?, field(17)?, 0).ok()?;
     let (micros, offset) = match tail.strip_prefix(b".") {
-        Some(rest) => fraction(rest)?,
+        Some(rest) => parse_fraction(rest)?,
         None => (0, tail),
     };
     let seconds = civil.duration_since(EPOCH).as_secs() - offset_seconds(offset)?;
@@ -144,24 +144,24 @@ fn read(text: &[u8]) -> Option<Timestamp> {
 
 fn read_loosely(text: &[u8]) -> Option<i128> {
     let (head, mut tail) = text.split_at_checked(16)?;
-    let is_marked = head[4] == b'-' && head[7] == b'-' && head[13] == b':';
-    if !is_marked || !matches!(head[10], b'T' | b't' | b' ') {
+    let has_separators = head[4] == b'-' && head[7] == b'-' && head[13] == b':';
+    if !has_separators || !matches!(head[10], b'T' | b't' | b' ') {
         return None;
     }
     let mut second = 0;
     let mut nanos = 0;
     if let [b':', s1, s2, rest @ ..] = tail {
-        second = i8::try_from(digits(&[*s1, *s2])?).ok()?;
+        second = i8::try_from(parse_digits(&[*s1, *s2])?).ok()?;
         tail = rest;
         if let [b'.' | b',', rest @ ..] = tail {
             let length = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
-            let kept = &rest[..length.min(9)];
-            nanos = digits(kept)? * 10_i64.pow(9 - kept.len() as u32);
+            let significant = &rest[..length.min(9)];
+            nanos = parse_digits(significant)? * 10_i64.pow(9 - significant.len() as u32);
             tail = &rest[length..];
         }
     }
-    let field = |at: usize| digits(&head[at..at + 2]).and_then(|n| i8::try_from(n).ok());
-    let year = i16::try_from(digits(&head[..4])?).ok()?;
+    let field = |at: usize| parse_digits(&head[at..at + 2]).and_then(|n| i8::try_from(n).ok());
+    let year = i16::try_from(parse_digits(&head[..4])?).ok()?;
     let civil =
         DateTime::new(year, field(5)?, field(8)?, field(11)?, field(14)?, second, 0).ok()?;
     let seconds = civil.duration_since(EPOCH).as_secs() - loose_offset_seconds(tail)?;
@@ -191,32 +191,32 @@ fn loose_offset_seconds(text: &[u8]) -> Option<i64> {
 }
 
 /// Parses a fraction of a second. Returns its microseconds and the remaining text.
-fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
+fn parse_fraction(text: &[u8]) -> Option<(i64, &[u8])> {
     let length = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let (figures, rest) = text.split_at(length);
-    let (kept, finer) = figures.split_at(length.min(6));
-    if finer.iter().any(|&figure| figure != b'0') {
+    let (decimals, rest) = text.split_at(length);
+    let (significant, finer) = decimals.split_at(length.min(6));
+    if finer.iter().any(|&digit| digit != b'0') {
         return None;
     }
-    Some((digits(kept)? * 10_i64.pow(6 - kept.len() as u32), rest))
+    Some((parse_digits(significant)? * 10_i64.pow(6 - significant.len() as u32), rest))
 }
 
 fn offset_seconds(text: &[u8]) -> Option<i64> {
     match text {
         b"Z" | b"z" => Some(0),
         [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2] => {
-            let hours = digits(&[*h1, *h2])?;
-            let minutes = digits(&[*m1, *m2])?;
+            let hours = parse_digits(&[*h1, *h2])?;
+            let minutes = parse_digits(&[*m1, *m2])?;
             let seconds = hours * 3600 + minutes * 60;
-            let known = hours < 24 && minutes < 60;
-            known.then_some(if *sign == b'-' { -seconds } else { seconds })
+            let is_valid = hours < 24 && minutes < 60;
+            is_valid.then_some(if *sign == b'-' { -seconds } else { seconds })
         }
         _ => None,
     }
 }
 
 /// Parses one to nine decimal digits.
-fn digits(text: &[u8]) -> Option<i64> {
+fn parse_digits(text: &[u8]) -> Option<i64> {
     if text.is_empty() || !text.iter().all(u8::is_ascii_digit) {
         return None;
     }

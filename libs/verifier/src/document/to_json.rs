@@ -8,11 +8,11 @@ use minicbor::data::Type;
 use minicbor::decode::Error as Malformed;
 use serde::Serialize;
 
-use super::decode::{check_depth, corrupt, definite, read_timestamp};
+use super::decode::{check_depth, corrupt, definite_len, read_timestamp};
 use super::{BINARY_FIELD, TIMESTAMP_FIELD};
 use crate::error::Result;
 
-type Written = Result<(), Malformed>;
+type WriteResult = Result<(), Malformed>;
 
 /// Appends the JSON of the document `bytes` to `out`. After an error, `out` may contain a partial
 /// result.
@@ -52,14 +52,14 @@ pub fn write_value_json(value: &[u8], out: &mut Vec<u8>) -> Result<()> {
     })
 }
 
-fn write_object(decoder: &mut Decoder<'_>, out: &mut Vec<u8>, depth: usize) -> Written {
+fn write_object(decoder: &mut Decoder<'_>, out: &mut Vec<u8>, depth: usize) -> WriteResult {
     check_depth(depth)?;
     out.push(b'{');
-    for field in 0..definite(decoder.map()?)? {
+    for field in 0..definite_len(decoder.map()?)? {
         if field > 0 {
             out.push(b',');
         }
-        write_plain(decoder.str()?, out);
+        write_scalar(decoder.str()?, out);
         out.push(b':');
         write_value(decoder, out, depth)?;
     }
@@ -67,10 +67,10 @@ fn write_object(decoder: &mut Decoder<'_>, out: &mut Vec<u8>, depth: usize) -> W
     Ok(())
 }
 
-fn write_array(decoder: &mut Decoder<'_>, out: &mut Vec<u8>, depth: usize) -> Written {
+fn write_array(decoder: &mut Decoder<'_>, out: &mut Vec<u8>, depth: usize) -> WriteResult {
     check_depth(depth)?;
     out.push(b'[');
-    for item in 0..definite(decoder.array()?)? {
+    for item in 0..definite_len(decoder.array()?)? {
         if item > 0 {
             out.push(b',');
         }
@@ -80,33 +80,33 @@ fn write_array(decoder: &mut Decoder<'_>, out: &mut Vec<u8>, depth: usize) -> Wr
     Ok(())
 }
 
-fn write_value(decoder: &mut Decoder<'_>, out: &mut Vec<u8>, depth: usize) -> Written {
+fn write_value(decoder: &mut Decoder<'_>, out: &mut Vec<u8>, depth: usize) -> WriteResult {
     match decoder.datatype()? {
         Type::Null => {
             decoder.null()?;
             out.extend_from_slice(b"null");
         }
         Type::Bool => out.extend_from_slice(if decoder.bool()? { b"true" } else { b"false" }),
-        Type::F16 | Type::F32 | Type::F64 => write_plain(&decoder.f64()?, out),
-        Type::String => write_plain(decoder.str()?, out),
+        Type::F16 | Type::F32 | Type::F64 => write_scalar(&decoder.f64()?, out),
+        Type::String => write_scalar(decoder.str()?, out),
         Type::Bytes => write_binary(decoder.bytes()?, out),
         Type::Tag => {
             let text = read_timestamp(decoder)?.to_string();
-            write_marked(TIMESTAMP_FIELD, out, |out| out.extend_from_slice(text.as_bytes()));
+            write_tagged(TIMESTAMP_FIELD, out, |out| out.extend_from_slice(text.as_bytes()));
         }
         Type::Array => write_array(decoder, out, depth + 1)?,
         Type::Map => write_object(decoder, out, depth + 1)?,
-        _ => write_plain(&decoder.i64()?, out),
+        _ => write_scalar(&decoder.i64()?, out),
     }
     Ok(())
 }
 
-fn write_plain<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) {
+fn write_scalar<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) {
     serde_json::to_writer(out, value).expect("writing to a vector cannot fail");
 }
 
 fn write_binary(bytes: &[u8], out: &mut Vec<u8>) {
-    write_marked(BINARY_FIELD, out, |out| {
+    write_tagged(BINARY_FIELD, out, |out| {
         let start = out.len();
         out.resize(start + bytes.len().div_ceil(3) * 4, 0);
         STANDARD.encode_slice(bytes, &mut out[start..]).expect("four characters for three bytes");
@@ -115,7 +115,7 @@ fn write_binary(bytes: &[u8], out: &mut Vec<u8>) {
 
 /// Appends an object with one reserved field. `write` appends its text, which must need no
 /// escaping.
-fn write_marked(field: &str, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+fn write_tagged(field: &str, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     out.extend_from_slice(b"{\"");
     out.extend_from_slice(field.as_bytes());
     out.extend_from_slice(b"\":\"");

@@ -63,18 +63,18 @@ impl LeafBatch {
 
     /// The encoded leaves, without prefixes.
     pub fn leaves(&self) -> impl Iterator<Item = &[u8]> {
-        self.hashed().map(|hashed| &hashed[1..])
+        self.prefixed_leaves().map(|prefixed| &prefixed[1..])
     }
 
     /// Each leaf with its prefix.
-    fn hashed(&self) -> impl Iterator<Item = &[u8]> {
+    fn prefixed_leaves(&self) -> impl Iterator<Item = &[u8]> {
         let starts = std::iter::once(&0).chain(&self.ends);
         starts.zip(&self.ends).map(|(start, end)| &self.bytes[*start..*end])
     }
 
     /// Appends the hashes of all leaves to `hashes` and empties the batch.
     pub fn hash_into(&mut self, hashes: &mut Vec<Hash>) {
-        let messages: Vec<_> = self.hashed().map(|leaf| [leaf]).collect();
+        let messages: Vec<_> = self.prefixed_leaves().map(|leaf| [leaf]).collect();
         let before = hashes.len();
         hashes.resize(before + messages.len(), [0; 32]);
         blockdb_sha256::hash_each(&messages, &mut hashes[before..]);

@@ -72,7 +72,7 @@ pub struct Verdict {
     /// The configured witnesses that cosigned the checkpoint.
     pub witnesses: Vec<Cosigner>,
     /// The result for the COSE receipt.
-    pub cose: CoseStanding,
+    pub cose: CoseStatus,
     /// The header of the record's block, if the receipt contains and proves it.
     pub block: Option<BlockHeader>,
     /// The relation of the checkpoint to the one in [`CheckOptions::since`].
@@ -83,7 +83,7 @@ pub struct Verdict {
 
 /// The result of checking the COSE receipt inside a receipt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CoseStanding {
+pub enum CoseStatus {
     /// The receipt contains none.
     Absent,
     /// Its path leads to the checkpoint's root, but no key for COSE receipts was configured.
@@ -120,8 +120,8 @@ pub fn check(receipt: &[u8], keys: &VerifierKeys, options: CheckOptions<'_>) -> 
     }
     refuse_file_name("the receipt", receipt)?;
     refuse_file_name("the checkpoint you hold", options.since.unwrap_or_default().as_bytes())?;
-    let receipt = Receipt::read(receipt).map_err(|error| in_part("receipt", error))?;
-    let verdict = judge(&receipt, keys, options)?;
+    let receipt = Receipt::read(receipt).map_err(|error| part_error("receipt", error))?;
+    let verdict = verify_parts(&receipt, keys, options)?;
     let body = receipt.opening.map(|opening| document_of(&verdict.leaf, opening.body));
     Ok(Verdict { body, ..verdict })
 }
@@ -132,40 +132,46 @@ pub fn check_receipt(
     keys: &VerifierKeys,
     options: CheckOptions<'_>,
 ) -> Result<Verdict> {
-    let verdict = judge(receipt, keys, options)?;
+    let verdict = verify_parts(receipt, keys, options)?;
     let body = receipt.opening.as_ref();
     let body = body.map(|opening| document_of(&verdict.leaf, opening.body.clone()));
     Ok(Verdict { body, ..verdict })
 }
 
 /// The verdict without the document, so that callers that own the receipt avoid a copy.
-fn judge(receipt: &Receipt, keys: &VerifierKeys, options: CheckOptions<'_>) -> Result<Verdict> {
-    let proof = read_proof(&receipt.proof).map_err(|error| in_part("proof", error))?;
+fn verify_parts(
+    receipt: &Receipt,
+    keys: &VerifierKeys,
+    options: CheckOptions<'_>,
+) -> Result<Verdict> {
+    let proof = read_proof(&receipt.proof).map_err(|error| part_error("proof", error))?;
     let fresh;
     let verified = match options.known {
         Some(known) if known.note() == proof.checkpoint => known,
         _ => {
             fresh = VerifiedCheckpoint::verify(&proof.checkpoint, keys)
-                .map_err(|error| in_part("checkpoint", error))?;
+                .map_err(|error| part_error("checkpoint", error))?;
             &fresh
         }
     };
     let checkpoint = verified.checkpoint();
-    check_origin(checkpoint, options).map_err(|error| in_part("checkpoint", error))?;
+    check_origin(checkpoint, options).map_err(|error| part_error("checkpoint", error))?;
     let leaf =
-        check_leaf(&receipt.leaf, &proof, options).map_err(|error| in_part("leaf", error))?;
-    proof.verify(&hash_leaf(&receipt.leaf), checkpoint).map_err(|error| in_part("proof", error))?;
+        check_leaf(&receipt.leaf, &proof, options).map_err(|error| part_error("leaf", error))?;
+    proof
+        .verify(&hash_leaf(&receipt.leaf), checkpoint)
+        .map_err(|error| part_error("proof", error))?;
     if let Some(opening) = receipt.opening.as_ref().filter(|_| !bug!("body_not_compared")) {
-        leaf.check_body(&opening.salt, &opening.body).map_err(|error| in_part("body", error))?;
+        leaf.check_body(&opening.salt, &opening.body).map_err(|error| part_error("body", error))?;
     }
-    let key = disclosed_key(&leaf, receipt, options).map_err(|error| in_part("body", error))?;
-    let cose = check_cose(receipt, checkpoint, keys).map_err(|error| in_part("cose", error))?;
+    let key = disclosed_key(&leaf, receipt, options).map_err(|error| part_error("body", error))?;
+    let cose = check_cose(receipt, checkpoint, keys).map_err(|error| part_error("cose", error))?;
     let block = receipt.block.as_ref().map(|block| check_block(block, &leaf, &proof, checkpoint));
-    let block = block.transpose().map_err(|error| in_part("block", error))?;
-    let replaces = Replacement::of(&proof.checkpoint, checkpoint);
-    let replaces = replaces.map_err(|error| in_part("checkpoint", error))?;
+    let block = block.transpose().map_err(|error| part_error("block", error))?;
+    let replaces = Replacement::from_note(&proof.checkpoint, checkpoint);
+    let replaces = replaces.map_err(|error| part_error("checkpoint", error))?;
     let since = check_since(options, receipt.since.as_ref(), checkpoint, replaces.as_ref(), keys);
-    let since = since.map_err(|error| in_part("since", error))?;
+    let since = since.map_err(|error| part_error("since", error))?;
     check_witnesses(verified, options.witnesses_min.max(keys.witnesses_min()))?;
     Ok(Verdict {
         origin: checkpoint.origin.clone(),
@@ -278,8 +284,8 @@ fn check_cose(
     receipt: &Receipt,
     checkpoint: &Checkpoint,
     keys: &VerifierKeys,
-) -> Result<CoseStanding> {
-    let Some(bytes) = &receipt.cose else { return Ok(CoseStanding::Absent) };
+) -> Result<CoseStatus> {
+    let Some(bytes) = &receipt.cose else { return Ok(CoseStatus::Absent) };
     let (cose, algorithm) = CoseReceipt::decode_with_algorithm(bytes)?;
     let root = cose.leaf_root(&receipt.leaf, &checkpoint.origin)?;
     if cose.size() != Some(checkpoint.size) || root != checkpoint.root {
@@ -288,10 +294,10 @@ fn check_cose(
     }
     let keys = keys.cose(&checkpoint.origin);
     if keys.is_empty() {
-        return Ok(CoseStanding::PathHolds);
+        return Ok(CoseStatus::PathHolds);
     }
     cose.verify_root(&root, Some(checkpoint.size), &keys, &[algorithm])?;
-    Ok(CoseStanding::Signed)
+    Ok(CoseStatus::Signed)
 }
 
 /// Checks that the header is a leaf of the same collection under the same checkpoint, and that its
@@ -339,7 +345,7 @@ pub(super) fn check_since(
     }
     let Some(held) = options.since else { return Ok(None) };
     let held = VerifiedCheckpoint::verify(held, keys)
-        .map_err(|error| in_part("the checkpoint you hold", error))?;
+        .map_err(|error| part_error("the checkpoint you hold", error))?;
     let held = held.checkpoint();
     if let Some((earlier, later)) = succession(held, checkpoint) {
         if keys.separates(LogName::of(&earlier.origin), LogName::of(&later.origin)) {
@@ -351,7 +357,9 @@ pub(super) fn check_since(
             );
             return Err(Error::new(Code::Unverified, detail));
         }
-        if earlier == held && replaces.is_some_and(|began| !began.may_contain(held.size)) {
+        if earlier == held
+            && replaces.is_some_and(|replacement| !replacement.may_contain(held.size))
+        {
             return Err(second_history(held, &checkpoint.origin));
         }
     }
@@ -366,11 +374,11 @@ pub(super) fn check_since(
 /// Checks that the path has the length that its two sizes require.
 fn check_length(since: &ConsistencyProof, size: u64) -> Result<()> {
     let (old, new) = (since.held_size.min(size), since.held_size.max(size));
-    let due = consistency_length(old, new);
+    let expected_len = consistency_length(old, new);
     let found = since.path.len();
-    if since.held_size == 0 || found != due {
+    if since.held_size == 0 || found != expected_len {
         return Err(violation(format!(
-            "consistency proof from size {old} to {new} needs {due} hashes, got {found}"
+            "consistency proof from size {old} to {new} needs {expected_len} hashes, got {found}"
         )));
     }
     Ok(())
@@ -379,7 +387,7 @@ fn check_length(since: &ConsistencyProof, size: u64) -> Result<()> {
 /// Adds the name of the failed part of the receipt to the error. All codes become
 /// `integrity_violation`, except `unverified`, and `unsupported`, because a newer version may
 /// accept the receipt.
-pub(super) fn in_part(part: &str, error: Error) -> Error {
+pub(super) fn part_error(part: &str, error: Error) -> Error {
     let code = match error.code() {
         Code::Unsupported => Code::Unsupported,
         Code::Unverified => Code::Unverified,
@@ -387,3 +395,7 @@ pub(super) fn in_part(part: &str, error: Error) -> Error {
     };
     error.within(part).with_code(code)
 }
+
+// Programs for version 0.1 use this name.
+#[doc(hidden)]
+pub use self::CoseStatus as CoseStanding;

@@ -11,7 +11,7 @@ use std::fmt;
 use super::keys::{Signer, VerifierKey, VerifierKeys, sign_log};
 use super::merkle::verify_consistency;
 use super::note::{Note, check_name};
-use super::text::{decimal, hash_from_base64, to_base64};
+use super::text::{hash_from_base64, parse_decimal, to_base64};
 use super::{Hash, empty_root, violation};
 use crate::bugs::bug;
 use crate::error::{Code, Error, Reason, Result};
@@ -58,7 +58,7 @@ impl Checkpoint {
             Some(line) => Ok(line),
         };
         let origin = line("origin")?.to_owned();
-        let size = decimal(line("size")?, "the size of a checkpoint")?;
+        let size = parse_decimal(line("size")?, "the size of a checkpoint")?;
         let root = hash_from_base64(line("root")?, "the root of a checkpoint")?;
         let extensions: Vec<String> = lines.map(str::to_owned).collect();
         if extensions.iter().any(String::is_empty) {
@@ -137,13 +137,14 @@ impl VerifiedCheckpoint {
             let detail = format!("no configured key covers the origin {:?}", checkpoint.origin);
             return Err(violation(detail));
         }
-        let all: Vec<VerifierKey> = logs.iter().chain(keys.witnesses()).cloned().collect();
+        let candidate_keys: Vec<VerifierKey> =
+            logs.iter().chain(keys.witnesses()).cloned().collect();
         let mut log_key_ids = Vec::new();
         let mut cosigned = Vec::<&VerifierKey>::new();
         let mut witnesses = Vec::new();
-        let mut revoked = None;
-        for signer in parsed.signers(&all)? {
-            let key = &all[signer.key];
+        let mut revoked_after = None;
+        for signer in parsed.signers(&candidate_keys)? {
+            let key = &candidate_keys[signer.key];
             match signer.time_s {
                 // A log can sign with such a key itself, under its own name (C2SP tlog-checkpoint).
                 Some(_) if key.name() == checkpoint.origin => {}
@@ -156,14 +157,14 @@ impl VerifiedCheckpoint {
                     witnesses.push(Cosigner { name: key.name().to_owned(), time_s });
                 }
                 None if key.until().is_some_and(|until| checkpoint.size > until) => {
-                    revoked = key.until();
+                    revoked_after = key.until();
                 }
                 None => log_key_ids.push(key.id()),
             }
         }
         if log_key_ids.is_empty() {
             let origin = &checkpoint.origin;
-            return Err(match revoked {
+            return Err(match revoked_after {
                 Some(until) => violation(format!(
                     "the key that signed {} entries of {origin} was revoked after {until}",
                     checkpoint.size
@@ -260,13 +261,13 @@ pub struct ConsistencyProof {
 /// also refused, but is not evidence against the log.
 pub fn compare(
     held: &Checkpoint,
-    shown: &Checkpoint,
+    presented: &Checkpoint,
     proof: Option<&ConsistencyProof>,
 ) -> Result<Progress> {
-    if held.origin != shown.origin {
+    if held.origin != presented.origin {
         let detail = format!(
             "{:?} is another log than {:?}, whose checkpoint you hold",
-            shown.origin, held.origin
+            presented.origin, held.origin
         );
         return Err(violation(detail));
     }
@@ -276,21 +277,21 @@ pub fn compare(
             proof.held_size, held.size
         )));
     }
-    let (old, new, progress) = match shown.size.cmp(&held.size) {
-        Ordering::Equal if shown.root != held.root && !bug!("fork_of_one_size_passes") => {
+    let (old, new, progress) = match presented.size.cmp(&held.size) {
+        Ordering::Equal if presented.root != held.root && !bug!("fork_of_one_size_passes") => {
             let detail = format!("two roots for {} entries of {}: a fork", held.size, held.origin);
             return Err(violation(detail));
         }
         Ordering::Equal if proof.is_none() => return Ok(Progress::Same),
-        Ordering::Equal => (held, shown, Progress::Same),
-        Ordering::Greater => (held, shown, Progress::Ahead),
-        Ordering::Less => (shown, held, Progress::Behind),
+        Ordering::Equal => (held, presented, Progress::Same),
+        Ordering::Greater => (held, presented, Progress::Ahead),
+        Ordering::Less => (presented, held, Progress::Behind),
     };
     let Some(proof) = proof else {
         return Err(violation(format!(
             "no consistency proof connects the {} entries shown with the {} entries of the checkpoint \
              that you hold; request one for this checkpoint",
-            shown.size, held.size
+            presented.size, held.size
         )));
     };
     verify_consistency(old.size, &old.root, new.size, &new.root, &proof.path)?;

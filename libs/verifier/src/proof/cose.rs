@@ -15,7 +15,7 @@ use minicbor::decode::Error as Malformed;
 use minicbor::{Decoder, Encoder};
 
 use super::keys::{KeyKind, Signer, VerifierKey, VerifierKeys, checked_signature, expect_kind};
-use super::leaf::{Decoded, decode_leaf, fixed};
+use super::leaf::{DecodeResult, decode_leaf, fixed_bytes};
 use super::merkle::{PATH_HASHES_MAX, inclusion_root, verify_consistency};
 use super::{Hash, hash_leaf, violation};
 use crate::error::{Code, Error, Result, check_limit};
@@ -157,7 +157,7 @@ impl CoseReceipt {
     /// The bytes to sign, for a key that is held by an external program or a device. Its signature
     /// completes the fields of a receipt. The algorithm is -8 (EdDSA).
     pub fn message(headers: &CoseHeaders, root: &Hash) -> Vec<u8> {
-        to_sign(&protected(headers, EDDSA), root)
+        sig_structure(&protected_header(headers, EDDSA), root)
     }
 
     /// The size that a receipt of inclusion claims.
@@ -179,7 +179,7 @@ impl CoseReceipt {
         out
     }
 
-    fn write(&self, encoder: &mut Encoder<&mut Vec<u8>>, algorithm: i64) -> Written {
+    fn write(&self, encoder: &mut Encoder<&mut Vec<u8>>, algorithm: i64) -> EncodeResult {
         let (kind, first, second, path) = self.proof.parts();
         let mut proof = Vec::new();
         let mut inner = Encoder::new(&mut proof);
@@ -188,7 +188,7 @@ impl CoseReceipt {
             inner.bytes(hash)?;
         }
         encoder.tag(Tag::new(SIGN1_TAG))?.array(4)?;
-        encoder.bytes(&protected(&self.headers, algorithm))?;
+        encoder.bytes(&protected_header(&self.headers, algorithm))?;
         encoder.map(1)?.i64(VDP)?.map(1)?.i64(kind)?.array(1)?.bytes(&proof)?;
         encoder.null()?.bytes(&self.signature)?.ok()
     }
@@ -308,7 +308,8 @@ impl CoseReceipt {
             let detail = "no key for COSE receipts is configured for this log";
             return Err(Error::new(Code::Unverified, detail));
         }
-        let message = |algorithm: &i64| to_sign(&protected(&self.headers, *algorithm), root);
+        let message =
+            |algorithm: &i64| sig_structure(&protected_header(&self.headers, *algorithm), root);
         let messages: Vec<Vec<u8>> = algorithms.iter().map(message).collect();
         let kid = self.headers.kid.as_deref();
         let is_signed = keys.iter().any(|key| {
@@ -324,10 +325,10 @@ impl CoseReceipt {
     }
 }
 
-type Written = Result<(), minicbor::encode::Error<std::convert::Infallible>>;
+type EncodeResult = Result<(), minicbor::encode::Error<std::convert::Infallible>>;
 
 /// The protected header, as the bytes that are signed.
-fn protected(headers: &CoseHeaders, algorithm: i64) -> Vec<u8> {
+fn protected_header(headers: &CoseHeaders, algorithm: i64) -> Vec<u8> {
     let mut out = Vec::new();
     write_protected(&mut Encoder::new(&mut out), headers, algorithm).expect(VEC_WRITES);
     out
@@ -337,7 +338,7 @@ fn write_protected(
     encoder: &mut Encoder<&mut Vec<u8>>,
     headers: &CoseHeaders,
     algorithm: i64,
-) -> Written {
+) -> EncodeResult {
     let optional = u64::from(headers.kid.is_some()) + u64::from(headers.claims.is_some());
     encoder.map(2 + optional)?.i64(ALG)?.i64(algorithm)?;
     if let Some(kid) = &headers.kid {
@@ -350,10 +351,10 @@ fn write_protected(
 }
 
 /// The Sig_structure of RFC 9052 section 4.4, without external data.
-fn to_sign(protected: &[u8], root: &Hash) -> Vec<u8> {
+fn sig_structure(protected: &[u8], root: &Hash) -> Vec<u8> {
     let mut out = Vec::new();
     let mut encoder = Encoder::new(&mut out);
-    let mut write = || -> Written {
+    let mut write = || -> EncodeResult {
         encoder.array(4)?.str("Signature1")?.bytes(protected)?.bytes(&[])?.bytes(root)?.ok()
     };
     write().expect(VEC_WRITES);
@@ -362,21 +363,21 @@ fn to_sign(protected: &[u8], root: &Hash) -> Vec<u8> {
 
 /// Reads every field. Returns the algorithm too. The caller encodes the result again and compares it
 /// with the input, which finds numbers that are not in their shortest form, and additional bytes.
-fn read(decoder: &mut Decoder<'_>) -> Decoded<(CoseReceipt, i64)> {
-    expect(decoder.tag()?.as_u64() == SIGN1_TAG, "the tag is not 18")?;
-    expect(decoder.array()? == Some(4), "not an array of four items")?;
+fn read(decoder: &mut Decoder<'_>) -> DecodeResult<(CoseReceipt, i64)> {
+    ensure(decoder.tag()?.as_u64() == SIGN1_TAG, "the tag is not 18")?;
+    ensure(decoder.array()? == Some(4), "not an array of four items")?;
     let (headers, algorithm) = read_protected(&mut Decoder::new(decoder.bytes()?))?;
     let is_proof = decoder.map()? == Some(1) && decoder.i64()? == VDP;
-    expect(is_proof, "expected the one unprotected header 396")?;
-    expect(decoder.map()? == Some(1), "proofs of more than one kind")?;
+    ensure(is_proof, "expected the one unprotected header 396")?;
+    ensure(decoder.map()? == Some(1), "proofs of more than one kind")?;
     let kind = decoder.i64()?;
-    expect(decoder.array()? == Some(1), "not exactly one proof")?;
+    ensure(decoder.array()? == Some(1), "not exactly one proof")?;
     let proof = read_proof(kind, &mut Decoder::new(decoder.bytes()?))?;
     decoder.null()?;
-    Ok((CoseReceipt { headers, proof, signature: fixed(decoder.bytes()?)? }, algorithm))
+    Ok((CoseReceipt { headers, proof, signature: fixed_bytes(decoder.bytes()?)? }, algorithm))
 }
 
-fn read_protected(decoder: &mut Decoder<'_>) -> Decoded<(CoseHeaders, i64)> {
+fn read_protected(decoder: &mut Decoder<'_>) -> DecodeResult<(CoseHeaders, i64)> {
     let count = decoder.map()?.filter(|count| (2..=4).contains(count));
     let count =
         count.ok_or_else(|| Malformed::message("expected two to four protected headers"))?;
@@ -394,7 +395,7 @@ fn read_protected(decoder: &mut Decoder<'_>) -> Decoded<(CoseHeaders, i64)> {
             },
             KID => headers.kid = Some(decoder.bytes()?.to_vec()),
             CLAIMS => headers.claims = Some(read_claims(decoder)?),
-            VDS => expect(decoder.i64()? == RFC9162_SHA256, "the tree is not RFC9162_SHA256")?,
+            VDS => ensure(decoder.i64()? == RFC9162_SHA256, "the tree is not RFC9162_SHA256")?,
             _ => return Err(Malformed::message("an unknown protected header")),
         }
     }
@@ -402,20 +403,20 @@ fn read_protected(decoder: &mut Decoder<'_>) -> Decoded<(CoseHeaders, i64)> {
     Ok((headers, algorithm))
 }
 
-fn read_claims(decoder: &mut Decoder<'_>) -> Decoded<CoseClaims> {
+fn read_claims(decoder: &mut Decoder<'_>) -> DecodeResult<CoseClaims> {
     let expected = "expected the claims issuer and subject";
-    expect(decoder.map()? == Some(2) && decoder.i64()? == ISSUER, expected)?;
+    ensure(decoder.map()? == Some(2) && decoder.i64()? == ISSUER, expected)?;
     let issuer = decoder.str()?.to_owned();
-    expect(decoder.i64()? == SUBJECT, expected)?;
+    ensure(decoder.i64()? == SUBJECT, expected)?;
     Ok(CoseClaims { issuer, subject: decoder.str()?.to_owned() })
 }
 
-fn read_proof(kind: i64, decoder: &mut Decoder<'_>) -> Decoded<CoseProof> {
-    expect(decoder.array()? == Some(3), "a proof without three fields")?;
+fn read_proof(kind: i64, decoder: &mut Decoder<'_>) -> DecodeResult<CoseProof> {
+    ensure(decoder.array()? == Some(3), "a proof without three fields")?;
     let first = decoder.u64()?;
     let second = decoder.u64()?;
     let path = read_path(decoder)?;
-    expect(!path.is_empty(), "a path without hashes")?;
+    ensure(!path.is_empty(), "a path without hashes")?;
     match kind {
         INCLUSION => Ok(CoseProof::Inclusion { size: first, index: second, path }),
         CONSISTENCY => Ok(CoseProof::Consistency { old_size: first, new_size: second, path }),
@@ -424,17 +425,17 @@ fn read_proof(kind: i64, decoder: &mut Decoder<'_>) -> Decoded<CoseProof> {
 }
 
 /// An array of at most 63 hashes.
-pub(super) fn read_path(decoder: &mut Decoder<'_>) -> Decoded<Vec<Hash>> {
+pub(super) fn read_path(decoder: &mut Decoder<'_>) -> DecodeResult<Vec<Hash>> {
     let count = decoder.array()?.filter(|count| *count <= PATH_HASHES_MAX as u64);
     let count = count.ok_or_else(|| Malformed::message("a path of more than 63 hashes"))?;
     (0..count)
         .map(|_| match decoder.datatype()? {
-            Type::Bytes => fixed(decoder.bytes()?),
+            Type::Bytes => fixed_bytes(decoder.bytes()?),
             _ => Err(Malformed::message("a path with an item that is not a byte string")),
         })
         .collect()
 }
 
-fn expect(holds: bool, otherwise: &'static str) -> Decoded<()> {
-    if holds { Ok(()) } else { Err(Malformed::message(otherwise)) }
+fn ensure(condition: bool, message: &'static str) -> DecodeResult<()> {
+    if condition { Ok(()) } else { Err(Malformed::message(message)) }
 }

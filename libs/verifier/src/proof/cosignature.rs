@@ -19,7 +19,7 @@ pub(super) const ML_DSA_44_KEY_BYTES: usize = 1312;
 const TREE_LABEL: &[u8; 12] = b"subtree/v1\n\0";
 
 /// Splits the time, in seconds since 1970, from the signature.
-pub(super) fn split(cosignature: &[u8]) -> Result<(u64, &[u8])> {
+pub(super) fn split_time(cosignature: &[u8]) -> Result<(u64, &[u8])> {
     let (time_s, signature) = cosignature.split_first_chunk::<8>().ok_or_else(|| {
         violation("the cosignature is too short: it must start with a time of eight bytes")
     })?;
@@ -62,7 +62,7 @@ fn push_name(message: &mut Vec<u8>, name: &str) -> Result<()> {
 }
 
 /// Whether `signature` is the ML-DSA-44 signature of `message` with an empty context string.
-pub(super) fn holds_ml_dsa_44(
+pub(super) fn verify_ml_dsa_44(
     public: &[u8; ML_DSA_44_KEY_BYTES],
     message: &[u8],
     signature: &[u8],

@@ -115,9 +115,9 @@ impl Erasures {
 
     /// The leaves that may name the record at `seq`, the newest first.
     pub fn leaves_about(&self, seq: u64) -> impl Iterator<Item = u64> + '_ {
-        let about =
+        let covering =
             self.leaves.iter().rev().filter(move |leaf| leaf.first <= seq && seq <= leaf.last);
-        about.map(|leaf| leaf.seq)
+        covering.map(|leaf| leaf.seq)
     }
 }
 

@@ -36,12 +36,12 @@ impl Frontier {
 
     /// Like [`Frontier::push`]. Also passes every completed inner node to `on_node`, lowest
     /// first, as (level, index, hash). Tiles are built from these hashes.
-    pub fn push_with(&mut self, leaf_hash: Hash, mut completed: impl FnMut(u8, u64, &Hash)) {
+    pub fn push_with(&mut self, leaf_hash: Hash, mut on_node: impl FnMut(u8, u64, &Hash)) {
         let mut hash = leaf_hash;
         for level in 1..=self.size.trailing_ones() {
             let Some(left) = self.peaks.pop() else { break };
             hash = hash_node(&left, &hash);
-            completed(level as u8, self.size >> level, &hash);
+            on_node(level as u8, self.size >> level, &hash);
         }
         self.peaks.push(hash);
         self.size += 1;
@@ -55,11 +55,7 @@ impl Frontier {
 
     /// Like [`Frontier::extend`]. Also passes all completed inner nodes to `on_node`, lowest
     /// level first, as (level, index of the first, hashes).
-    pub fn extend_with(
-        &mut self,
-        leaf_hashes: &[Hash],
-        mut completed: impl FnMut(u8, u64, &[Hash]),
-    ) {
+    pub fn extend_with(&mut self, leaf_hashes: &[Hash], mut on_node: impl FnMut(u8, u64, &[Hash])) {
         let mut nodes = self.take_peak(0, leaf_hashes.len());
         nodes.extend_from_slice(leaf_hashes);
         // The unpaired last node of each level, lowest first.
@@ -71,12 +67,12 @@ impl Frontier {
             if nodes.is_empty() {
                 break;
             }
-            let mut above = self.take_peak(level, nodes.len() / 2);
-            let before = above.len();
-            above.resize(before + nodes.len() / 2, [0; 32]);
-            hash_nodes(&nodes, &mut above[before..]);
-            completed(level, self.size >> level, &above[before..]);
-            nodes = above;
+            let mut parents = self.take_peak(level, nodes.len() / 2);
+            let first_new = parents.len();
+            parents.resize(first_new + nodes.len() / 2, [0; 32]);
+            hash_nodes(&nodes, &mut parents[first_new..]);
+            on_node(level, self.size >> level, &parents[first_new..]);
+            nodes = parents;
         }
         self.peaks.extend(peaks.into_iter().rev());
         self.size += leaf_hashes.len() as u64;

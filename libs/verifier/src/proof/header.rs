@@ -4,7 +4,7 @@
 
 use minicbor::{Decoder, Encoder};
 
-use super::leaf::{COMMITMENT_SHA256, LeafKind, LeafRef, encode_leaf, fixed};
+use super::leaf::{COMMITMENT_SHA256, LeafKind, LeafRef, encode_leaf, fixed_bytes};
 use super::{Hash, commitment, hash_leaf, violation};
 use crate::error::Result;
 
@@ -63,10 +63,10 @@ impl BlockHeader {
         }
         Ok(BlockHeader {
             id: decoder.u64()?,
-            previous_hash: fixed(decoder.bytes()?)?,
+            previous_hash: fixed_bytes(decoder.bytes()?)?,
             first_seq: decoder.u64()?,
             count: decoder.u64()?,
-            merkle_root: fixed(decoder.bytes()?)?,
+            merkle_root: fixed_bytes(decoder.bytes()?)?,
             timestamp: decoder.i64()?,
         })
     }

@@ -8,7 +8,7 @@
 use std::fmt;
 
 use super::checkpoint::{Checkpoint, ConsistencyProof, Progress, compare};
-use super::text::decimal;
+use super::text::parse_decimal;
 use crate::error::{Error, Reason, Result};
 
 /// The name of a collection that stands for all collections of a database, in an [`Acceptance`].
@@ -35,7 +35,7 @@ impl<'a> LogName<'a> {
     /// ```
     pub fn of(origin: &'a str) -> Self {
         let numbered = origin.rsplit_once('~').and_then(|(name, number)| {
-            let number = decimal(number, "the number of a log").ok()?;
+            let number = parse_decimal(number, "the number of a log").ok()?;
             (number > 1).then_some(LogName { name, number })
         });
         numbered.unwrap_or(LogName { name: origin, number: 1 })
@@ -110,26 +110,27 @@ impl Acceptance {
     pub(super) fn separates(&self, one: LogName<'_>, other: LogName<'_>) -> bool {
         let (low, high) = (one.number.min(other.number), one.number.max(other.number));
         let accepted = LogName::of(&self.origin).number;
-        let is_between = self.is_about(one) && low < accepted && accepted <= high;
-        is_between || self.gives_up(one) || self.gives_up(other)
+        let is_between = self.applies_to(one) && low < accepted && accepted <= high;
+        is_between || self.abandons(one) || self.abandons(other)
     }
 
     /// The accepted log with the name of `log`, if it is a later one.
     pub(super) fn successor<'a>(&self, log: LogName<'a>) -> Option<LogName<'a>> {
         let number = LogName::of(&self.origin).number;
-        (self.is_about(log) && number > log.number).then_some(LogName { number, ..log })
+        (self.applies_to(log) && number > log.number).then_some(LogName { number, ..log })
     }
 
     /// Whether `log` was abandoned in favour of an earlier one.
-    pub(super) fn gives_up(&self, log: LogName<'_>) -> bool {
+    pub(super) fn abandons(&self, log: LogName<'_>) -> bool {
         let later = self.instead_of.as_deref().map(LogName::of);
-        later.is_some_and(|later| later.number == log.number && self.is_about(log))
+        later.is_some_and(|later| later.number == log.number && self.applies_to(log))
     }
 
-    fn is_about(&self, log: LogName<'_>) -> bool {
-        let own = LogName::of(&self.origin);
-        let is_every = own.collection() == EVERY_COLLECTION && own.database() == log.database();
-        is_every || own.name == log.name
+    fn applies_to(&self, log: LogName<'_>) -> bool {
+        let accepted = LogName::of(&self.origin);
+        let is_wildcard =
+            accepted.collection() == EVERY_COLLECTION && accepted.database() == log.database();
+        is_wildcard || accepted.name == log.name
     }
 }
 
@@ -153,33 +154,34 @@ pub fn succession<'c>(
 }
 
 /// Whether [`compare_in_history`] needs a consistency proof to decide about these checkpoints.
-pub fn needs_proof(held: &Checkpoint, shown: &Checkpoint) -> bool {
+pub fn needs_proof(held: &Checkpoint, presented: &Checkpoint) -> bool {
     let has_shrunk =
-        succession(held, shown).is_some_and(|(earlier, later)| earlier.size > later.size);
-    held.size != shown.size && held.size.min(shown.size) > 0 && !has_shrunk
+        succession(held, presented).is_some_and(|(earlier, later)| earlier.size > later.size);
+    held.size != presented.size && held.size.min(presented.size) > 0 && !has_shrunk
 }
 
 /// [`compare`], also for checkpoints of two logs with one name, and for empty logs. The later log must contain the
 /// checkpoint of the earlier one.
 pub fn compare_in_history(
     held: &Checkpoint,
-    shown: &Checkpoint,
+    presented: &Checkpoint,
     proof: Option<&ConsistencyProof>,
 ) -> Result<Progress> {
-    let ordered = succession(held, shown);
+    let ordered = succession(held, presented);
     if let Some((earlier, later)) = ordered.filter(|(earlier, later)| earlier.size > later.size) {
         return Err(second_history(earlier, &later.origin));
     }
     // Every log extends the empty log, and there are no proofs for size 0.
-    let is_one_history = ordered.is_some() || held.origin == shown.origin;
-    if is_one_history && (held.size == 0) != (shown.size == 0) {
-        return Ok(if shown.size == 0 { Progress::Behind } else { Progress::Ahead });
+    let is_one_history = ordered.is_some() || held.origin == presented.origin;
+    if is_one_history && (held.size == 0) != (presented.size == 0) {
+        return Ok(if presented.size == 0 { Progress::Behind } else { Progress::Ahead });
     }
-    let Some((earlier, later)) = ordered else { return compare(held, shown, proof) };
-    let renamed = Checkpoint { origin: shown.origin.clone(), ..held.clone() };
+    let Some((earlier, later)) = ordered else { return compare(held, presented, proof) };
+    let renamed = Checkpoint { origin: presented.origin.clone(), ..held.clone() };
     // A missing proof is not evidence.
-    let is_decided = proof.map_or(held.size == shown.size, |proof| proof.held_size == held.size);
-    compare(&renamed, shown, proof).map_err(|error| match is_decided {
+    let is_decided =
+        proof.map_or(held.size == presented.size, |proof| proof.held_size == held.size);
+    compare(&renamed, presented, proof).map_err(|error| match is_decided {
         true => second_history(earlier, &later.origin),
         false => error,
     })

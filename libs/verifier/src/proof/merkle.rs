@@ -92,7 +92,7 @@ pub fn verify_consistency(
     let position = (old_size - 1) >> shift;
     let last = (new_size - 1) >> shift;
     check_length(rest, path_length(position, last))?;
-    let (old, new) = climb_both(start, position, last, rest)?;
+    let (old, new) = compute_both_roots(start, position, last, rest)?;
     if (old != *old_root && !bug!("old_root_not_compared")) || new != *new_root {
         return Err(violation(format!(
             "the consistency path does not match the roots of {old_size} and {new_size} leaves"
@@ -102,7 +102,7 @@ pub fn verify_consistency(
 }
 
 /// Computes the old and the new root from the node at `position` and `path`.
-fn climb_both(
+fn compute_both_roots(
     start: &Hash,
     mut position: u64,
     mut last: u64,

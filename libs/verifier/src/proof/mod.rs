@@ -71,7 +71,7 @@ use crate::error::{Code, Error};
 pub use answer::period;
 pub use assessment::removals::{Removal, RemovalKind, Removals};
 pub use assessment::{Assessment, Reader, Requirement, Standing};
-pub use check::{CheckOptions, CoseStanding, Verdict, check, check_receipt};
+pub use check::{CheckOptions, CoseStatus, Verdict, check, check_receipt};
 pub use checkpoint::{
     Checkpoint, ConsistencyProof, Cosigner, Progress, VerifiedCheckpoint, compare,
 };
@@ -131,6 +131,10 @@ pub fn commitment(salt: &[u8; 16], body: &[u8]) -> Hash {
 fn violation(detail: impl Into<String>) -> Error {
     Error::new(Code::IntegrityViolation, detail)
 }
+
+// Programs for version 0.1 use this name.
+#[doc(hidden)]
+pub use self::CoseStatus as CoseStanding;
 
 #[cfg(test)]
 mod tests;

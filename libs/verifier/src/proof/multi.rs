@@ -9,14 +9,14 @@ use crate::error::Result;
 /// The proof for the leaves at `positions`, which ascend, in the tree of the first `size` leaves.
 pub fn multi_path(source: &impl HashSource, positions: &[u64], size: u64) -> Result<Vec<Hash>> {
     let mut path = Vec::new();
-    let mut open = vec![(0, size, positions)];
-    while let Some((start, stop, inside)) = open.pop() {
+    let mut pending = vec![(0, size, positions)];
+    while let Some((start, stop, inside)) = pending.pop() {
         if inside.is_empty() {
             path.push(range_root(source, start, stop)?);
         } else if (inside.len() as u64) < stop - start {
             let middle = start + left_leaves(stop - start);
             let (left, right) = inside.split_at(inside.partition_point(|at| *at < middle));
-            open.extend([(middle, stop, right), (start, middle, left)]);
+            pending.extend([(middle, stop, right), (start, middle, left)]);
         }
     }
     Ok(path)
@@ -33,7 +33,7 @@ pub fn multi_root(leaves: &[(u64, Hash)], size: u64, path: &[Hash]) -> Result<(H
     if !ascends || *last >= size {
         return Err(violation(format!("the positions do not ascend within a tree of {size}")));
     }
-    let mut walk = Walk { path: path.iter(), prefix_end: first + 1, peaks: Vec::new() };
+    let mut walk = ProofWalker { path: path.iter(), prefix_end: first + 1, peaks: Vec::new() };
     let root = walk.subtree(0, size, leaves, true)?;
     if walk.path.next().is_some() {
         return Err(violation("the proof has an unused hash"));
@@ -42,14 +42,14 @@ pub fn multi_root(leaves: &[(u64, Hash)], size: u64, path: &[Hash]) -> Result<(H
     Ok((root, prefix.unwrap_or(root)))
 }
 
-struct Walk<'a> {
+struct ProofWalker<'a> {
     path: std::slice::Iter<'a, Hash>,
     prefix_end: u64,
     /// The largest subtrees before `prefix_end`.
     peaks: Vec<Hash>,
 }
 
-impl Walk<'_> {
+impl ProofWalker<'_> {
     /// Each call at least halves the number of leaves or the largest power of two in it, so the recursion has at most
     /// 64 levels.
     fn subtree(

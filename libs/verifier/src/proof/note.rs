@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::limits::{KEY_NAME_BYTES_MAX, NOTE_BYTES_MAX, NOTE_SIGNATURES_MAX};
 
 /// The beginning of every signature line: an em dash and a space.
-const SIGNATURE_MARK: &str = "\u{2014} ";
+const SIGNATURE_PREFIX: &str = "\u{2014} ";
 /// The key id in front of a signature.
 const KEY_ID_BYTES: usize = 4;
 
@@ -22,15 +22,15 @@ const KEY_ID_BYTES: usize = 4;
 pub struct Note {
     text: String,
     signatures: Vec<NoteSignature>,
-    ignored: Vec<Ignored>,
+    ignored: Vec<ForeignLine>,
 }
 
 /// A signature line that no key of BlockDB can have made. It is kept so that the note can be written
 /// again.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Ignored {
+struct ForeignLine {
     /// The number of signature lines before it.
-    place: usize,
+    index: usize,
     /// The whole line.
     line: String,
 }
@@ -87,7 +87,7 @@ impl Note {
         let is_same =
             |line: &NoteSignature| line.key_id == signature.key_id && line.name == signature.name;
         match self.signatures.iter().position(is_same) {
-            Some(place) => self.signatures[place] = signature,
+            Some(index) => self.signatures[index] = signature,
             None => self.push(signature)?,
         }
         Ok(())
@@ -96,17 +96,17 @@ impl Note {
     /// Returns the same text with only the valid signatures of `keys`, and the indexes of these keys in the list.
     /// Errors are those of [`Note::signers`].
     pub fn signed_by(&self, keys: &[VerifierKey]) -> Result<(Note, Vec<usize>)> {
-        let places: Vec<usize> = self.signers(keys)?.iter().map(|signer| signer.key).collect();
-        let is_of = |line: &NoteSignature, key: &VerifierKey| {
+        let key_indexes: Vec<usize> = self.signers(keys)?.iter().map(|signer| signer.key).collect();
+        let matches_key = |line: &NoteSignature, key: &VerifierKey| {
             key.id() == line.key_id && key.name() == line.name
         };
         let mut note =
             Note { text: self.text.clone(), signatures: Vec::new(), ignored: Vec::new() };
-        for place in &places {
-            let line = self.signatures.iter().find(|line| is_of(line, &keys[*place]));
+        for index in &key_indexes {
+            let line = self.signatures.iter().find(|line| matches_key(line, &keys[*index]));
             note.signatures.extend(line.cloned());
         }
-        Ok((note, places))
+        Ok((note, key_indexes))
     }
 
     /// Parses a note with at least one signature line. The text ends at the last blank line.
@@ -127,15 +127,15 @@ impl Note {
             .ok_or_else(|| violation("the note does not end in a signature line"))?;
         let mut signatures = Vec::new();
         let mut ignored = Vec::new();
-        for (place, line) in lines.split('\n').enumerate() {
-            if place == NOTE_SIGNATURES_MAX {
+        for (index, line) in lines.split('\n').enumerate() {
+            if index == NOTE_SIGNATURES_MAX {
                 let detail = format!("the note has more than {NOTE_SIGNATURES_MAX} signatures");
                 return Err(violation(detail));
             }
             match NoteSignature::parse(line) {
                 Ok(signature) => signatures.push(signature),
                 Err(_) if is_foreign(line) => {
-                    ignored.push(Ignored { place, line: line.to_owned() })
+                    ignored.push(ForeignLine { index, line: line.to_owned() })
                 }
                 Err(error) => return Err(error),
             }
@@ -156,28 +156,29 @@ impl Note {
     /// Returns the valid signatures of `keys` in the order of the lines, one per key. An invalid
     /// signature of one of `keys` makes the whole note invalid. Signatures of other keys are ignored.
     pub fn signers(&self, keys: &[VerifierKey]) -> Result<Vec<Signer>> {
-        let names = |key: &VerifierKey, line: &str| name_of(line) == Some(key.name());
-        for Ignored { line, .. } in &self.ignored {
-            if let Some(key) = keys.iter().find(|key| key.signs_notes() && names(key, line)) {
+        let has_name = |key: &VerifierKey, line: &str| name_of(line) == Some(key.name());
+        for ForeignLine { line, .. } in &self.ignored {
+            if let Some(key) = keys.iter().find(|key| key.signs_notes() && has_name(key, line)) {
                 let detail = format!("the signature of {} is not in canonical base64", key.name());
                 return Err(violation(detail));
             }
         }
         let mut signers: Vec<Signer> = Vec::new();
         for line in &self.signatures {
-            let is_its = |key: &VerifierKey| {
+            let matches_line = |key: &VerifierKey| {
                 key.signs_notes() && key.id() == line.key_id && key.name() == line.name
             };
             // Two keys can have the same name and id by accident. One of them must match then.
-            let mut known = keys.iter().enumerate().filter(|(_, key)| is_its(key)).peekable();
-            if known.peek().is_none() {
+            let mut candidates =
+                keys.iter().enumerate().filter(|(_, key)| matches_line(key)).peekable();
+            if candidates.peek().is_none() {
                 continue;
             }
-            let held = known.find_map(|(place, key)| {
+            let verified = candidates.find_map(|(index, key)| {
                 let time_s = key.verify_note(&self.text, &line.signature).ok()?;
-                Some(Signer { key: place, time_s })
+                Some(Signer { key: index, time_s })
             });
-            let Some(signer) = held else {
+            let Some(signer) = verified else {
                 let detail = format!("the signature of {} is invalid", line.name);
                 return Err(violation(detail));
             };
@@ -196,8 +197,8 @@ impl fmt::Display for Note {
         writeln!(f, "{}", self.text)?;
         let mut signatures = self.signatures.iter();
         let mut ignored = self.ignored.iter().peekable();
-        for place in 0..self.signatures.len() + self.ignored.len() {
-            if let Some(Ignored { line, .. }) = ignored.next_if(|next| next.place == place) {
+        for index in 0..self.signatures.len() + self.ignored.len() {
+            if let Some(ForeignLine { line, .. }) = ignored.next_if(|next| next.index == index) {
                 writeln!(f, "{line}")?;
             } else if let Some(signature) = signatures.next() {
                 writeln!(f, "{signature}")?;
@@ -211,7 +212,7 @@ impl NoteSignature {
     /// Parses a signature line without its newline.
     pub fn parse(line: &str) -> Result<Self> {
         let rest = line
-            .strip_prefix(SIGNATURE_MARK)
+            .strip_prefix(SIGNATURE_PREFIX)
             .ok_or_else(|| violation("a signature line does not begin with an em dash"))?;
         let (name, signature) = rest
             .split_once(' ')
@@ -232,13 +233,13 @@ impl NoteSignature {
 impl fmt::Display for NoteSignature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bytes = [&self.key_id.to_be_bytes(), &self.signature[..]].concat();
-        write!(f, "{SIGNATURE_MARK}{} {}", self.name, to_base64(&bytes))
+        write!(f, "{SIGNATURE_PREFIX}{} {}", self.name, to_base64(&bytes))
     }
 }
 
 /// The name in a signature line.
 fn name_of(line: &str) -> Option<&str> {
-    line.strip_prefix(SIGNATURE_MARK)?.split(' ').next()
+    line.strip_prefix(SIGNATURE_PREFIX)?.split(' ').next()
 }
 
 /// Whether a line that [`NoteSignature::parse`] refuses can be the signature of another program's
@@ -246,7 +247,7 @@ fn name_of(line: &str) -> Option<&str> {
 fn is_foreign(line: &str) -> bool {
     let Some(name) = name_of(line) else { return false };
     let is_name = !name.is_empty() && !name.contains(|c: char| c.is_whitespace() || c == '+');
-    let signature = &line[SIGNATURE_MARK.len() + name.len()..];
+    let signature = &line[SIGNATURE_PREFIX.len() + name.len()..];
     let bytes = signature.strip_prefix(' ').and_then(count_base64);
     is_name && bytes.is_some_and(|bytes| bytes > KEY_ID_BYTES)
 }

@@ -97,8 +97,8 @@ impl Positions {
         let Some(last) = end.checked_sub(1) else { return Positions::default() };
         let start = self.runs.partition_point(|run| run.1 < first);
         let stop = self.runs.partition_point(|run| run.0 <= last);
-        let cut = |run: &Run| (run.0.max(first), run.1.min(last));
-        let runs = self.runs.get(start..stop).unwrap_or_default().iter().map(cut);
+        let clamp = |run: &Run| (run.0.max(first), run.1.min(last));
+        let runs = self.runs.get(start..stop).unwrap_or_default().iter().map(clamp);
         Positions { runs: runs.filter(|(first, last)| first <= last).collect() }
     }
 
@@ -115,10 +115,10 @@ impl Positions {
     /// Merges the runs of `other` with the existing ones, in one pass. Each erasure of a log is merged with all
     /// earlier ones.
     fn merge(&mut self, other: &Positions) {
-        let own = std::mem::take(&mut self.runs);
-        self.runs.reserve(own.len() + other.runs.len());
+        let existing = std::mem::take(&mut self.runs);
+        self.runs.reserve(existing.len() + other.runs.len());
         let mut others = other.runs.iter().copied().peekable();
-        for run in own {
+        for run in existing {
             while let Some(before) = others.next_if(|before| *before < run) {
                 self.push(before);
             }
@@ -129,21 +129,21 @@ impl Positions {
 
     /// Removes all positions of `other`.
     pub fn remove(&mut self, other: &Positions) {
-        let mut left = Vec::with_capacity(self.runs.len());
+        let mut remaining = Vec::with_capacity(self.runs.len());
         for &(mut first, last) in &self.runs {
             let start = other.runs.partition_point(|run| run.1 < first);
-            let mut is_left = true;
-            for gone in other.runs[start..].iter().take_while(|run| run.0 <= last) {
-                if gone.0 > first {
-                    left.push((first, gone.0 - 1));
+            let mut has_tail = true;
+            for removed in other.runs[start..].iter().take_while(|run| run.0 <= last) {
+                if removed.0 > first {
+                    remaining.push((first, removed.0 - 1));
                 }
-                if gone.1 < last { first = gone.1 + 1 } else { is_left = false }
+                if removed.1 < last { first = removed.1 + 1 } else { has_tail = false }
             }
-            if is_left {
-                left.push((first, last));
+            if has_tail {
+                remaining.push((first, last));
             }
         }
-        self.runs = left;
+        self.runs = remaining;
     }
 }
 
@@ -160,14 +160,14 @@ mod tests {
     use super::*;
 
     /// A few positions that follow from `seed`, so that they have runs and gaps.
-    fn some(seed: u64) -> BTreeSet<u64> {
+    fn sample_set(seed: u64) -> BTreeSet<u64> {
         (0..40).filter(|at| (seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> at) & 3 > 1).collect()
     }
 
     #[test]
     fn a_set_of_runs_is_a_set_of_positions() {
         for seed in 0..200 {
-            let (a, b) = (some(seed), some(seed + 1000));
+            let (a, b) = (sample_set(seed), sample_set(seed + 1000));
             let set: Positions = a.iter().copied().collect();
             assert!(set.iter().eq(a.iter().copied()));
             assert!(set.runs().windows(2).all(|pair| pair[0].1 + 1 < pair[1].0));

@@ -92,19 +92,19 @@ pub fn verify_range(
             format!("{count} leaves from {first} on are not a valid range in a tree of {size}");
         return Err(violation(detail));
     };
-    let left_due = left_length(first);
-    let right_due = right_length(end, size);
-    if (proof.left.len(), proof.right.len()) != (left_due, right_due) {
+    let left_expected = left_length(first);
+    let right_expected = right_length(end, size);
+    if (proof.left.len(), proof.right.len()) != (left_expected, right_expected) {
         return Err(violation(format!(
-            "the leaves from {first} up to {end} of {size} have {left_due} hashes on their left and \
-             {right_due} on their right, found {} and {}",
+            "the leaves from {first} up to {end} of {size} have {left_expected} hashes on their left and \
+             {right_expected} on their right, found {} and {}",
             proof.left.len(),
             proof.right.len()
         )));
     }
     let (left, right) = (proof.left.iter(), proof.right.iter());
-    let mut run = Run { first, end, leaf_hashes, left, right };
-    if run.subtree(0, size)? != *root {
+    let mut walker = RangeWalker { first, end, leaf_hashes, left, right };
+    if walker.subtree(0, size)? != *root {
         return Err(violation(format!(
             "the proof of the leaves from {first} up to {end} does not match the root of {size} \
              leaves"
@@ -125,7 +125,7 @@ fn right_length(end: u64, size: u64) -> usize {
 }
 
 /// The unused part of a proof while the tree is traversed from left to right.
-struct Run<'a> {
+struct RangeWalker<'a> {
     first: u64,
     end: u64,
     leaf_hashes: &'a [Hash],
@@ -133,16 +133,16 @@ struct Run<'a> {
     right: std::slice::Iter<'a, Hash>,
 }
 
-impl Run<'_> {
+impl RangeWalker<'_> {
     /// The root of the leaves from `start` up to `stop`, which form a node of the tree. Each split
     /// halves the range, so the recursion has at most 64 levels.
     fn subtree(&mut self, start: u64, stop: u64) -> Result<Hash> {
-        let short = || violation("the proof of the range is too short");
+        let too_short = || violation("the proof of the range is too short");
         if stop <= self.first {
-            return self.left.next().copied().ok_or_else(short);
+            return self.left.next().copied().ok_or_else(too_short);
         }
         if start >= self.end {
-            return self.right.next().copied().ok_or_else(short);
+            return self.right.next().copied().ok_or_else(too_short);
         }
         if self.first <= start && stop <= self.end {
             let inside = (start - self.first) as usize..(stop - self.first) as usize;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::checkpoint::ConsistencyProof;
 use super::cose::read_path;
-use super::leaf::{Decoded, fixed};
+use super::leaf::{DecodeResult, fixed_bytes};
 use super::note::Note;
 use super::text::{from_base64, hash_from_base64, to_base64};
 use super::tlog_proof::TlogProof;
@@ -130,7 +130,7 @@ impl Receipt {
             .read(&mut Decoder::new(bytes))
             .map_err(|error| violation(format!("not a receipt: {error}")))?;
         let receipt = fields.into_receipt()?;
-        let mut expected = Expected(bytes);
+        let mut expected = ComparingWriter(bytes);
         let written = receipt.write(&mut Encoder::new(&mut expected));
         if written.is_err() || !expected.0.is_empty() {
             return Err(violation("not the canonical encoding of a receipt"));
@@ -167,7 +167,8 @@ impl Receipt {
 
     /// The JSON form: the same field names, with bytes in base64.
     pub fn to_json(&self) -> String {
-        serde_json::to_string(&Twin::of(self)).expect("texts and numbers can always be written")
+        serde_json::to_string(&JsonReceipt::from_receipt(self))
+            .expect("texts and numbers can always be written")
     }
 
     /// Parses the JSON form. Spacing and order of fields are free; everything else is as strict as
@@ -177,16 +178,16 @@ impl Receipt {
         if text.len() > 2 * RECEIPT_BYTES_MAX {
             return Err(too_long(text.len(), 2 * RECEIPT_BYTES_MAX));
         }
-        let not_ours = |error| violation(format!("not a receipt in JSON: {error}"));
-        let twin: Twin = match serde_json::from_slice(text) {
-            Ok(twin) => twin,
+        let parse_error = |error| violation(format!("not a receipt in JSON: {error}"));
+        let json: JsonReceipt = match serde_json::from_slice(text) {
+            Ok(json) => json,
             // A newer version may have unknown fields.
             Err(error) => match serde_json::from_slice(text) {
-                Ok(VersionOnly { v }) if v > RECEIPT_VERSION => return Err(newer(v)),
-                _ => return Err(not_ours(error)),
+                Ok(VersionOnly { v }) if v > RECEIPT_VERSION => return Err(newer_version_error(v)),
+                _ => return Err(parse_error(error)),
             },
         };
-        twin.into_fields()?.into_receipt()
+        json.into_fields()?.into_receipt()
     }
 
     /// The receipt as separate files for third-party tools: the leaf, its proof, the document, and
@@ -210,16 +211,16 @@ impl Receipt {
 }
 
 /// A writer that compares the encoder's output with expected bytes instead of storing it.
-struct Expected<'a>(&'a [u8]);
+struct ComparingWriter<'a>(&'a [u8]);
 
 /// The encoder's output differs from the expected bytes.
-struct Otherwise;
+struct BytesDiffer;
 
-impl Write for Expected<'_> {
-    type Error = Otherwise;
+impl Write for ComparingWriter<'_> {
+    type Error = BytesDiffer;
 
-    fn write_all(&mut self, bytes: &[u8]) -> Result<(), Otherwise> {
-        self.0 = self.0.strip_prefix(bytes).ok_or(Otherwise)?;
+    fn write_all(&mut self, bytes: &[u8]) -> Result<(), BytesDiffer> {
+        self.0 = self.0.strip_prefix(bytes).ok_or(BytesDiffer)?;
         Ok(())
     }
 }
@@ -228,7 +229,7 @@ fn too_long(found: usize, max: usize) -> Error {
     violation(format!("the receipt has {found} bytes, the limit is {max}"))
 }
 
-fn newer(version: u64) -> Error {
+fn newer_version_error(version: u64) -> Error {
     Error::new(
         Code::Unsupported,
         format!("receipt version {version} is newer than this software supports"),
@@ -251,7 +252,7 @@ struct Fields {
 impl Fields {
     /// Reads the map. For a newer version, only the version is read. Duplicate fields are detected
     /// later, when the result is encoded again.
-    fn read(&mut self, decoder: &mut Decoder<'_>) -> Decoded<()> {
+    fn read(&mut self, decoder: &mut Decoder<'_>) -> DecodeResult<()> {
         let count = decoder.map()?.filter(|count| *count <= 8);
         let count = count.ok_or_else(|| Malformed::message("expected at most eight fields"))?;
         for number in 0..count {
@@ -278,7 +279,7 @@ impl Fields {
 
     fn into_receipt(self) -> Result<Receipt> {
         if self.version > RECEIPT_VERSION {
-            return Err(newer(self.version));
+            return Err(newer_version_error(self.version));
         }
         if self.version != RECEIPT_VERSION {
             return Err(violation("invalid receipt version; it must be 1"));
@@ -289,8 +290,8 @@ impl Fields {
         let opening = match (self.salt, self.body) {
             (None, None) => None,
             (Some(salt), Some(body)) => {
-                let salt =
-                    fixed(&salt).map_err(|_| violation("invalid salt: it must have 16 bytes"))?;
+                let salt = fixed_bytes(&salt)
+                    .map_err(|_| violation("invalid salt: it must have 16 bytes"))?;
                 Some(Opening { salt, body })
             }
             _ => {
@@ -327,7 +328,7 @@ impl Receipt {
     }
 }
 
-fn read_block(decoder: &mut Decoder<'_>) -> Decoded<BlockProof> {
+fn read_block(decoder: &mut Decoder<'_>) -> DecodeResult<BlockProof> {
     if decoder.array()? != Some(3) {
         return Err(Malformed::message("expected an array of three items for block"));
     }
@@ -338,7 +339,7 @@ fn read_block(decoder: &mut Decoder<'_>) -> Decoded<BlockProof> {
     })
 }
 
-fn read_since(decoder: &mut Decoder<'_>) -> Decoded<ConsistencyProof> {
+fn read_since(decoder: &mut Decoder<'_>) -> DecodeResult<ConsistencyProof> {
     if decoder.array()? != Some(2) {
         return Err(Malformed::message("expected an array of two items for since"));
     }
@@ -348,7 +349,7 @@ fn read_since(decoder: &mut Decoder<'_>) -> Decoded<ConsistencyProof> {
 /// The JSON form. Absent parts are omitted.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Twin {
+struct JsonReceipt {
     v: u64,
     leaf: String,
     proof: String,
@@ -378,10 +379,10 @@ struct VersionOnly {
     v: u64,
 }
 
-impl Twin {
-    fn of(receipt: &Receipt) -> Self {
+impl JsonReceipt {
+    fn from_receipt(receipt: &Receipt) -> Self {
         let opening = receipt.opening.as_ref();
-        Twin {
+        JsonReceipt {
             v: RECEIPT_VERSION,
             leaf: to_base64(&receipt.leaf),
             proof: receipt.proof.clone(),

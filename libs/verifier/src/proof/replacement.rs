@@ -19,9 +19,9 @@ use crate::document::{Document, Timestamp, Value};
 use crate::error::{Error, Result};
 
 /// The name in the line.
-const NAME: &str = "blockdb/replaces";
+const LINE_NAME: &str = "blockdb/replaces";
 /// The signature type: 0xff, which C2SP signed-note reserves for types without a number, and a name.
-const TYPE: &[u8] = b"\xffblockdb/replaces@1";
+const SIGNATURE_TYPE: &[u8] = b"\xffblockdb/replaces@1";
 /// The first byte of the line of a log that began empty, and of a restored one.
 const CREATED: u8 = 0;
 const RESTORED: u8 = 1;
@@ -61,8 +61,8 @@ impl Replacement {
     /// Whether the log can contain a checkpoint of an earlier log with `size` leaves.
     pub fn may_contain(&self, size: u64) -> bool {
         match self {
-            Replacement::Restored { size: kept, .. }
-            | Replacement::Recovered { size: kept, .. } => size <= *kept,
+            Replacement::Restored { size: common_size, .. }
+            | Replacement::Recovered { size: common_size, .. } => size <= *common_size,
             Replacement::Created { .. } => size == 0,
             Replacement::Unknown => true,
         }
@@ -85,14 +85,15 @@ impl Replacement {
     }
 
     /// Reads the statement in the signed `note` of `checkpoint`. `None` for the first log of a name.
-    pub(super) fn of(note: &str, checkpoint: &Checkpoint) -> Result<Option<Self>> {
+    pub(super) fn from_note(note: &str, checkpoint: &Checkpoint) -> Result<Option<Self>> {
         let log = LogName::of(&checkpoint.origin);
         if log.number == 1 {
             return Ok(None);
         }
         let note = Note::parse(note)?;
         let id = key_id();
-        let line = note.signatures().iter().find(|line| line.name == NAME && line.key_id == id);
+        let line =
+            note.signatures().iter().find(|line| line.name == LINE_NAME && line.key_id == id);
         let replacement = match line.map(|line| &line.signature[..]) {
             None => Replacement::Unknown,
             Some([CREATED, number @ ..]) => {
@@ -103,7 +104,7 @@ impl Replacement {
                 let earlier = (number > 0).then(|| LogName { number, ..log }.to_string());
                 Replacement::Created { earlier }
             }
-            Some([RESTORED, proof @ ..]) => restored(proof, checkpoint)?,
+            Some([RESTORED, proof @ ..]) => verify_restored(proof, checkpoint)?,
             Some(_) => return Err(malformed()),
         };
         Ok(Some(replacement))
@@ -152,19 +153,23 @@ pub fn restored_line(leaf: &[u8], opening: &Opening, path: &[Hash]) -> NoteSigna
 }
 
 fn line(signature: Vec<u8>) -> NoteSignature {
-    NoteSignature { name: NAME.to_owned(), key_id: key_id(), signature }
+    NoteSignature { name: LINE_NAME.to_owned(), key_id: key_id(), signature }
 }
 
 /// The key id of C2SP signed-note, with an empty public key.
 fn key_id() -> u32 {
-    let hash = Sha256::new().chain_update(NAME).chain_update(b"\n").chain_update(TYPE).finalize();
+    let hash = Sha256::new()
+        .chain_update(LINE_NAME)
+        .chain_update(b"\n")
+        .chain_update(SIGNATURE_TYPE)
+        .finalize();
     u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
 }
 
 /// Verifies the bytes of [`restored_line`] after the first one.
-fn restored(bytes: &[u8], checkpoint: &Checkpoint) -> Result<Replacement> {
-    let (encoded, rest) = counted(bytes)?;
-    let (body, rest) = counted(rest)?;
+fn verify_restored(bytes: &[u8], checkpoint: &Checkpoint) -> Result<Replacement> {
+    let (encoded, rest) = split_length_prefixed(bytes)?;
+    let (body, rest) = split_length_prefixed(rest)?;
     let (salt, path) = rest.split_first_chunk::<16>().ok_or_else(malformed)?;
     let (path, []) = path.as_chunks::<32>() else { return Err(malformed()) };
     let leaf = decode_leaf(encoded)?;
@@ -191,11 +196,11 @@ fn restored(bytes: &[u8], checkpoint: &Checkpoint) -> Result<Replacement> {
 }
 
 /// Splits off bytes that follow their length.
-fn counted(bytes: &[u8]) -> Result<(&[u8], &[u8])> {
+fn split_length_prefixed(bytes: &[u8]) -> Result<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first_chunk::<4>().ok_or_else(malformed)?;
     rest.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or_else(malformed)
 }
 
 fn malformed() -> Error {
-    violation(format!("the line {NAME} is malformed"))
+    violation(format!("the line {LINE_NAME} is malformed"))
 }

@@ -49,11 +49,13 @@ pub(super) fn read_hash(text: &str, hashes: &mut [Hash], what: &str) -> Result<(
 }
 
 /// Reads a decimal number of 64 bits without sign and without leading zeros.
-pub(super) fn decimal(text: &str, what: &str) -> Result<u64> {
-    let plain = text == "0" || text.starts_with(|c: char| c.is_ascii_digit() && c != '0');
-    let number = plain.then(|| text.parse().ok()).flatten();
+pub(super) fn parse_decimal(text: &str, what: &str) -> Result<u64> {
+    let is_canonical = text == "0" || text.starts_with(|c: char| c.is_ascii_digit() && c != '0');
+    let number = is_canonical.then(|| text.parse().ok()).flatten();
     number.ok_or_else(|| {
-        let shown: String = text.chars().take(30).collect();
-        violation(format!("{what} must be a decimal number without leading zeros, found {shown:?}"))
+        let excerpt: String = text.chars().take(30).collect();
+        violation(format!(
+            "{what} must be a decimal number without leading zeros, found {excerpt:?}"
+        ))
     })
 }

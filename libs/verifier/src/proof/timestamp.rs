@@ -84,10 +84,13 @@ impl EarlierStamp {
 
     /// Checks that the stamped checkpoint contains the leaf `index` of the checkpoint `presented`. The caller must
     /// verify the token for [`EarlierStamp::text`].
-    pub fn check_contains(&self, shown: &Checkpoint, index: u64) -> Result<()> {
+    pub fn check_contains(&self, presented: &Checkpoint, index: u64) -> Result<()> {
         let stamped = Checkpoint::parse_text(&self.text)?;
-        let (old, new) =
-            if stamped.size <= shown.size { (&stamped, shown) } else { (shown, &stamped) };
+        let (old, new) = if stamped.size <= presented.size {
+            (&stamped, presented)
+        } else {
+            (presented, &stamped)
+        };
         if index >= old.size {
             return Err(violation(
                 "invalid time stamp: its checkpoint does not contain the record",

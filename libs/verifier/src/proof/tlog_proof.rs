@@ -6,7 +6,7 @@ use std::fmt;
 
 use super::checkpoint::Checkpoint;
 use super::merkle::{PATH_HASHES_MAX, verify_inclusion};
-use super::text::{decimal, from_base64, read_hash, to_base64};
+use super::text::{from_base64, parse_decimal, read_hash, to_base64};
 use super::{Hash, violation};
 use crate::error::{Error, Result};
 use crate::limits::{NOTE_BYTES_MAX, TLOG_PROOF_BYTES_MAX, TLOG_PROOF_EXTRA_BYTES_MAX};
@@ -67,7 +67,7 @@ impl TlogProof {
         let index = line
             .strip_prefix("index ")
             .ok_or_else(|| violation("invalid proof: the index line is missing"))?;
-        let index = decimal(index, "the index of a leaf")?;
+        let index = parse_decimal(index, "the index of a leaf")?;
         let path = read_path(&mut rest)?;
         let checkpoint = &rest[1..];
         if checkpoint.is_empty() || checkpoint.len() > NOTE_BYTES_MAX {
@@ -105,10 +105,10 @@ fn read_path(rest: &mut &str) -> Result<Vec<Hash>> {
 
 /// Removes the next line from `rest` and returns it without its newline.
 fn next_line<'a>(rest: &mut &'a str) -> Result<&'a str> {
-    let (line, behind) = rest
+    let (line, tail) = rest
         .split_once('\n')
         .ok_or_else(|| violation("invalid proof: a line does not end with a newline"))?;
-    *rest = behind;
+    *rest = tail;
     Ok(line)
 }
 
@@ -116,8 +116,8 @@ fn next_line<'a>(rest: &mut &'a str) -> Result<&'a str> {
 /// newline.
 fn path_line<'a>(rest: &mut &'a str) -> Result<&'a str> {
     match rest.split_at_checked(PATH_LINE_BYTES) {
-        Some((line, behind)) if line.as_bytes()[PATH_LINE_BYTES - 1] == b'\n' => {
-            *rest = behind;
+        Some((line, tail)) if line.as_bytes()[PATH_LINE_BYTES - 1] == b'\n' => {
+            *rest = tail;
             Ok(&line[..PATH_LINE_BYTES - 1])
         }
         _ => Err(violation(

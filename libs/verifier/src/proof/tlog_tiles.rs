@@ -57,26 +57,27 @@ impl TilePath {
         let (content, rest) = path.strip_prefix("tile/")?.split_once('/')?;
         let content = match content {
             "entries" => TileContent::Entries,
-            level => TileContent::Hashes { level: small(level, 2)?.try_into().ok()? },
+            level => TileContent::Hashes { level: parse_short_decimal(level, 2)?.try_into().ok()? },
         };
         if matches!(content, TileContent::Hashes { level } if level > LEVEL_MAX) {
             return None;
         }
         let (index, width) = match rest.split_once(".p/") {
             None => (rest, WIDTH_MAX),
-            Some((index, width)) => {
-                (index, small(width, 3).filter(|width| (1..WIDTH_MAX).contains(width))?)
-            }
+            Some((index, width)) => (
+                index,
+                parse_short_decimal(width, 3).filter(|width| (1..WIDTH_MAX).contains(width))?,
+            ),
         };
         Some(TilePath { content, index: read_index(index)?, width })
     }
 }
 
 /// A decimal of at most `digits` digits, without leading zeros.
-fn small(text: &str, digits: usize) -> Option<u16> {
-    let plain = text == "0" || !text.starts_with('0');
+fn parse_short_decimal(text: &str, digits: usize) -> Option<u16> {
+    let is_canonical = text == "0" || !text.starts_with('0');
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    (plain && is_number && text.len() <= digits).then(|| text.parse().ok()).flatten()
+    (is_canonical && is_number && text.len() <= digits).then(|| text.parse().ok()).flatten()
 }
 
 /// Parses groups of three digits. All but the last group start with `x`, and the first is not
@@ -176,12 +177,12 @@ pub fn decode_bundle(bytes: &[u8], width: u16) -> Result<Vec<&[u8]>> {
     let mut leaves = Vec::with_capacity(usize::from(width.min(WIDTH_MAX)));
     let mut rest = bytes;
     for number in 0..width {
-        let cut = || violation(format!("the bundle ends in entry {number} of {width}"));
-        let (length, behind) = rest.split_first_chunk::<LENGTH_BYTES>().ok_or_else(cut)?;
+        let truncated = || violation(format!("the bundle ends in entry {number} of {width}"));
+        let (length, tail) = rest.split_first_chunk::<LENGTH_BYTES>().ok_or_else(truncated)?;
         let length = usize::from(u16::from_be_bytes(*length));
-        let (leaf, behind) = behind.split_at_checked(length).ok_or_else(cut)?;
+        let (leaf, tail) = tail.split_at_checked(length).ok_or_else(truncated)?;
         leaves.push(leaf);
-        rest = behind;
+        rest = tail;
     }
     if !rest.is_empty() {
         let detail =

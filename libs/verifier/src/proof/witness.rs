@@ -12,7 +12,7 @@ use super::checkpoint::Checkpoint;
 use super::keys::VerifierKey;
 use super::merkle::{PATH_HASHES_MAX, verify_consistency};
 use super::note::{Note, NoteSignature};
-use super::text::{decimal, hash_from_base64, to_base64};
+use super::text::{hash_from_base64, parse_decimal, to_base64};
 use super::{Hash, violation};
 use crate::error::{Code, Error, Result};
 use crate::limits::NOTE_BYTES_MAX;
@@ -47,7 +47,7 @@ impl AddCheckpoint {
         let old_size = line().and_then(|line| line.strip_prefix("old ")).ok_or_else(|| {
             violation("invalid request: the first line must be `old` and the size of a checkpoint")
         })?;
-        let old_size = decimal(old_size, "the old size")?;
+        let old_size = parse_decimal(old_size, "the old size")?;
         let mut path = Vec::new();
         loop {
             match line() {
@@ -192,11 +192,12 @@ impl Submission {
 
 /// Reads the response of a witness with the status 200: signature lines. Returns the valid cosignature of `witness`
 /// for the checkpoint with the text `text`. Signatures of other keys are ignored.
-pub fn cosignature_in(answer: &str, text: &str, witness: &VerifierKey) -> Result<NoteSignature> {
-    let note = Note::parse(&format!("{text}\n{answer}"))?;
+pub fn cosignature_in(response: &str, text: &str, witness: &VerifierKey) -> Result<NoteSignature> {
+    let note = Note::parse(&format!("{text}\n{response}"))?;
     let signers = note.signers(std::slice::from_ref(witness))?;
-    let is_its = |line: &&NoteSignature| line.key_id == witness.id() && line.name == witness.name();
-    match (signers.first(), note.signatures().iter().find(is_its)) {
+    let is_from_witness =
+        |line: &&NoteSignature| line.key_id == witness.id() && line.name == witness.name();
+    match (signers.first(), note.signatures().iter().find(is_from_witness)) {
         // A witness must state the time at which it saw the checkpoint.
         (Some(signer), Some(line)) if signer.time_s.is_some_and(|time_s| time_s > 0) => {
             Ok(line.clone())
@@ -213,7 +214,10 @@ pub fn cosignature_in(answer: &str, text: &str, witness: &VerifierKey) -> Result
 }
 
 /// Reads the response of a witness with the status 409: the size of the last checkpoint that it has cosigned.
-pub fn size_in(answer: &str) -> Result<u64> {
-    decimal(answer.strip_suffix('\n').unwrap_or(answer), "the size in the response of a witness")
-        .map_err(|error| Error::new(Code::Unavailable, error.detail()))
+pub fn size_in(response: &str) -> Result<u64> {
+    parse_decimal(
+        response.strip_suffix('\n').unwrap_or(response),
+        "the size in the response of a witness",
+    )
+    .map_err(|error| Error::new(Code::Unavailable, error.detail()))
 }

@@ -13,23 +13,23 @@ pub use self::hexadecimal::{hex, unhex};
 use crate::error::{Error, Result};
 
 /// The byte-order mark in UTF-8 (RFC 3629 section 6).
-const MARK: &[u8] = b"\xEF\xBB\xBF";
+const UTF8_BOM: &[u8] = b"\xEF\xBB\xBF";
 
 /// `text` without the byte-order mark that it may begin with.
-pub fn without_mark(text: &[u8]) -> &[u8] {
-    text.strip_prefix(MARK).unwrap_or(text)
+pub fn strip_bom(text: &[u8]) -> &[u8] {
+    text.strip_prefix(UTF8_BOM).unwrap_or(text)
 }
 
 /// Refuses the name of a file where its content is expected. `what` names the content.
 #[doc(hidden)]
-pub fn refuse_file_name(what: &str, given: &[u8]) -> Result<()> {
+pub fn refuse_file_name(what: &str, content: &[u8]) -> Result<()> {
     const NAME_BYTES_MAX: usize = 1024;
     // No such content is one line with a dot or a slash, except for JSON.
     let is_name = |text: &&str| {
         text.contains(['.', '/', '\\']) && !text.contains(|it: char| it.is_control() || it == '"')
     };
-    let short = Some(given).filter(|given| given.len() <= NAME_BYTES_MAX);
-    match short.and_then(|given| std::str::from_utf8(given).ok()).filter(is_name) {
+    let short = Some(content).filter(|content| content.len() <= NAME_BYTES_MAX);
+    match short.and_then(|content| std::str::from_utf8(content).ok()).filter(is_name) {
         Some(name) => Err(Error::invalid(format!(
             "{what} is {name:?}, which looks like the name of a file; pass the content of the file"
         ))),
@@ -48,7 +48,7 @@ pub fn refuse_file_name(what: &str, given: &[u8]) -> Result<()> {
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>> {
-    let is_little = match bytes {
+    let is_little_endian = match bytes {
         // A mark alone is not text.
         [0xFF, 0xFE, _, ..] => Some(true),
         [0xFE, 0xFF, _, ..] => Some(false),
@@ -57,12 +57,12 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>> {
         [0, second, ..] if *second != 0 => Some(false),
         _ => None,
     };
-    let Some(is_little) = is_little else {
-        let text = without_mark(bytes);
+    let Some(is_little_endian) = is_little_endian else {
+        let text = strip_bom(bytes);
         let text = std::str::from_utf8(text).map_err(|error| not_utf8(text, error))?;
         return Ok(Cow::Borrowed(text));
     };
-    let units = bytes.chunks(2).map(|pair| match (pair, is_little) {
+    let units = bytes.chunks(2).map(|pair| match (pair, is_little_endian) {
         ([one, other], true) => u16::from_le_bytes([*one, *other]),
         ([one, other], false) => u16::from_be_bytes([*one, *other]),
         // Half a unit: a surrogate alone is refused below.
@@ -80,8 +80,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>> {
 /// A file in PEM as UTF-8, without byte-order mark. Comments around its blocks may have any encoding, so bytes that
 /// [`decode`] refuses are left to the parser.
 pub fn decode_pem(bytes: &[u8]) -> Vec<u8> {
-    decode(bytes)
-        .map_or_else(|_| without_mark(bytes).to_vec(), |text| text.into_owned().into_bytes())
+    decode(bytes).map_or_else(|_| strip_bom(bytes).to_vec(), |text| text.into_owned().into_bytes())
 }
 
 /// The error for `text`, which is not UTF-8 at the position in `fault`.
@@ -103,7 +102,7 @@ mod tests {
         let marked = |mark: &[u8], text: &[u8]| [mark, text].concat();
         for bytes in [
             text.as_bytes().to_vec(),
-            marked(MARK, text.as_bytes()),
+            marked(UTF8_BOM, text.as_bytes()),
             marked(b"\xFF\xFE", &little),
             marked(b"\xFE\xFF", &big),
             little.clone(),

@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use blockdb::hosting::access::Usage;
+use blockdb::hosting::access::TenantUsage;
 use blockdb::hosting::node::groups::add_stats;
 use blockdb::hosting::{EffortStats, largest_collections};
 use blockdb::{CollectionStats, DatabaseStats};
@@ -16,92 +16,92 @@ use prometheus_client::metrics::MetricType;
 
 use crate::app::App;
 use crate::config::Config;
-use crate::health::monitor::removals;
-use crate::node::groups::{self, Replicas};
-use crate::requests::access::Counts;
+use crate::health::monitor::pending_erasures;
+use crate::node::groups::{self, RunningReplicas};
+use crate::requests::access::TenantCounts;
 
 /// Reads the metrics from the engine.
 #[derive(Debug)]
-pub struct Figures {
+pub struct EngineCollector {
     /// Gives the statistics of group 0, the tenants and the number of panics.
     pub app: App,
     /// The configuration in force. Each scrape reads `metrics.collections_max` from it.
     pub config: Arc<ArcSwap<Config>>,
     /// The further groups of this node, whose statistics are added.
-    pub replicas: Replicas,
+    pub replicas: RunningReplicas,
 }
 
-impl Collector for Figures {
+impl Collector for EngineCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut page = Page(encoder);
+        let mut writer = MetricWriter(encoder);
         let panics = self.app.panics.load(std::sync::atomic::Ordering::Relaxed);
-        page.count("panics", "Requests that ended in a panic", panics)?;
+        writer.counter("panics", "Requests that ended in a panic", panics)?;
         // A closed database has no statistics.
-        let Ok(mut whole) = self.app.engine.stats() else { return Ok(()) };
+        let Ok(mut total) = self.app.engine.stats() else { return Ok(()) };
         let databases = groups::databases(&self.app.db, &self.replicas);
-        let mut of_groups = vec![("0".to_owned(), whole.clone())];
+        let mut stats_by_group = vec![("0".to_owned(), total.clone())];
         for db in &databases[1..] {
-            let Ok(part) = db.database().stats() else { continue };
-            add_stats(&mut whole, &part);
-            of_groups.push((db.database().status().group.to_string(), part));
+            let Ok(group_stats) = db.database().stats() else { continue };
+            add_stats(&mut total, &group_stats);
+            stats_by_group.push((db.database().status().group.to_string(), group_stats));
         }
-        self.database(&mut page, &whole)?;
-        let waiting = removals::waiting(&databases);
-        let about = "Collections and logs whose files may still contain erased documents";
-        page.gauge("removals_waiting", about, waiting.count)?;
-        let about = "How long the oldest removal of erased documents has waited";
-        page.gauge("removal_wait_seconds", about, waiting.oldest_ms / 1000)?;
-        counters(&mut page, &of_groups, databases.len() > 1)?;
-        self.tenants(&mut page)?;
+        self.write_database(&mut writer, &total)?;
+        let pending_removals = pending_erasures::waiting_removals(&databases);
+        let help = "Collections and logs whose files may still contain erased documents";
+        writer.gauge("removals_waiting", help, pending_removals.count)?;
+        let help = "How long the oldest removal of erased documents has waited";
+        writer.gauge("removal_wait_seconds", help, pending_removals.oldest_ms / 1000)?;
+        write_group_counters(&mut writer, &stats_by_group, databases.len() > 1)?;
+        self.write_tenants(&mut writer)?;
         let count_max = self.config.load().metrics.collections_max as usize;
-        collections(&mut page, &largest_collections(&databases, count_max))
+        write_collections(&mut writer, &largest_collections(&databases, count_max))
     }
 }
 
-impl Figures {
-    fn database(&self, page: &mut Page<'_>, stats: &DatabaseStats) -> fmt::Result {
-        page.gauge("collections", "Live collections", stats.collections)?;
-        page.gauge("log_bytes", "Size of the write-ahead log", stats.log_bytes)?;
-        page.gauge("memory_bytes_max", "The memory budget", stats.memory_bytes_max)?;
-        page.gauge("cache_bytes", "Bytes in the block cache", stats.cache_bytes)?;
-        page.gauge("memtable_bytes", "Bytes in memtables", stats.memtable_bytes)?;
-        let about = "Bytes of records that are not in the ledger yet";
-        page.gauge("pending_bytes", about, stats.pending_bytes)?;
-        page.count("cache_hits", "Reads that the block cache served", stats.cache_hits)?;
-        page.count("cache_misses", "Reads that the block cache missed", stats.cache_misses)?;
-        page.gauge("open_files", "Open files", stats.open_files)?;
-        let about = "Most tables on level 0 of one collection or index";
-        page.gauge("level0_tables_max", about, stats.level0_tables_max)?;
-        let about = "Milliseconds by which commit times are ahead of the clock";
-        page.difference("times_ahead_ms", about, stats.times_ahead_ms)?;
-        let about = "Milliseconds by which expiry is late, because the clock is doubted";
-        page.gauge("clock_doubt_ms", about, stats.clock_doubt_ms)?;
-        let about = "Records that were erased because of their age";
-        page.count("expired_records", about, stats.expired_records)?;
-        let about = "Dropped collections that were purged after their retention time";
-        page.count("purged_collections", about, stats.purged_collections)?;
-        page.gauge("waiting_for_locks", "Calls that wait for a lock", stats.waiting_for_locks)?;
-        page.gauge("transactions_open", "Open transactions", stats.transactions.active)?;
+impl EngineCollector {
+    fn write_database(&self, writer: &mut MetricWriter<'_>, stats: &DatabaseStats) -> fmt::Result {
+        writer.gauge("collections", "Live collections", stats.collections)?;
+        writer.gauge("log_bytes", "Size of the write-ahead log", stats.log_bytes)?;
+        writer.gauge("memory_bytes_max", "The memory budget", stats.memory_bytes_max)?;
+        writer.gauge("cache_bytes", "Bytes in the block cache", stats.cache_bytes)?;
+        writer.gauge("memtable_bytes", "Bytes in memtables", stats.memtable_bytes)?;
+        let help = "Bytes of records that are not in the ledger yet";
+        writer.gauge("pending_bytes", help, stats.pending_bytes)?;
+        writer.counter("cache_hits", "Reads that the block cache served", stats.cache_hits)?;
+        writer.counter("cache_misses", "Reads that the block cache missed", stats.cache_misses)?;
+        writer.gauge("open_files", "Open files", stats.open_files)?;
+        let help = "Most tables on level 0 of one collection or index";
+        writer.gauge("level0_tables_max", help, stats.level0_tables_max)?;
+        let help = "Milliseconds by which commit times are ahead of the clock";
+        writer.signed_gauge("times_ahead_ms", help, stats.times_ahead_ms)?;
+        let help = "Milliseconds by which expiry is late, because the clock is doubted";
+        writer.gauge("clock_doubt_ms", help, stats.clock_doubt_ms)?;
+        let help = "Records that were erased because of their age";
+        writer.counter("expired_records", help, stats.expired_records)?;
+        let help = "Dropped collections that were purged after their retention time";
+        writer.counter("purged_collections", help, stats.purged_collections)?;
+        writer.gauge("waiting_for_locks", "Calls that wait for a lock", stats.waiting_for_locks)?;
+        writer.gauge("transactions_open", "Open transactions", stats.transactions.active)?;
         if let Ok(Some(free)) = self.app.engine.free_bytes() {
-            page.gauge("disk_free_bytes", "Free disk space for the database", free)?;
+            writer.gauge("disk_free_bytes", "Free disk space for the database", free)?;
         }
         Ok(())
     }
 
-    fn tenants(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn write_tenants(&self, writer: &mut MetricWriter<'_>) -> fmt::Result {
         let access = &self.app.access;
         let database = &self.app.engine;
         // If the registry cannot be read, every request fails with that error.
         let Ok(table) = access.registry().table() else { return Ok(()) };
-        let all: Vec<_> = table
+        let tenants: Vec<_> = table
             .tenants()
             .map(|tenant| (tenant, tenant.usage(database), access.limits.counts(&tenant.name)))
             .collect();
-        if all.is_empty() {
+        if tenants.is_empty() {
             return Ok(());
         }
-        type Read = fn(&Usage, &Counts) -> u64;
-        let figures: [(&str, &str, MetricType, Read); 5] = [
+        type Getter = fn(&TenantUsage, &TenantCounts) -> u64;
+        let metrics: [(&str, &str, MetricType, Getter); 5] = [
             ("records", "Records of a tenant", MetricType::Gauge, |usage, _| usage.records),
             (
                 "document_bytes",
@@ -115,11 +115,11 @@ impl Figures {
                 counts.refused
             }),
         ];
-        for (name, about, kind, read) in figures {
-            let values = all.iter().map(|(tenant, usage, counts)| {
+        for (name, help, kind, read) in metrics {
+            let values = tenants.iter().map(|(tenant, usage, counts)| {
                 ([("tenant", tenant.name.as_str())], read(usage, counts) as f64)
             });
-            page.family(&format!("tenant_{name}"), about, kind, values)?;
+            writer.family(&format!("tenant_{name}"), help, kind, values)?;
         }
         Ok(())
     }
@@ -127,24 +127,24 @@ impl Figures {
 
 /// The counters that each group has for itself. A sum would fall when a replica ends. So they have the label `group`
 /// on a node with several replicas.
-fn counters(
-    page: &mut Page<'_>,
+fn write_group_counters(
+    writer: &mut MetricWriter<'_>,
     groups: &[(String, DatabaseStats)],
-    has_several: bool,
+    has_several_groups: bool,
 ) -> fmt::Result {
-    let each = || {
+    let labelled_stats = || {
         groups.iter().map(|(group, stats)| {
-            let label = has_several.then_some(("group", &**group));
+            let label = has_several_groups.then_some(("group", &**group));
             (Vec::from_iter(label), stats)
         })
     };
-    page.counts(
+    writer.counter_family(
         "entries",
         "Log entries applied",
-        each().map(|(labels, stats)| (labels, stats.applied)),
+        labelled_stats().map(|(labels, stats)| (labels, stats.applied)),
     )?;
-    type Read = fn(&DatabaseStats) -> &EffortStats;
-    let efforts: [([&str; 2], &str, Read); 5] = [
+    type Getter = fn(&DatabaseStats) -> &EffortStats;
+    let activities: [([&str; 2], &str, Getter); 5] = [
         (["log_syncs", "log_sync"], "synced the log", |stats| &stats.log_syncs),
         (["flushes", "flush"], "flushed memtables", |stats| &stats.flushes),
         (["compactions", "compaction"], "compacted tables", |stats| &stats.compactions),
@@ -153,23 +153,28 @@ fn counters(
             &stats.slowdowns
         }),
     ];
-    for ([names, name], did, read) in efforts {
-        let about = format!("How often the engine {did}");
-        page.counts(names, &about, each().map(|(labels, stats)| (labels, read(stats).count)))?;
-        let seconds = each().map(|(labels, stats)| (labels, read(stats).total_us as f64 / 1e6));
-        page.counts(
+    for ([plural_name, name], verb_phrase, read) in activities {
+        let help = format!("How often the engine {verb_phrase}");
+        writer.counter_family(
+            plural_name,
+            &help,
+            labelled_stats().map(|(labels, stats)| (labels, read(stats).count)),
+        )?;
+        let seconds =
+            labelled_stats().map(|(labels, stats)| (labels, read(stats).total_us as f64 / 1e6));
+        writer.counter_family(
             &format!("{name}_seconds"),
-            &format!("Time in which the engine {did}"),
+            &format!("Time in which the engine {verb_phrase}"),
             seconds,
         )?;
-        let bytes = each().map(|(labels, stats)| (labels, read(stats).bytes));
-        page.counts(
+        let bytes = labelled_stats().map(|(labels, stats)| (labels, read(stats).bytes));
+        writer.counter_family(
             &format!("{name}_bytes"),
-            &format!("Bytes written when the engine {did}"),
+            &format!("Bytes written when the engine {verb_phrase}"),
             bytes,
         )?;
     }
-    let ended = each().flat_map(|(labels, DatabaseStats { transactions, .. })| {
+    let by_outcome = labelled_stats().flat_map(|(labels, DatabaseStats { transactions, .. })| {
         let outcomes = [
             ("committed", transactions.committed),
             ("rolled_back", transactions.rolled_back),
@@ -180,97 +185,112 @@ fn counters(
         outcomes
             .map(|(outcome, count)| ([&labels[..], &[("outcome", outcome)]].concat(), count as f64))
     });
-    page.counts("transactions", "Transactions ended", ended)
+    writer.counter_family("transactions", "Transactions ended", by_outcome)
 }
 
-fn collections(page: &mut Page<'_>, all: &[CollectionStats]) -> fmt::Result {
-    type Read = fn(&CollectionStats) -> u64;
-    let figures: [(&str, &str, MetricType, Read); 12] = [
-        ("documents", "Keys of a collection", MetricType::Gauge, |one| one.keys),
-        ("records", "Records, all revisions", MetricType::Gauge, |one| one.records),
-        ("document_bytes", "Bytes of all documents", MetricType::Gauge, |one| one.document_bytes),
-        ("ledger_bytes", "Bytes of the ledger", MetricType::Gauge, |one| one.ledger_bytes),
-        ("table_bytes", "Bytes of the tables", MetricType::Gauge, |one| one.table_bytes),
-        ("tables", "Table files", MetricType::Gauge, |one| one.tables),
-        ("leaves_last_hour", "Leaves of the last hour", MetricType::Gauge, |one| {
-            one.growth.leaves_last_hour
+fn write_collections(
+    writer: &mut MetricWriter<'_>,
+    collections: &[CollectionStats],
+) -> fmt::Result {
+    type Getter = fn(&CollectionStats) -> u64;
+    let metrics: [(&str, &str, MetricType, Getter); 12] = [
+        ("documents", "Keys of a collection", MetricType::Gauge, |collection| collection.keys),
+        ("records", "Records, all revisions", MetricType::Gauge, |collection| collection.records),
+        ("document_bytes", "Bytes of all documents", MetricType::Gauge, |collection| {
+            collection.document_bytes
         }),
-        ("leaves_last_day", "Leaves of the last day", MetricType::Gauge, |one| {
-            one.growth.leaves_last_day
+        ("ledger_bytes", "Bytes of the ledger", MetricType::Gauge, |collection| {
+            collection.ledger_bytes
         }),
-        ("leaves_last_month", "Leaves of the last month", MetricType::Gauge, |one| {
-            one.growth.leaves_last_month
+        ("table_bytes", "Bytes of the tables", MetricType::Gauge, |collection| {
+            collection.table_bytes
         }),
-        ("memtable_bytes", "Bytes in its memtables", MetricType::Gauge, |one| one.memtable_bytes),
-        ("validation_accepted", "Documents that match the schema", MetricType::Counter, |one| {
-            one.validation_accepted
+        ("tables", "Table files", MetricType::Gauge, |collection| collection.tables),
+        ("leaves_last_hour", "Leaves of the last hour", MetricType::Gauge, |collection| {
+            collection.growth.leaves_last_hour
         }),
-        ("validation_rejected", "Documents that violate the schema", MetricType::Counter, |one| {
-            one.validation_rejected
+        ("leaves_last_day", "Leaves of the last day", MetricType::Gauge, |collection| {
+            collection.growth.leaves_last_day
         }),
+        ("leaves_last_month", "Leaves of the last month", MetricType::Gauge, |collection| {
+            collection.growth.leaves_last_month
+        }),
+        ("memtable_bytes", "Bytes in its memtables", MetricType::Gauge, |collection| {
+            collection.memtable_bytes
+        }),
+        (
+            "validation_accepted",
+            "Documents that match the schema",
+            MetricType::Counter,
+            |collection| collection.validation_accepted,
+        ),
+        (
+            "validation_rejected",
+            "Documents that violate the schema",
+            MetricType::Counter,
+            |collection| collection.validation_rejected,
+        ),
     ];
-    for (name, about, kind, read) in figures {
-        let values = all.iter().map(|one| ([("collection", &*one.collection)], read(one) as f64));
-        page.family(&format!("collection_{name}"), about, kind, values)?;
+    for (name, help, kind, read) in metrics {
+        let values = collections
+            .iter()
+            .map(|collection| ([("collection", &*collection.collection)], read(collection) as f64));
+        writer.family(&format!("collection_{name}"), help, kind, values)?;
     }
     let operations = || {
-        all.iter().flat_map(|one| {
-            one.operations.iter().map(|(operation, stats)| {
-                ([("collection", &*one.collection), ("operation", &**operation)], stats)
+        collections.iter().flat_map(|collection| {
+            collection.operations.iter().map(|(operation, stats)| {
+                ([("collection", &*collection.collection), ("operation", &**operation)], stats)
             })
         })
     };
     let counts = operations().map(|(labels, stats)| (labels, stats.count as f64));
-    let about = "Operations on a collection";
-    page.family("collection_operations", about, MetricType::Counter, counts)?;
+    let help = "Operations on a collection";
+    writer.family("collection_operations", help, MetricType::Counter, counts)?;
     let seconds = operations().map(|(labels, stats)| (labels, stats.total_us as f64 / 1e6));
-    let about = "Time that these operations took";
-    page.family("collection_operation_seconds", about, MetricType::Counter, seconds)?;
+    let help = "Time that these operations took";
+    writer.family("collection_operation_seconds", help, MetricType::Counter, seconds)?;
     let indexes = || {
-        all.iter().flat_map(|one| {
-            let labels = |name| [("collection", &*one.collection), ("index", name)];
-            one.indexes.iter().map(move |index| (labels(&*index.name), index))
+        collections.iter().flat_map(|collection| {
+            let labels = |name| [("collection", &*collection.collection), ("index", name)];
+            collection.indexes.iter().map(move |index| (labels(&*index.name), index))
         })
     };
     let uses = indexes().map(|(labels, index)| (labels, index.uses as f64));
-    page.family("index_uses", "Queries that used an index", MetricType::Counter, uses)?;
+    writer.family("index_uses", "Queries that used an index", MetricType::Counter, uses)?;
     let entries = indexes().map(|(labels, index)| (labels, index.entries as f64));
-    page.family("index_entries", "Entries of an index", MetricType::Gauge, entries)?;
+    writer.family("index_entries", "Entries of an index", MetricType::Gauge, entries)?;
     let bytes = indexes().map(|(labels, index)| (labels, index.bytes as f64));
-    page.family("index_bytes", "Bytes of an index's tables", MetricType::Gauge, bytes)
+    writer.family("index_bytes", "Bytes of an index's tables", MetricType::Gauge, bytes)
 }
 
 /// The output of one scrape.
-pub(super) struct Page<'a>(pub DescriptorEncoder<'a>);
+pub(super) struct MetricWriter<'a>(pub DescriptorEncoder<'a>);
 
-impl Page<'_> {
-    pub fn count(&mut self, name: &str, about: &str, value: u64) -> fmt::Result {
+impl MetricWriter<'_> {
+    pub fn counter(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
         self.0
-            .encode_descriptor(name, about, None, MetricType::Counter)?
+            .encode_descriptor(name, help, None, MetricType::Counter)?
             .encode_counter::<NoLabelSet, _, u64>(&value, None)
     }
 
-    pub fn gauge(&mut self, name: &str, about: &str, value: u64) -> fmt::Result {
-        self.0
-            .encode_descriptor(name, about, None, MetricType::Gauge)?
-            .encode_gauge(&(value as f64))
+    pub fn gauge(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
+        self.0.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&(value as f64))
     }
 
     /// A gauge that may be negative.
-    fn difference(&mut self, name: &str, about: &str, value: i64) -> fmt::Result {
-        self.0
-            .encode_descriptor(name, about, None, MetricType::Gauge)?
-            .encode_gauge(&(value as f64))
+    fn signed_gauge(&mut self, name: &str, help: &str, value: i64) -> fmt::Result {
+        self.0.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&(value as f64))
     }
 
     /// A counter whose values may have no labels.
-    fn counts<'a, V: EncodeCounterValue>(
+    fn counter_family<'a, V: EncodeCounterValue>(
         &mut self,
         name: &str,
-        about: &str,
+        help: &str,
         values: impl Iterator<Item = (Vec<(&'static str, &'a str)>, V)>,
     ) -> fmt::Result {
-        let mut metric = self.0.encode_descriptor(name, about, None, MetricType::Counter)?;
+        let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
         for (labels, value) in values {
             match labels.is_empty() {
                 true => metric.encode_counter::<NoLabelSet, _, u64>(&value, None)?,
@@ -285,16 +305,16 @@ impl Page<'_> {
     pub fn family<'a, const N: usize>(
         &mut self,
         name: &str,
-        about: &str,
+        help: &str,
         kind: MetricType,
         values: impl Iterator<Item = ([(&'static str, &'a str); N], f64)>,
     ) -> fmt::Result {
-        let mut metric = self.0.encode_descriptor(name, about, None, kind)?;
+        let mut metric = self.0.encode_descriptor(name, help, None, kind)?;
         for (labels, value) in values {
-            let mut one = metric.encode_family(&labels)?;
+            let mut series = metric.encode_family(&labels)?;
             match kind {
-                MetricType::Counter => one.encode_counter::<NoLabelSet, _, u64>(&value, None)?,
-                _ => one.encode_gauge(&value)?,
+                MetricType::Counter => series.encode_counter::<NoLabelSet, _, u64>(&value, None)?,
+                _ => series.encode_gauge(&value)?,
             }
         }
         Ok(())

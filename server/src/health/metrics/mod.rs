@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use blockdb::hosting::{OldestCheck, Sample};
+use blockdb::hosting::{OldestVerification, VerifiedSample};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -20,16 +20,16 @@ use prometheus_client::registry::Registry;
 
 use crate::app::App;
 use crate::config::Config;
-use crate::health::monitor::{Alert, Check};
-use crate::jobs::attesting::Attesting;
-use crate::jobs::following::Followed;
-use crate::node::cluster::Cluster;
-use crate::node::groups::Replicas;
-use crate::requests::front::{Call, Outcome};
+use crate::health::monitor::{Alert, CheckResult};
+use crate::jobs::attestation::AttestationJobs;
+use crate::jobs::cdc::CdcStatusCell;
+use crate::node::cluster::ClusterNode;
+use crate::node::groups::RunningReplicas;
+use crate::requests::middleware::{RequestClass, RequestOutcome};
 
 use requests::RequestMetrics;
 
-/// The content type of [`Metrics::to_text`].
+/// The content type of [`ServerMetrics::to_text`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// The names and values of the `N` labels of a metric.
@@ -38,7 +38,7 @@ type Labels<const N: usize> = [(&'static str, &'static str); N];
 /// The server's own counters, and the registry of all metrics. Each metric synchronizes itself, and [`Self::new`]
 /// registers it with a description.
 #[derive(Debug)]
-pub struct Metrics {
+pub struct ServerMetrics {
     registry: Registry,
     requests: RequestMetrics,
     /// Open connections.
@@ -50,13 +50,13 @@ pub struct Metrics {
     verification_faults: Counter,
     verification_seconds: Histogram,
     verification_age: Gauge,
-    totals: Totals,
-    cluster: Option<Arc<Cluster>>,
+    totals: AtomicTotals,
+    cluster: Option<Arc<ClusterNode>>,
 }
 
-/// The counters behind `Counts`. Any task adds to them without a lock, and they are never reset.
+/// The counters behind `ServerTotals`. Any task adds to them without a lock, and they are never reset.
 #[derive(Debug, Default)]
-struct Totals {
+struct AtomicTotals {
     /// All requests that have got a response.
     requests: AtomicU64,
     /// The requests that failed through no fault of their clients.
@@ -69,7 +69,7 @@ struct Totals {
 
 /// Totals since the start. Alerts use the differences between them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct ServerTotals {
     /// Requests answered.
     pub requests: u64,
     /// Requests that failed through no fault of their clients.
@@ -85,22 +85,22 @@ pub struct Counts {
 }
 
 /// Buckets from 50 us, the time of a cached read, to 26 s.
-fn latencies() -> Histogram {
+fn latency_histogram() -> Histogram {
     Histogram::new(exponential_buckets(50e-6, 2.0, 20))
 }
 
-impl Metrics {
+impl ServerMetrics {
     /// Registers the server's own metrics, and the collectors for the engine, the jobs, the cluster and the `replicas`
     /// of its further groups.
     pub fn new(
         app: &App,
         config: &Arc<ArcSwap<Config>>,
-        attesting: &Arc<Attesting>,
-        cluster: Option<&Arc<Cluster>>,
-        replicas: &Replicas,
-        followed: &Arc<Followed>,
+        attestation_jobs: &Arc<AttestationJobs>,
+        cluster: Option<&Arc<ClusterNode>>,
+        replicas: &RunningReplicas,
+        cdc_status: &Arc<CdcStatusCell>,
     ) -> Self {
-        let mut metrics = Metrics {
+        let mut metrics = ServerMetrics {
             registry: Registry::with_prefix("blockdb"),
             requests: RequestMetrics::default(),
             connections: Gauge::default(),
@@ -109,38 +109,42 @@ impl Metrics {
             alerts: Family::default(),
             verified_records: Counter::default(),
             verification_faults: Counter::default(),
-            verification_seconds: latencies(),
+            verification_seconds: latency_histogram(),
             verification_age: Gauge::default(),
-            totals: Totals::default(),
+            totals: AtomicTotals::default(),
             cluster: cluster.cloned(),
         };
         let registry = &mut metrics.registry;
         metrics.requests.register(registry);
         registry.register("connections", "Open connections", metrics.connections.clone());
-        let about = "Connections refused, or closed after a timeout";
-        registry.register("connections_lost", about, metrics.connections_lost.clone());
+        let help = "Connections refused, or closed after a timeout";
+        registry.register("connections_lost", help, metrics.connections_lost.clone());
         registry.register("health_check", "1 while a check passes", metrics.checks.clone());
         registry.register("alert", "1 while an alert is raised", metrics.alerts.clone());
-        let about = "Records verified by sampling";
-        registry.register("verified_records", about, metrics.verified_records.clone());
-        let about = "Faults found by sampling";
-        registry.register("verification_faults", about, metrics.verification_faults.clone());
-        let about = "Time to verify a sample";
-        registry.register("verification_seconds", about, metrics.verification_seconds.clone());
-        let about = "Time since the oldest complete verification of a collection";
+        let help = "Records verified by sampling";
+        registry.register("verified_records", help, metrics.verified_records.clone());
+        let help = "Faults found by sampling";
+        registry.register("verification_faults", help, metrics.verification_faults.clone());
+        let help = "Time to verify a sample";
+        registry.register("verification_seconds", help, metrics.verification_seconds.clone());
+        let help = "Time since the oldest complete verification of a collection";
         let age = metrics.verification_age.clone();
-        registry.register("verification_age_seconds", about, age);
+        registry.register("verification_age_seconds", help, age);
         let app = app.clone();
         let config = config.clone();
-        let attesting = attesting.clone();
+        let attestation_jobs = attestation_jobs.clone();
         let backups = app.backups.clone();
-        let followed = followed.clone();
-        let engine = engine::Figures { app, config, replicas: replicas.clone() };
+        let cdc_status = cdc_status.clone();
+        let engine = engine::EngineCollector { app, config, replicas: replicas.clone() };
         registry.register_collector(Box::new(engine));
-        registry.register_collector(Box::new(jobs::Figures { attesting, backups, followed }));
+        registry.register_collector(Box::new(jobs::JobsCollector {
+            attestation_jobs,
+            backups,
+            source_status: cdc_status,
+        }));
         if let Some(cluster) = cluster {
             let collector =
-                cluster::Figures { cluster: cluster.clone(), replicas: replicas.clone() };
+                cluster::ClusterCollector { cluster: cluster.clone(), replicas: replicas.clone() };
             registry.register_collector(Box::new(collector));
         }
         metrics
@@ -154,32 +158,40 @@ impl Metrics {
     }
 
     /// Counts a request that was answered.
-    pub fn request(&self, call: &Call, outcome: Outcome, took: Duration, slow: bool) {
-        self.requests.count(call, outcome, took);
+    pub fn record_request(
+        &self,
+        call: &RequestClass,
+        outcome: RequestOutcome,
+        elapsed: Duration,
+        is_slow: bool,
+    ) {
+        self.requests.record(call, outcome, elapsed);
         self.totals.requests.fetch_add(1, Ordering::Relaxed);
-        self.totals.failed.fetch_add(u64::from(outcome == Outcome::Failed), Ordering::Relaxed);
-        self.totals.slow.fetch_add(u64::from(slow), Ordering::Relaxed);
+        self.totals
+            .failed
+            .fetch_add(u64::from(outcome == RequestOutcome::Failed), Ordering::Relaxed);
+        self.totals.slow.fetch_add(u64::from(is_slow), Ordering::Relaxed);
     }
 
     /// Counts a connection that was refused, or closed after a timeout.
-    pub fn connection_lost(&self, reason: &'static str) {
+    pub fn record_lost_connection(&self, reason: &'static str) {
         self.connections_lost.get_or_create(&[("reason", reason)]).inc();
         self.totals.connections_lost.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Sets the metric of a health check.
-    pub fn check(&self, name: &'static str, check: &Check) {
+    pub fn set_check(&self, name: &'static str, check: &CheckResult) {
         self.checks.get_or_create(&[("check", name)]).set(i64::from(check.ok));
     }
 
     /// Sets the metric of an alert.
-    pub fn alert(&self, alert: Alert, raised: bool) {
+    pub fn set_alert(&self, alert: Alert, is_raised: bool) {
         let labels = [("alert", alert.as_str()), ("severity", alert.severity().as_str())];
-        self.alerts.get_or_create(&labels).set(i64::from(raised));
+        self.alerts.get_or_create(&labels).set(i64::from(is_raised));
     }
 
     /// Counts a sample that was verified. `oldest` is the collection that waits longest for a complete verification.
-    pub fn sample(&self, sample: &Sample, oldest: Option<&OldestCheck>) {
+    pub fn record_sample(&self, sample: &VerifiedSample, oldest: Option<&OldestVerification>) {
         let age_ms = oldest.map_or(0, |oldest| oldest.age_ms);
         self.verification_age.set(i64::try_from(age_ms / 1000).unwrap_or(i64::MAX));
         self.verified_records.inc_by(sample.records);
@@ -188,15 +200,18 @@ impl Metrics {
     }
 
     /// The current totals.
-    pub fn counts(&self) -> Counts {
+    pub fn totals(&self) -> ServerTotals {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        Counts {
+        ServerTotals {
             requests: read(&self.totals.requests),
             failed: read(&self.totals.failed),
             slow: read(&self.totals.slow),
             connections_lost: read(&self.totals.connections_lost),
             terms: self.cluster.as_ref().map_or(0, |cluster| cluster.status().term),
-            planned_terms: self.cluster.as_ref().map_or(0, |cluster| cluster.planned_terms()),
+            planned_terms: self
+                .cluster
+                .as_ref()
+                .map_or(0, |cluster| cluster.planned_term_changes()),
         }
     }
 }

@@ -9,32 +9,32 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-use super::{Labels, latencies};
-use crate::requests::front::{Call, Kind, Outcome, Protocol};
+use super::{Labels, latency_histogram};
+use crate::requests::middleware::{Protocol, RequestClass, RequestKind, RequestOutcome};
 
-type Seconds = Family<Labels<2>, Histogram, fn() -> Histogram>;
+type LatencyFamily = Family<Labels<2>, Histogram, fn() -> Histogram>;
 
 /// The metrics `requests` and `request_seconds`. A series appears with its first request.
 #[derive(Debug)]
 pub struct RequestMetrics {
     counts: Family<Labels<3>, Counter>,
-    seconds: Seconds,
+    latencies: LatencyFamily,
     /// By kind and protocol.
-    series: [[CallSeries; Protocol::COUNT]; Kind::COUNT],
+    series: [[CallSeries; Protocol::COUNT]; RequestKind::COUNT],
 }
 
 /// The series of one class of requests.
 #[derive(Debug, Default)]
 struct CallSeries {
     /// By outcome.
-    counts: [OnceLock<Counter>; Outcome::COUNT],
-    seconds: OnceLock<Histogram>,
+    counts: [OnceLock<Counter>; RequestOutcome::COUNT],
+    latency: OnceLock<Histogram>,
 }
 
 impl Default for RequestMetrics {
     fn default() -> Self {
-        let seconds = Seconds::new_with_constructor(latencies);
-        RequestMetrics { counts: Family::default(), seconds, series: Default::default() }
+        let latencies = LatencyFamily::new_with_constructor(latency_histogram);
+        RequestMetrics { counts: Family::default(), latencies, series: Default::default() }
     }
 }
 
@@ -42,20 +42,24 @@ impl RequestMetrics {
     /// Adds both metrics to `registry`.
     pub fn register(&self, registry: &mut Registry) {
         registry.register("requests", "Requests served", self.counts.clone());
-        registry.register("request_seconds", "Time from request to response", self.seconds.clone());
+        registry.register(
+            "request_seconds",
+            "Time from request to response",
+            self.latencies.clone(),
+        );
     }
 
     /// Counts a request that was answered.
-    pub fn count(&self, call: &Call, outcome: Outcome, took: Duration) {
+    pub fn record(&self, call: &RequestClass, outcome: RequestOutcome, elapsed: Duration) {
         let series = &self.series[call.kind as usize][call.protocol as usize];
         let kind = ("kind", call.kind.as_str());
         let protocol = ("protocol", call.protocol.as_str());
         let labels = [kind, protocol, ("outcome", outcome.as_str())];
         let counter = || self.counts.get_or_create(&labels).clone();
         series.counts[outcome as usize].get_or_init(counter).inc();
-        if call.kind != Kind::Feed {
-            let histogram = || self.seconds.get_or_create(&[kind, protocol]).clone();
-            series.seconds.get_or_init(histogram).observe(took.as_secs_f64());
+        if call.kind != RequestKind::Feed {
+            let histogram = || self.latencies.get_or_create(&[kind, protocol]).clone();
+            series.latency.get_or_init(histogram).observe(elapsed.as_secs_f64());
         }
     }
 }

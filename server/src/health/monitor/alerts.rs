@@ -1,18 +1,18 @@
-//! Defines the alerts and when each is raised. [`judge`] is a pure function of measurements and thresholds.
+//! Defines the alerts and when each is raised. [`evaluate_alerts`] is a pure function of measurements and thresholds.
 //! `docs/operate/alerts.yml` has the same rules for Prometheus.
 
 use std::time::Duration;
 
 use blockdb::hosting::node::groups::stats_of_node;
-use blockdb::hosting::{clock_doubt, times_apart};
+use blockdb::hosting::{clock_jump_warning, clock_skew_warning};
 use blockdb_proto::cluster::{NodeStatus, StatusResponse};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::report::Report;
+use super::report::HealthReport;
 use crate::config::Thresholds;
-use crate::health::metrics::Counts;
-use crate::running::Running;
+use crate::context::ServerContext;
+use crate::health::metrics::ServerTotals;
 
 /// With fewer requests in the window, the shares of failed and slow requests are not evaluated.
 const REQUESTS_MIN: u64 = 20;
@@ -102,7 +102,7 @@ pub enum Alert {
 
 /// An alert that is raised.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Raised {
+pub struct RaisedAlert {
     /// The kind of alert.
     pub alert: Alert,
     /// How urgent it is.
@@ -193,19 +193,19 @@ impl Alert {
 
 /// The measurements that alerts depend on.
 #[derive(Clone, Debug, Default)]
-pub struct Figures {
+pub struct AlertInputs {
     /// The error of the read check or the write check.
-    node: Option<String>,
+    node_error: Option<String>,
     /// The error of the log verification.
-    integrity: Option<String>,
+    integrity_error: Option<String>,
     /// The files that were repaired.
-    repaired: Option<String>,
+    repaired_files: Option<String>,
     /// The collection that was not verified for too long.
-    unverified: Option<String>,
+    verification_delay: Option<String>,
     /// The error of the disk space check.
-    disk: Option<String>,
+    disk_error: Option<String>,
     /// Counts of the last minute.
-    recent: Counts,
+    recent: ServerTotals,
     /// The used share of the memory for memtables or for pending records, whichever is higher. 1 means full.
     memory_share: f64,
     /// The most tables on level 0 of one collection or index.
@@ -217,17 +217,17 @@ pub struct Figures {
     /// Whether the server was started with `--insecure`.
     is_insecure: bool,
     /// The required protections that do not work.
-    shortfalls: Vec<String>,
+    protection_failures: Vec<String>,
     /// Why the configuration file is invalid.
     invalid_settings: Option<String>,
     /// A problem with certificates.
     certificate: Option<String>,
     /// Problems with witnesses.
-    witnesses: Vec<String>,
+    witness_problems: Vec<String>,
     /// The witnesses that have cosigned another history.
-    other_histories: Vec<String>,
+    forks: Vec<String>,
     /// Why copies of checkpoints are missing.
-    unpublished: Option<String>,
+    publish_error: Option<String>,
     /// Why the next backup is late.
     backup: Option<String>,
     /// Why the work on the archive keeps failing.
@@ -235,101 +235,111 @@ pub struct Figures {
     /// What is wrong with the followed database.
     source: Option<String>,
     /// For how long a node of a cluster has had no contact with a leader.
-    leaderless: Duration,
+    leaderless_for: Duration,
     /// Numbers of the voting nodes that do not respond. Only the leader knows them.
-    lost: Vec<String>,
+    lost_voters: Vec<String>,
     /// Problems of the cluster.
-    cluster: Vec<String>,
+    cluster_problems: Vec<String>,
     /// Describes unusual activity of a collection or a token.
-    unusual: Option<String>,
+    anomaly: Option<String>,
 }
 
-impl Figures {
+impl AlertInputs {
     /// Measures a running server. `before` and `now` are the counts at the beginning and the end of the window.
-    pub fn of(running: &Running, report: &Report, before: &Counts, now: &Counts) -> Self {
-        let now_us = running.database().wall_us();
+    pub fn measure(
+        server: &ServerContext,
+        report: &HealthReport,
+        before: &ServerTotals,
+        now: &ServerTotals,
+    ) -> Self {
+        let now_us = server.database().wall_us();
         let now_s = now_us / 1_000_000;
-        let config = running.config.load();
-        let limits = &config.alerts;
+        let config = server.config.load();
+        let thresholds = &config.alerts;
         let oldest = report.oldest_check.as_ref();
-        let backups = running.app.backups.state();
-        let complaint = |name: &str| {
+        let backups = server.app.backups.state();
+        let check_error = |name: &str| {
             let check = report.checks.get(name).filter(|check| !check.ok);
             check.map(|check| format!("{name}: {}", check.detail))
         };
         // Find the voters that have stopped responding.
-        let cluster = running.cluster.as_ref();
-        let status = cluster.map(|cluster| cluster.lasting_status()).unwrap_or_default();
+        let cluster = server.cluster.as_ref();
+        let status = cluster.map(|cluster| cluster.status_for_alerts()).unwrap_or_default();
         // A new leader has not heard from any node yet.
-        let is_settled = now.terms == before.terms;
+        let is_term_stable = now.terms == before.terms;
         let is_lost = |node: &&NodeStatus| {
-            let is_silent = node.silent_ms.map_or(is_settled, |ms| ms > SILENT_MS_MAX);
+            let is_silent = node.silent_ms.map_or(is_term_stable, |ms| ms > SILENT_MS_MAX);
             is_silent && node.behind.is_some() && node.role == "voter"
         };
         let lost = status.nodes.iter().filter(is_lost).map(|node| node.node.to_string());
         // Collect the findings of the health checks and the jobs, and the counts within the window.
-        let tuning = running.database().tuning();
-        let mut figures = Figures {
-            node: complaint("read").or_else(|| complaint("write")),
-            integrity: complaint("verification"),
-            repaired: report.repaired.clone(),
-            unverified: oldest.and_then(|it| it.complaint(config.health.verified_days_max)),
-            disk: complaint("disk_space"),
+        let tuning = server.database().tuning();
+        let mut inputs = AlertInputs {
+            node_error: check_error("read").or_else(|| check_error("write")),
+            integrity_error: check_error("verification"),
+            repaired_files: report.repaired.clone(),
+            verification_delay: oldest
+                .and_then(|it| it.alert_text(config.health.verified_days_max)),
+            disk_error: check_error("disk_space"),
             is_insecure: config.insecure,
-            shortfalls: shortfalls(running),
-            invalid_settings: running.invalid_settings.load().as_deref().cloned(),
-            certificate: running.tls.warning(now_s.unsigned_abs(), limits.certificate_days_min),
-            witnesses: running.attesting.complaints(),
-            other_histories: running.other_histories(),
-            unpublished: running.attesting.published.complaint(Instant::now()),
-            backup: backups.and_then(|state| state.complaint(now_us, limits.backup_minutes_max)),
-            archive: running.databases().iter().find_map(|db| {
+            protection_failures: protection_failures(server),
+            invalid_settings: server.invalid_settings.load().as_deref().cloned(),
+            certificate: server.tls.warning(now_s.unsigned_abs(), thresholds.certificate_days_min),
+            witness_problems: server.attestation_jobs.alert_messages(),
+            forks: server.fork_reports(),
+            publish_error: server.attestation_jobs.publishing.alert_message(Instant::now()),
+            backup: backups
+                .and_then(|state| state.alert_message(now_us, thresholds.backup_minutes_max)),
+            archive: server.databases().iter().find_map(|db| {
                 let (since_ms, error) = db.database().archive_problem()?;
                 (since_ms > SILENT_MS_MAX).then_some(error)
             }),
-            source: running.followed.load_full().and_then(|source| source.complaint(limits)),
-            leaderless: cluster.map_or(Duration::ZERO, |cluster| cluster.contact().lost()),
-            lost: lost.collect(),
-            cluster: lasting_problems(status),
-            unusual: running.unusual.complaint(),
-            recent: Counts {
+            source: server
+                .cdc_status
+                .load_full()
+                .and_then(|source| source.alert_message(thresholds)),
+            leaderless_for: cluster.map_or(Duration::ZERO, |cluster| cluster.contact().lost_for()),
+            lost_voters: lost.collect(),
+            cluster_problems: lasting_problems(status),
+            anomaly: server.anomalies.alert_message(),
+            recent: ServerTotals {
                 requests: now.requests - before.requests,
                 failed: now.failed - before.failed,
                 slow: now.slow - before.slow,
                 connections_lost: now.connections_lost - before.connections_lost,
-                terms: elections(before, now),
+                terms: unplanned_elections(before, now),
                 planned_terms: now.planned_terms.saturating_sub(before.planned_terms),
             },
-            ..Figures::default()
+            ..AlertInputs::default()
         };
         // This fails only if the engine is closed, which the checks report.
-        if let Ok(stats) = stats_of_node(&running.databases()) {
+        if let Ok(stats) = stats_of_node(&server.databases()) {
             let share = |bytes: u64, bytes_max: u64| bytes as f64 / bytes_max.max(1) as f64;
-            figures.memory_share = share(stats.memtable_bytes, tuning.memtable_bytes_max())
+            inputs.memory_share = share(stats.memtable_bytes, tuning.memtable_bytes_max())
                 .max(share(stats.pending_bytes, tuning.pending_bytes_max()));
-            figures.level0_tables = stats.level0_tables_max;
-            figures.times_ahead_ms = stats.times_ahead_ms;
-            figures.clock_doubt_ms = stats.clock_doubt_ms;
+            inputs.level0_tables = stats.level0_tables_max;
+            inputs.times_ahead_ms = stats.times_ahead_ms;
+            inputs.clock_doubt_ms = stats.clock_doubt_ms;
         }
-        figures
+        inputs
     }
 }
 
 /// The required protections that do not work, on any node.
-fn shortfalls(running: &Running) -> Vec<String> {
-    let own = running.protections.shortfalls();
-    let Some(cluster) = &running.cluster else { return own };
-    let mut all = cluster.shortfalls();
-    all.insert(cluster.identity().node, own);
-    let each = all
+fn protection_failures(server: &ServerContext) -> Vec<String> {
+    let local = server.protections.failures();
+    let Some(cluster) = &server.cluster else { return local };
+    let mut by_node = cluster.missing_protections();
+    by_node.insert(cluster.identity().node, local);
+    let messages = by_node
         .iter()
         .flat_map(|(node, causes)| causes.iter().map(move |cause| format!("node {node}: {cause}")));
-    each.collect()
+    messages.collect()
 }
 
 /// The number of elections that no leader has planned. A node of a new cluster, or one that has just joined, is in
 /// term 0 until it knows the term of its cluster. So nothing is known about the elections since then.
-fn elections(before: &Counts, now: &Counts) -> u64 {
+fn unplanned_elections(before: &ServerTotals, now: &ServerTotals) -> u64 {
     let planned = now.planned_terms.saturating_sub(before.planned_terms);
     if before.terms == 0 { 0 } else { (now.terms - before.terms).saturating_sub(planned) }
 }
@@ -342,93 +352,92 @@ fn lasting_problems(status: StatusResponse) -> Vec<String> {
 }
 
 /// The alerts to raise.
-pub fn judge(figures: &Figures, limits: &Thresholds) -> Vec<Raised> {
-    let recent = &figures.recent;
+pub fn evaluate_alerts(inputs: &AlertInputs, thresholds: &Thresholds) -> Vec<RaisedAlert> {
+    let recent = &inputs.recent;
     let share = |count: u64| count as f64 / recent.requests.max(1) as f64;
-    let enough = recent.requests >= REQUESTS_MIN;
-    let when = |is_raised: bool, detail: String| is_raised.then_some(detail);
+    let has_enough_requests = recent.requests >= REQUESTS_MIN;
+    let raise_if = |is_raised: bool, detail: String| is_raised.then_some(detail);
     // Give each alert its text if its condition holds.
     let detail_of = |alert: Alert| match alert {
-        Alert::NodeFailure => figures.node.clone(),
-        Alert::IntegrityFailure => figures.integrity.clone(),
-        Alert::RepairedDamage => figures.repaired.clone(),
-        Alert::VerificationDelay => figures.unverified.clone(),
-        Alert::DiskSpace => figures.disk.clone(),
-        Alert::ErrorRate => when(
-            enough && share(recent.failed) > limits.error_share_max,
+        Alert::NodeFailure => inputs.node_error.clone(),
+        Alert::IntegrityFailure => inputs.integrity_error.clone(),
+        Alert::RepairedDamage => inputs.repaired_files.clone(),
+        Alert::VerificationDelay => inputs.verification_delay.clone(),
+        Alert::DiskSpace => inputs.disk_error.clone(),
+        Alert::ErrorRate => raise_if(
+            has_enough_requests && share(recent.failed) > thresholds.error_share_max,
             format!("{} of {} requests failed in a minute", recent.failed, recent.requests),
         ),
-        Alert::Latency => when(
-            enough && share(recent.slow) > 0.01,
+        Alert::Latency => raise_if(
+            has_enough_requests && share(recent.slow) > 0.01,
             format!(
                 "{} of {} requests took more than {} ms",
-                recent.slow, recent.requests, limits.latency_ms_max
+                recent.slow, recent.requests, thresholds.latency_ms_max
             ),
         ),
-        Alert::MemoryPressure => when(
-            figures.memory_share > limits.memory_share_max,
-            format!("memory for writing is {:.0} % full", figures.memory_share * 100.0),
+        Alert::MemoryPressure => raise_if(
+            inputs.memory_share > thresholds.memory_share_max,
+            format!("memory for writing is {:.0} % full", inputs.memory_share * 100.0),
         ),
-        Alert::CompactionDelay => when(
-            figures.level0_tables > u64::from(limits.level0_tables_max),
-            format!("{} tables wait on level 0 of one collection", figures.level0_tables),
+        Alert::CompactionDelay => raise_if(
+            inputs.level0_tables > u64::from(thresholds.level0_tables_max),
+            format!("{} tables wait on level 0 of one collection", inputs.level0_tables),
         ),
-        Alert::Network => when(
-            recent.connections_lost > u64::from(limits.connections_lost_max),
+        Alert::Network => raise_if(
+            recent.connections_lost > u64::from(thresholds.connections_lost_max),
             format!("{} connections lost in a minute", recent.connections_lost),
         ),
-        Alert::Clock => {
-            times_apart(figures.times_ahead_ms).or_else(|| clock_doubt(figures.clock_doubt_ms))
-        }
-        Alert::Insecure => when(
-            figures.is_insecure,
+        Alert::Clock => clock_skew_warning(inputs.times_ahead_ms)
+            .or_else(|| clock_jump_warning(inputs.clock_doubt_ms)),
+        Alert::Insecure => raise_if(
+            inputs.is_insecure,
             "started with --insecure: every client that reaches this server can read and write"
                 .to_owned(),
         ),
-        Alert::Protection => when(
-            !figures.shortfalls.is_empty(),
-            format!("required protections do not work: {}", figures.shortfalls.join(" | ")),
+        Alert::Protection => raise_if(
+            !inputs.protection_failures.is_empty(),
+            format!("required protections do not work: {}", inputs.protection_failures.join(" | ")),
         ),
-        Alert::Settings => figures.invalid_settings.as_ref().map(|cause| {
+        Alert::Settings => inputs.invalid_settings.as_ref().map(|cause| {
             format!("the earlier settings stay in force, and the next start would fail: {cause}")
         }),
-        Alert::Certificate => figures.certificate.clone(),
-        Alert::Witness => when(!figures.witnesses.is_empty(), figures.witnesses.join("; ")),
-        Alert::OtherHistory => {
-            when(!figures.other_histories.is_empty(), figures.other_histories.join("; "))
+        Alert::Certificate => inputs.certificate.clone(),
+        Alert::Witness => {
+            raise_if(!inputs.witness_problems.is_empty(), inputs.witness_problems.join("; "))
         }
-        Alert::Publish => figures.unpublished.clone(),
-        Alert::Backup => figures.backup.clone(),
-        Alert::Archive => figures.archive.clone(),
-        Alert::Source => figures.source.clone(),
-        Alert::NoLeader => when(
-            figures.leaderless > LEADERLESS_MAX,
+        Alert::OtherHistory => raise_if(!inputs.forks.is_empty(), inputs.forks.join("; ")),
+        Alert::Publish => inputs.publish_error.clone(),
+        Alert::Backup => inputs.backup.clone(),
+        Alert::Archive => inputs.archive.clone(),
+        Alert::Source => inputs.source.clone(),
+        Alert::NoLeader => raise_if(
+            inputs.leaderless_for > LEADERLESS_MAX,
             format!(
                 "no node leads the cluster for {} s: start nodes until more than half of the voters run",
-                figures.leaderless.as_secs()
+                inputs.leaderless_for.as_secs()
             ),
         ),
-        Alert::NodeLost => when(
-            !figures.lost.is_empty(),
-            format!("no response from node {}: start or replace it", figures.lost.join(", ")),
+        Alert::NodeLost => raise_if(
+            !inputs.lost_voters.is_empty(),
+            format!("no response from node {}: start or replace it", inputs.lost_voters.join(", ")),
         ),
-        Alert::Cluster => when(
-            figures.leaderless.is_zero() && !figures.cluster.is_empty(),
-            figures.cluster.join("; "),
+        Alert::Cluster => raise_if(
+            inputs.leaderless_for.is_zero() && !inputs.cluster_problems.is_empty(),
+            inputs.cluster_problems.join("; "),
         ),
-        Alert::Elections => when(
-            recent.terms > u64::from(limits.elections_max),
+        Alert::Elections => raise_if(
+            recent.terms > u64::from(thresholds.elections_max),
             format!(
                 "{} unplanned elections in a minute: check whether nodes or the network are overloaded",
                 recent.terms
             ),
         ),
-        Alert::Unusual => figures.unusual.clone(),
+        Alert::Unusual => inputs.anomaly.clone(),
     };
     // Return these alerts in the order of `Alert::ALL`.
     let raise = |alert: &Alert| {
         let detail = detail_of(*alert)?;
-        Some(Raised { alert: *alert, severity: alert.severity(), detail })
+        Some(RaisedAlert { alert: *alert, severity: alert.severity(), detail })
     };
     Alert::ALL.iter().filter_map(raise).collect()
 }

@@ -8,96 +8,99 @@ use blockdb::hosting::Database;
 use blockdb::{Code, Db, Error, Result};
 use tokio::time::{Instant, timeout};
 
-use super::report::{Check, Report};
-use crate::node::cluster::Contact;
-use crate::running::Running;
+use super::report::{CheckResult, HealthReport};
+use crate::context::ServerContext;
+use crate::node::cluster::LeaderContact;
 use crate::tasks::{Task, spawn_blocking};
 
 /// Time limit for a check. A healthy database needs a few milliseconds.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The checks, including those that have not returned yet.
 #[derive(Debug, Default)]
-pub struct Checks {
-    read: Checking,
-    write: Checking,
-    disk: Checking,
+pub struct ReadinessChecks {
+    read: CheckSlot,
+    write: CheckSlot,
+    disk: CheckSlot,
 }
 
 /// A check that may still be running, and when it started.
 #[derive(Debug, Default)]
-struct Checking(Option<(Instant, Task<Result<String>>)>);
+struct CheckSlot(Option<(Instant, Task<Result<String>>)>);
 
-impl Checks {
+impl ReadinessChecks {
     /// Runs all checks at the same time.
-    pub async fn run(&mut self, running: &Running) -> Report {
-        let db = running.app.db.clone();
-        let free_bytes_min = running.config.load().alerts.disk_free_bytes_min;
+    pub async fn run(&mut self, server: &ServerContext) -> HealthReport {
+        let db = server.app.db.clone();
+        let free_bytes_min = server.config.load().alerts.disk_free_bytes_min;
         let reader = db.clone();
         let writer = db.clone();
         let (read, write, disk) = tokio::join!(
-            self.read.run(move || read(&reader)),
-            self.write.run(move || write(writer.database())),
-            self.disk.run(move || space(db.database(), free_bytes_min)),
+            self.read.run(move || check_read(&reader)),
+            self.write.run(move || check_write(writer.database())),
+            self.disk.run(move || check_disk_space(db.database(), free_bytes_min)),
         );
-        let mut report = Report::default();
+        let mut report = HealthReport::default();
         report.add("read", read);
         report.add("write", write);
         report.add("disk_space", disk);
-        if let Some(cluster) = &running.cluster {
-            report.add("cluster", leader(cluster.contact()));
+        if let Some(cluster) = &server.cluster {
+            report.add("cluster", check_leader(cluster.contact()));
         }
         report
     }
 }
 
-impl Checking {
-    async fn run(&mut self, act: impl FnOnce() -> Result<String> + Send + 'static) -> Check {
-        let begin = || (Instant::now(), spawn_blocking(act));
-        let (begun, under_way) = self.0.get_or_insert_with(begin);
-        let answer = timeout(ANSWER_WITHIN, under_way).await;
-        let took = begun.elapsed();
-        let answer = match answer {
-            Err(_) => Err(Error::new(Code::Timeout, format!("no response for {took:.0?}"))),
-            Ok(ended) => {
+impl CheckSlot {
+    async fn run(
+        &mut self,
+        check: impl FnOnce() -> Result<String> + Send + 'static,
+    ) -> CheckResult {
+        let begin = || (Instant::now(), spawn_blocking(check));
+        let (started_at, task) = self.0.get_or_insert_with(begin);
+        let result = timeout(CHECK_TIMEOUT, task).await;
+        let elapsed = started_at.elapsed();
+        let result = match result {
+            Err(_) => Err(Error::new(Code::Timeout, format!("no response for {elapsed:.0?}"))),
+            Ok(joined) => {
                 self.0 = None;
-                ended.unwrap_or_else(|_| Err(Error::new(Code::Internal, "the check panicked")))
+                joined.unwrap_or_else(|_| Err(Error::new(Code::Internal, "the check panicked")))
             }
         };
-        let (ok, detail) = match answer {
-            Ok(found) => (true, found),
+        let (ok, detail) = match result {
+            Ok(message) => (true, message),
             Err(error) => (false, error.to_string()),
         };
-        Check { ok, detail, took_ms: took.as_secs_f64() * 1000.0 }
+        CheckResult { ok, detail, took_ms: elapsed.as_secs_f64() * 1000.0 }
     }
 }
 
 /// Reads a record of `_system`, which every database has.
-fn read(db: &Db) -> Result<String> {
-    let found = db.collection("_system").scan(..).limit(1).all()?;
-    Ok(format!("{} record of _system read", found.len()))
+fn check_read(db: &Db) -> Result<String> {
+    let records = db.collection("_system").scan(..).limit(1).all()?;
+    Ok(format!("{} record of _system read", records.len()))
 }
 
 /// Runs an empty commit and syncs the log. This fails whenever a write would fail.
-fn write(database: &Database) -> Result<String> {
+fn check_write(database: &Database) -> Result<String> {
     database.probe_write()?;
     Ok("the log accepts writes and syncs them".to_owned())
 }
 
 /// Reports whether this node has contact with a leader, and how long the last confirmation took.
-fn leader(contact: &Contact) -> Check {
-    let lost = contact.lost();
-    let ended = contact.ended();
-    let ok = lost.is_zero() && ended.is_none();
-    let detail = match ended {
-        Some(ended) => ended.detail().to_owned(),
+fn check_leader(contact: &LeaderContact) -> CheckResult {
+    let leaderless_for = contact.lost_for();
+    let shutdown_cause = contact.retirement();
+    let ok = leaderless_for.is_zero() && shutdown_cause.is_none();
+    let detail = match shutdown_cause {
+        Some(shutdown_cause) => shutdown_cause.detail().to_owned(),
         None if ok => "a majority of the nodes confirms the leader".to_owned(),
-        None => format!("no contact with a leader for {} s", lost.as_secs()),
+        None => format!("no contact with a leader for {} s", leaderless_for.as_secs()),
     };
-    Check { ok, detail, took_ms: contact.took().as_secs_f64() * 1000.0 }
+    CheckResult { ok, detail, took_ms: contact.round_trip().as_secs_f64() * 1000.0 }
 }
 
-fn space(database: &Database, free_bytes_min: u64) -> Result<String> {
+fn check_disk_space(database: &Database, free_bytes_min: u64) -> Result<String> {
     match database.free_bytes()? {
         None => Ok("this system does not report the free space".to_owned()),
         Some(free) if free >= free_bytes_min => Ok(format!("{free} bytes free")),

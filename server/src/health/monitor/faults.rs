@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use blockdb::hosting::backups::is_object;
-use blockdb::hosting::{Damage, Database, Passes};
+use blockdb::hosting::{DamagedFile, Database, VerificationPasses};
 use blockdb::{Db, Fault};
 
 /// Faults that are kept for health reports. `blockdb verify` lists all.
@@ -15,11 +15,11 @@ const FAULTS_MAX: usize = 10;
 
 /// The open faults of a server.
 #[derive(Debug, Default)]
-pub struct Faults {
+pub struct OpenFaults {
     /// The faults that samples have found, at most [`FAULTS_MAX`].
     faults: Vec<Fault>,
     /// The damaged and repaired files that the engines reported in the last round.
-    damages: Vec<Damage>,
+    damages: Vec<DamagedFile>,
     /// By the folder of a collection: the files with faults from before its current pass, which this pass has not
     /// found.
     unconfirmed: BTreeMap<PathBuf, BTreeSet<PathBuf>>,
@@ -27,15 +27,16 @@ pub struct Faults {
     replicas: BTreeMap<PathBuf, Weak<Database>>,
 }
 
-impl Faults {
+impl OpenFaults {
     /// Adds the results of a sample of `databases`.
-    pub fn add(&mut self, found: &[Fault], passes: &Passes, databases: &[Db]) {
+    pub fn add(&mut self, new_faults: &[Fault], passes: &VerificationPasses, databases: &[Db]) {
         for (name, dir) in &passes.begun {
             let faults = self.faults.iter().filter(|fault| fault.collection.as_ref() == Some(name));
             let damaged = self.damages.iter().filter(|damage| !damage.is_repaired);
             // A pass does not read the generated TOML files.
             let is_local = |file: &Path| {
-                file.starts_with(dir) && file.extension().is_none_or(|ending| ending != "toml")
+                file.starts_with(dir)
+                    && file.extension().is_none_or(|extension| extension != "toml")
             };
             // The names of archived objects have the id of their collection as one part.
             let id = dir.file_name().and_then(|name| name.to_str()?.strip_prefix("col_"));
@@ -45,37 +46,41 @@ impl Faults {
             let files = faults.map(|fault| &fault.file).chain(damaged).cloned().collect();
             self.unconfirmed.insert(dir.clone(), files);
         }
-        for fault in found {
+        for fault in new_faults {
             self.unconfirmed.values_mut().for_each(|files| drop(files.take(&fault.file)));
-            self.note(fault);
+            self.record(fault);
         }
         for dir in &passes.ended {
             for file in self.unconfirmed.remove(dir).unwrap_or_default() {
-                self.end(&file, databases);
+                self.clear_file(&file, databases);
             }
         }
         self.unconfirmed.retain(|_, files| !files.is_empty());
     }
 
     /// Logs a fault and keeps it, unless an earlier pass has found it.
-    fn note(&mut self, fault: &Fault) {
-        let place = |fault: &Fault| (fault.file.clone(), fault.offset);
-        if self.faults.iter().any(|known| place(known) == place(fault)) {
+    fn record(&mut self, fault: &Fault) {
+        let location = |fault: &Fault| (fault.file.clone(), fault.offset);
+        if self.faults.iter().any(|known| location(known) == location(fault)) {
             return;
         }
         let file = fault.file.display();
-        let what = &fault.what;
-        tracing::error!(%file, offset = fault.offset, block = fault.block, "{what}");
+        let description = &fault.what;
+        tracing::error!(%file, offset = fault.offset, block = fault.block, "{description}");
         if self.faults.len() < FAULTS_MAX {
             self.faults.push(fault.clone());
         }
     }
 
     /// Forgets the faults of a file that has passed verification. A repaired file stays in the list of repaired files.
-    fn end(&mut self, file: &Path, databases: &[Db]) {
+    fn clear_file(&mut self, file: &Path, databases: &[Db]) {
         self.faults.retain(|fault| fault.file != *file);
         for database in databases.iter().map(|db| db.database()) {
-            if database.damages().iter().any(|damage| damage.file == *file && !damage.is_repaired) {
+            if database
+                .damaged_files()
+                .iter()
+                .any(|damage| damage.file == *file && !damage.is_repaired)
+            {
                 tracing::info!(file = %file.display(), "a complete verification finds no fault any more");
                 database.forget_damage(file);
             }
@@ -84,35 +89,35 @@ impl Faults {
 
     /// Logs newly damaged and newly repaired files of `databases`, and keeps the list. Forgets the faults of replicas
     /// that have ended: their files are gone, or are verified again.
-    pub fn follow(&mut self, databases: &[Db]) {
-        let each = || databases.iter().map(Db::database);
-        let replicas = each().skip(1).map(|it| (it.dir().to_owned(), Arc::downgrade(it)));
+    pub fn refresh(&mut self, databases: &[Db]) {
+        let engines = || databases.iter().map(Db::database);
+        let replicas = engines().skip(1).map(|it| (it.dir().to_owned(), Arc::downgrade(it)));
         for (dir, before) in std::mem::replace(&mut self.replicas, replicas.collect()) {
             if !self.replicas.get(&dir).is_some_and(|now| now.ptr_eq(&before)) {
                 self.faults.retain(|fault| !fault.file.starts_with(&dir));
             }
         }
-        for database in each() {
+        for database in engines() {
             // The files of a collection that has moved to another group are deleted.
             self.faults.retain(|fault| !database.is_discarded(&fault.file));
         }
-        let damages: Vec<Damage> = each().flat_map(|it| it.damages()).collect();
+        let damages: Vec<DamagedFile> = engines().flat_map(|it| it.damaged_files()).collect();
         for damage in damages.iter().filter(|damage| !self.damages.contains(damage)) {
             let file = damage.file.display();
-            let what = &damage.what;
+            let description = &damage.what;
             match damage.is_repaired {
                 true => {
                     tracing::warn!(%file, "the damaged file was repaired; check the disk and the memory");
                     self.faults.retain(|fault| fault.file != damage.file);
                 }
-                false => tracing::error!(%file, offset = damage.offset, "{what}"),
+                false => tracing::error!(%file, offset = damage.offset, "{description}"),
             }
         }
         self.damages = damages;
     }
 
     /// The text of the alert about repaired files.
-    pub fn repaired(&self) -> Option<String> {
+    pub fn repair_alert(&self) -> Option<String> {
         let repaired = || self.damages.iter().filter(|damage| damage.is_repaired);
         let last = repaired().next_back()?;
         Some(format!(
@@ -124,19 +129,19 @@ impl Faults {
     }
 
     /// Whether all open faults are those of objects in an archive.
-    pub fn are_archived(&self) -> bool {
+    pub fn are_all_archived(&self) -> bool {
         let damaged = self.damages.iter().filter(|it| !it.is_repaired).map(|it| &it.file);
         self.faults.iter().map(|fault| &fault.file).chain(damaged).all(|file| is_object(file))
     }
 
     /// The text of the alert about open faults.
-    pub fn complaint(&self) -> Option<String> {
+    pub fn alert_message(&self) -> Option<String> {
         let damage = self.damages.iter().find(|damage| !damage.is_repaired);
         let first = self.faults.first().map(|fault| (&fault.file, &fault.what));
-        let (file, what) = first.or(damage.map(|damage| (&damage.file, &damage.what)))?;
+        let (file, description) = first.or(damage.map(|damage| (&damage.file, &damage.what)))?;
         let file = file.display();
         let count = self.faults.len().max(1);
-        Some(format!("{count} faults, the first in {file}: {what}; run blockdb verify"))
+        Some(format!("{count} faults, the first in {file}: {description}; run blockdb verify"))
     }
 }
 
@@ -148,9 +153,9 @@ mod tests {
     fn the_faults_of_a_replica_are_forgotten_when_it_leaves_the_node() {
         let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         let databases = folders.each_ref().map(|folder| Db::open(folder.path()).unwrap());
-        let mut faults = Faults::default();
-        faults.follow(&databases);
-        faults.note(&Fault {
+        let mut faults = OpenFaults::default();
+        faults.refresh(&databases);
+        faults.record(&Fault {
             file: databases[1].database().shard.env.dir.join("deleted"),
             offset: None,
             collection: None,
@@ -159,9 +164,9 @@ mod tests {
             what: "the file is missing".to_owned(),
             reason: None,
         });
-        faults.follow(&databases);
-        assert!(faults.complaint().is_some());
-        faults.follow(&databases[..1]);
-        assert_eq!(faults.complaint(), None);
+        faults.refresh(&databases);
+        assert!(faults.alert_message().is_some());
+        faults.refresh(&databases[..1]);
+        assert_eq!(faults.alert_message(), None);
     }
 }

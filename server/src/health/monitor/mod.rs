@@ -11,9 +11,9 @@
 mod alerts;
 mod checks;
 mod faults;
-pub(crate) mod removals;
+pub(crate) mod pending_erasures;
 mod report;
-mod sample;
+mod scrubbing;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,98 +22,101 @@ use std::time::Duration;
 use blockdb::Error;
 use tokio::time::{Instant, sleep};
 
-use crate::health::metrics::Counts;
-use crate::running::{Running, ms};
+use crate::context::{ServerContext, ms};
+use crate::health::metrics::ServerTotals;
 use crate::tasks::spawn_blocking;
-use alerts::{Figures, judge};
-use checks::Checks;
+use alerts::{AlertInputs, evaluate_alerts};
+use checks::ReadinessChecks;
 
-pub use alerts::{Alert, Raised, Severity};
-pub use report::{Check, Report};
-pub use sample::Sampler;
+pub use alerts::{Alert, RaisedAlert, Severity};
+pub use report::{CheckResult, HealthReport};
+pub use scrubbing::Sampler;
 
 /// Alerts about requests and connections count what happened in this time.
-const WINDOW: Duration = Duration::from_secs(60);
+const ALERT_WINDOW: Duration = Duration::from_secs(60);
 /// How often abandoned transactions are rolled back.
-const LEASES_EVERY: Duration = Duration::from_secs(1);
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the engine is checked for a failure that must end the process.
-const HEALTHY_EVERY: Duration = Duration::from_millis(100);
+const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs the checks, and keeps the state that they need between rounds.
 #[derive(Debug, Default)]
-pub struct Monitor {
-    checks: Checks,
+pub struct HealthMonitor {
+    checks: ReadinessChecks,
     sampler: Sampler,
-    sampled: Option<Instant>,
-    /// The counts of each round within [`WINDOW`], and one older, oldest first.
-    counts: VecDeque<(Instant, Counts)>,
+    sampled_at: Option<Instant>,
+    /// The counts of each round within [`ALERT_WINDOW`], and one older, oldest first.
+    counts: VecDeque<(Instant, ServerTotals)>,
     /// When the log last warned about `--insecure`.
-    warned: Option<Instant>,
+    warned_at: Option<Instant>,
 }
 
-impl Monitor {
+impl HealthMonitor {
     /// Runs the checks at the configured interval until the future is dropped.
-    pub async fn run(mut self, running: Arc<Running>) {
+    pub async fn run(mut self, server: Arc<ServerContext>) {
         loop {
-            sleep(ms(running.config.load().health.interval_ms)).await;
-            self.round(&running).await;
-            log_destroyed(&running);
+            sleep(ms(server.config.load().health.interval_ms)).await;
+            self.run_round(&server).await;
+            log_expired(&server);
         }
     }
 
     /// Runs one round of checks. The first must run before the server accepts connections, so that health is always
     /// known.
-    pub async fn round(&mut self, running: &Arc<Running>) {
-        let config = running.config.load_full();
-        let due = ms(config.health.sample_interval_ms);
-        let is_due = self.sampled.is_none_or(|sampled| sampled.elapsed() >= due);
+    pub async fn run_round(&mut self, server: &Arc<ServerContext>) {
+        let config = server.config.load_full();
+        let sample_interval = ms(config.health.sample_interval_ms);
+        let is_due =
+            self.sampled_at.is_none_or(|sampled_at| sampled_at.elapsed() >= sample_interval);
         if is_due || self.sampler.is_verifying() {
-            self.sampled = Some(Instant::now());
-            self.sampler.take(running).await;
+            self.sampled_at = Some(Instant::now());
+            self.sampler.verify_next(server).await;
         }
-        let mut report = self.checks.run(running).await;
-        self.sampler.add_to(&mut report, running);
-        if let Some(cluster) = &running.cluster {
+        let mut report = self.checks.run(server).await;
+        self.sampler.add_to(&mut report, server);
+        if let Some(cluster) = &server.cluster {
             let mut problems = report.problems();
-            problems.extend(removals::problem(&running.databases(), &config));
-            cluster.notes().set_problems(problems);
+            problems.extend(pending_erasures::overdue_message(&server.databases(), &config));
+            cluster.peer_state().set_problems(problems);
         }
-        let figures = self.figures(running, &report);
-        report.alerts = judge(&figures, &config.alerts);
-        self.tell(running, &report);
-        if config.insecure && self.warned.is_none_or(|warned| warned.elapsed() >= WINDOW) {
-            self.warned = Some(Instant::now());
+        let inputs = self.measure(server, &report);
+        report.alerts = evaluate_alerts(&inputs, &config.alerts);
+        self.publish(server, &report);
+        if config.insecure
+            && self.warned_at.is_none_or(|warned_at| warned_at.elapsed() >= ALERT_WINDOW)
+        {
+            self.warned_at = Some(Instant::now());
             tracing::warn!("--insecure: every client that reaches this server can read and write");
         }
-        running.tell_health(report).await;
+        server.publish_health(report).await;
     }
 
-    fn figures(&mut self, running: &Running, report: &Report) -> Figures {
+    fn measure(&mut self, server: &ServerContext, report: &HealthReport) -> AlertInputs {
         let now = Instant::now();
-        let counts = running.metrics.counts();
+        let counts = server.metrics.totals();
         self.counts.push_back((now, counts));
         // Keep the newest count that is older than the window. Differences are counted from it.
-        while self.counts.get(1).is_some_and(|(at, _)| now.duration_since(*at) >= WINDOW) {
+        while self.counts.get(1).is_some_and(|(at, _)| now.duration_since(*at) >= ALERT_WINDOW) {
             self.counts.pop_front();
         }
         let before = self.counts.front().map_or(counts, |(_, counts)| *counts);
-        Figures::of(running, report, &before, &counts)
+        AlertInputs::measure(server, report, &before, &counts)
     }
 
     /// Updates the metrics, and logs each alert that was raised or cleared since the last report.
-    fn tell(&self, running: &Running, report: &Report) {
+    fn publish(&self, server: &ServerContext, report: &HealthReport) {
         for (name, check) in &report.checks {
-            running.metrics.check(name, check);
+            server.metrics.set_check(name, check);
         }
-        let before = running.health.load();
+        let before = server.health.load();
         for alert in Alert::ALL {
             let raised = report.alerts.iter().find(|raised| raised.alert == *alert);
             let was_raised = before.alerts.iter().any(|raised| raised.alert == *alert);
-            running.metrics.alert(*alert, raised.is_some());
+            server.metrics.set_alert(*alert, raised.is_some());
             let name = alert.as_str();
             let severity = alert.severity().as_str();
             match raised {
-                Some(Raised { detail, .. }) if !was_raised => match alert.severity() {
+                Some(RaisedAlert { detail, .. }) if !was_raised => match alert.severity() {
                     Severity::Critical => tracing::error!(alert = name, severity, "{detail}"),
                     Severity::Warning => tracing::warn!(alert = name, severity, "{detail}"),
                 },
@@ -127,8 +130,8 @@ impl Monitor {
 }
 
 /// Logs what has expired since the last call.
-fn log_destroyed(running: &Running) {
-    for db in running.databases() {
+fn log_expired(server: &ServerContext) {
+    for db in server.databases() {
         for (collection, destroyed) in db.database().take_destroyed() {
             if destroyed.records > 0 {
                 tracing::info!(
@@ -148,25 +151,25 @@ fn log_destroyed(running: &Running) {
 }
 
 /// Rolls back abandoned transactions, and records repeated refusals, until the future is dropped.
-pub async fn end_abandoned(running: Arc<Running>) {
+pub async fn roll_back_abandoned(server: Arc<ServerContext>) {
     loop {
-        sleep(LEASES_EVERY).await;
-        running.app.access.clone().note_repeated(false).await;
-        let transactions = running.app.transactions.clone();
+        sleep(LEASE_CHECK_INTERVAL).await;
+        server.app.access.clone().audit_repeated_refusals(false).await;
+        let transactions = server.app.transactions.clone();
         // Rolling back takes locks, so it may block. It fails only by a panic, which is logged.
-        let _ = spawn_blocking(move || transactions.end_abandoned()).await;
+        let _ = spawn_blocking(move || transactions.roll_back_abandoned()).await;
     }
 }
 
 /// Waits until the engine or the node of the cluster has failed. The process must exit then.
-pub async fn broken(running: &Running) -> Error {
+pub async fn wait_for_failure(server: &ServerContext) -> Error {
     loop {
-        if let Err(error) = running.database().check_healthy() {
+        if let Err(error) = server.database().check_healthy() {
             return error;
         }
-        if let Some(error) = running.cluster.as_ref().and_then(|cluster| cluster.failure()) {
+        if let Some(error) = server.cluster.as_ref().and_then(|cluster| cluster.failure()) {
             return error;
         }
-        sleep(HEALTHY_EVERY).await;
+        sleep(FAILURE_POLL_INTERVAL).await;
     }
 }

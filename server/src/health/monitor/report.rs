@@ -2,24 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use blockdb::hosting::OldestCheck;
+use blockdb::hosting::OldestVerification;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::Raised;
+use super::RaisedAlert;
 
 /// The check that fails if data is damaged.
-pub const VERIFICATION: &str = "verification";
+pub const VERIFICATION_CHECK: &str = "verification";
 
 /// One round of checks.
 #[derive(Clone, Debug, Serialize)]
-pub struct Report {
+pub struct HealthReport {
     /// The results by name of the check.
-    pub checks: BTreeMap<&'static str, Check>,
+    pub checks: BTreeMap<&'static str, CheckResult>,
     /// The alerts that are raised.
-    pub alerts: Vec<Raised>,
+    pub alerts: Vec<RaisedAlert>,
     /// The collection whose last complete verification is the oldest.
-    pub oldest_check: Option<OldestCheck>,
+    pub oldest_check: Option<OldestVerification>,
     /// What was repaired since the start.
     #[serde(skip)]
     pub repaired: Option<String>,
@@ -34,7 +34,7 @@ pub struct Report {
 
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Check {
+pub struct CheckResult {
     /// Whether it passed.
     pub ok: bool,
     /// A message for operators.
@@ -43,9 +43,9 @@ pub struct Check {
     pub took_ms: f64,
 }
 
-impl Default for Report {
+impl Default for HealthReport {
     fn default() -> Self {
-        Report {
+        HealthReport {
             checks: BTreeMap::new(),
             alerts: Vec::new(),
             oldest_check: None,
@@ -56,28 +56,29 @@ impl Default for Report {
     }
 }
 
-impl Report {
+impl HealthReport {
     /// Adds the result of a check.
-    pub fn add(&mut self, name: &'static str, check: Check) {
+    pub fn add(&mut self, name: &'static str, check: CheckResult) {
         self.checks.insert(name, check);
     }
 
     /// A message for operators of the other nodes about each failed check of this one.
     pub fn problems(&self) -> Vec<String> {
         // The other nodes see themselves which nodes have lost contact.
-        let own = self.checks.iter().filter(|(name, check)| !check.ok && **name != "cluster");
-        let problem = |(name, check): (&&str, &Check)| match *name {
+        let failed_checks =
+            self.checks.iter().filter(|(name, check)| !check.ok && **name != "cluster");
+        let problem = |(name, check): (&&str, &CheckResult)| match *name {
             "disk_space" => format!("the disk is nearly full, free some space ({})", check.detail),
             name => format!("the health check `{name}` fails: {}", check.detail),
         };
-        own.map(problem).collect()
+        failed_checks.map(problem).collect()
     }
 
     /// Whether requests can be sent to this server. Damage of one collection does not stop a single server, because
     /// the others would be unavailable too. A node of a cluster is not ready then, so that undamaged nodes answer.
     pub fn is_ready(&self) -> bool {
-        let passes = |(name, check): (&&str, &Check)| {
-            check.ok || (self.bears_damage && *name == VERIFICATION)
+        let passes = |(name, check): (&&str, &CheckResult)| {
+            check.ok || (self.bears_damage && *name == VERIFICATION_CHECK)
         };
         !self.checks.is_empty() && self.checks.iter().all(passes)
     }
@@ -89,8 +90,8 @@ mod tests {
 
     #[test]
     fn a_full_disk_is_reported_to_the_other_nodes() {
-        let mut report = Report::default();
-        let check = |ok, detail: &str| Check { ok, detail: detail.to_owned(), took_ms: 0.0 };
+        let mut report = HealthReport::default();
+        let check = |ok, detail: &str| CheckResult { ok, detail: detail.to_owned(), took_ms: 0.0 };
         report.add("read", check(true, "a record"));
         report.add("cluster", check(false, "no contact"));
         assert!(report.problems().is_empty());

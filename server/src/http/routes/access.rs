@@ -2,39 +2,47 @@
 
 use axum::http::Method;
 use axum::http::header::CACHE_CONTROL;
-use blockdb::hosting::access::{AccessRequest, Answer as Answered, Grant, NewTenant, NewToken};
+use blockdb::hosting::access::{
+    AccessRequest, AccessResponse as Answered, Grant, NewTenant, NewToken,
+};
 use blockdb::{Code, Error};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::app::App;
-use crate::http::answer::{created, json as json_text, told, with};
-use crate::http::call::Call;
-use crate::http::lists::Part;
-use crate::http::route::{Answer, Route};
+use crate::http::call::HttpCall;
+use crate::http::pagination::PageLimits;
+use crate::http::response::{created, json as json_text, serialize_response, with_header};
+use crate::http::route::{HttpResult, Route};
 use crate::http::schema::{
-    closed, count, flag, list, list_or_page, named, object, optional_count, optional_text,
-    page_limit, text, time,
+    count, flag, list, list_or_page, object, optional_count, optional_text, page_limit, reference,
+    strict_object, text, time,
 };
 use crate::requests::cursors;
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
-    let listed = |route: Route| {
+    let paginated = |route: Route| {
         let route = route.query("limit", page_limit(), "Maximum number of items. Returns pages.");
         route.query("cursor", text(), "The `next_cursor` of the previous page.")
     };
-    let tokens = || object(json!({ "tokens": list(named("Token")) }));
-    let roles = || object(json!({ "roles": list(named("Role")) }));
-    let tenants = || object(json!({ "tenants": list(named("Tenant")) }));
+    let tokens = || object(json!({ "tokens": list(reference("Token")) }));
+    let roles = || object(json!({ "roles": list(reference("Role")) }));
+    let tenants = || object(json!({ "tenants": list(reference("Tenant")) }));
     let routes = [
-        listed(
-            Route::new(Method::GET, "/v1/access/tokens", "listTokens", "Lists tokens.", all_tokens)
-                .gives(
-                    200,
-                    "Tokens by name, without their secrets.",
-                    list_or_page("tokens", named("Token")),
-                ),
+        paginated(
+            Route::new(
+                Method::GET,
+                "/v1/access/tokens",
+                "listTokens",
+                "Lists tokens.",
+                list_tokens,
+            )
+            .responds(
+                200,
+                "Tokens by name, without their secrets.",
+                list_or_page("tokens", reference("Token")),
+            ),
         ),
         Route::new(
             Method::POST,
@@ -43,17 +51,17 @@ pub fn routes() -> Vec<Route> {
             "Creates a token.",
             create_token,
         )
-        .takes(closed(json!({
+        .json_body(strict_object(json!({
             "name": text(),
             "roles": list(text()),
             "on?": list(text()),
             "tenant?": optional_text(),
             "expires_in_seconds?": optional_count(),
         })))
-        .gives(
+        .responds(
             201,
             "The token. It is stored nowhere and never returned again.",
-            object(json!({ "token": text(), "info": named("Token") })),
+            object(json!({ "token": text(), "info": reference("Token") })),
         ),
         Route::new(
             Method::DELETE,
@@ -62,13 +70,13 @@ pub fn routes() -> Vec<Route> {
             "Revokes a token.",
             revoke_token,
         )
-        .gives(200, "All tokens.", tokens()),
-        listed(
-            Route::new(Method::GET, "/v1/access/roles", "listRoles", "Lists roles.", all_roles)
-                .gives(
+        .responds(200, "All tokens.", tokens()),
+        paginated(
+            Route::new(Method::GET, "/v1/access/roles", "listRoles", "Lists roles.", list_roles)
+                .responds(
                     200,
                     "The built-in roles, and then your own by name.",
-                    list_or_page("roles", named("Role")),
+                    list_or_page("roles", reference("Role")),
                 ),
         ),
         Route::new(
@@ -78,8 +86,8 @@ pub fn routes() -> Vec<Route> {
             "Creates or replaces a role.",
             set_role,
         )
-        .takes(closed(json!({ "grants": list(named("Grant")) })))
-        .gives(200, "All roles.", roles()),
+        .json_body(strict_object(json!({ "grants": list(reference("Grant")) })))
+        .responds(200, "All roles.", roles()),
         Route::new(
             Method::DELETE,
             "/v1/access/roles/{name}",
@@ -87,16 +95,20 @@ pub fn routes() -> Vec<Route> {
             "Removes a role.",
             remove_role,
         )
-        .gives(200, "All roles.", roles()),
-        listed(
+        .responds(200, "All roles.", roles()),
+        paginated(
             Route::new(
                 Method::GET,
                 "/v1/access/tenants",
                 "listTenants",
                 "Lists tenants with their usage.",
-                all_tenants,
+                list_tenants,
             )
-            .gives(200, "Tenants by name.", list_or_page("tenants", named("Tenant"))),
+            .responds(
+                200,
+                "Tenants by name.",
+                list_or_page("tenants", reference("Tenant")),
+            ),
         ),
         Route::new(
             Method::PUT,
@@ -105,14 +117,14 @@ pub fn routes() -> Vec<Route> {
             "Creates a tenant, or changes its limits.",
             set_tenant,
         )
-        .takes(closed(json!({
+        .json_body(strict_object(json!({
             "prefix?": optional_text(),
             "records_max?": optional_count(),
             "bytes_max?": optional_count(),
             "requests_per_second?": optional_count(),
             "feeds_max?": optional_count(),
         })))
-        .gives(200, "All tenants.", tenants()),
+        .responds(200, "All tenants.", tenants()),
         Route::new(
             Method::DELETE,
             "/v1/access/tenants/{name}",
@@ -120,16 +132,19 @@ pub fn routes() -> Vec<Route> {
             "Removes a tenant. Its collections stay.",
             remove_tenant,
         )
-        .gives(200, "All tenants.", tenants()),
+        .responds(200, "All tenants.", tenants()),
     ];
-    routes.into_iter().map(|route| route.writes().fails(&[Code::NotFound])).collect()
+    routes
+        .into_iter()
+        .map(|route| route.with_write_errors().fails_with(&[Code::NotFound]))
+        .collect()
 }
 
 /// The schemas of this module.
 pub fn components() -> Value {
     let grant = json!({ "may": list(text()), "on?": text() });
     json!({
-        "Grant": closed(grant),
+        "Grant": strict_object(grant),
         "Token": object(json!({
             "name": text(),
             "roles": list(text()),
@@ -139,7 +154,7 @@ pub fn components() -> Value {
             "expires_at": { "type": ["string", "null"], "format": "date-time" },
             "state": { "enum": ["valid", "expired", "revoked"] },
         })),
-        "Role": object(json!({ "name": text(), "grants": list(named("Grant")), "built_in": flag() })),
+        "Role": object(json!({ "name": text(), "grants": list(reference("Grant")), "built_in": flag() })),
         "Tenant": object(json!({
             "name": text(),
             "prefix": text(),
@@ -154,50 +169,52 @@ pub fn components() -> Value {
     })
 }
 
-/// Executes `act` and returns the list of the changed objects. Only requests for a list can ask for a page.
-async fn manage(call: &Call, act: AccessRequest) -> Answer {
-    let part = Part::of(call)?;
+/// Executes `request` and returns the list of the changed objects. Only requests for a list can ask for a page.
+async fn manage_access(call: &HttpCall, request: AccessRequest) -> HttpResult {
+    let limits = PageLimits::from_call(call)?;
     let cursor = call.query("cursor");
     let list = move |app: &App| {
-        let last = cursor.as_deref().map(cursors::read).transpose()?;
-        let mut answer = app.manage_access(&act)?;
-        if let Some(last) = last {
-            answer = answer.after(&last);
+        let last_name = cursor.as_deref().map(cursors::decode).transpose()?;
+        let mut result = app.manage_access(&request)?;
+        if let Some(last_name) = last_name {
+            result = result.after(&last_name);
         }
-        if !part.has_cursor {
-            return Ok(json!(answer).to_string());
+        if !limits.has_cursor {
+            return Ok(json!(result).to_string());
         }
-        let last = answer.shorten(part.items_max, part.bytes_max);
-        let mut shown = json!(answer);
-        shown["next_cursor"] = json!(last.map(|name| cursors::of(&name)));
-        Ok(shown.to_string())
+        let last_name = result.shorten(limits.items_max, limits.bytes_max);
+        let mut body = json!(result);
+        body["next_cursor"] = json!(last_name.map(|name| cursors::encode(&name)));
+        Ok(body.to_string())
     };
     // The lists contain names of users and their rights.
-    Ok(with(json_text(call.app.administer(list).await?), CACHE_CONTROL, "no-store"))
+    Ok(with_header(json_text(call.app.call_as_admin(list).await?), CACHE_CONTROL, "no-store"))
 }
 
-async fn all_tokens(call: Call) -> Answer {
-    manage(&call, AccessRequest::Tokens {}).await
+async fn list_tokens(call: HttpCall) -> HttpResult {
+    manage_access(&call, AccessRequest::Tokens {}).await
 }
 
-async fn create_token(mut call: Call) -> Answer {
-    let new: NewToken = call.parsed().await?;
-    let place = format!("/v1/access/tokens/{}", new.name);
-    let act = AccessRequest::CreateToken(new);
-    match call.app.administer(move |app| app.manage_access(&act)).await? {
-        Answered::Issued(token) => {
-            Ok(with(created(&place, told(&token)?), CACHE_CONTROL, "no-store"))
-        }
+async fn create_token(mut call: HttpCall) -> HttpResult {
+    let new_token: NewToken = call.parse_body().await?;
+    let location = format!("/v1/access/tokens/{}", new_token.name);
+    let request = AccessRequest::CreateToken(new_token);
+    match call.app.call_as_admin(move |app| app.manage_access(&request)).await? {
+        Answered::Issued(token) => Ok(with_header(
+            created(&location, serialize_response(&token)?),
+            CACHE_CONTROL,
+            "no-store",
+        )),
         _ => Err(Error::new(Code::Internal, "no token was created").into()),
     }
 }
 
-async fn revoke_token(call: Call) -> Answer {
-    manage(&call, AccessRequest::RevokeToken { name: call.path("name") }).await
+async fn revoke_token(call: HttpCall) -> HttpResult {
+    manage_access(&call, AccessRequest::RevokeToken { name: call.path("name") }).await
 }
 
-async fn all_roles(call: Call) -> Answer {
-    manage(&call, AccessRequest::Roles {}).await
+async fn list_roles(call: HttpCall) -> HttpResult {
+    manage_access(&call, AccessRequest::Roles {}).await
 }
 
 /// The body of a request that sets a role.
@@ -207,17 +224,17 @@ struct Grants {
     grants: Vec<Grant>,
 }
 
-async fn set_role(mut call: Call) -> Answer {
-    let Grants { grants } = call.parsed().await?;
-    manage(&call, AccessRequest::SetRole { name: call.path("name"), grants }).await
+async fn set_role(mut call: HttpCall) -> HttpResult {
+    let Grants { grants } = call.parse_body().await?;
+    manage_access(&call, AccessRequest::SetRole { name: call.path("name"), grants }).await
 }
 
-async fn remove_role(call: Call) -> Answer {
-    manage(&call, AccessRequest::RemoveRole { name: call.path("name") }).await
+async fn remove_role(call: HttpCall) -> HttpResult {
+    manage_access(&call, AccessRequest::RemoveRole { name: call.path("name") }).await
 }
 
-async fn all_tenants(call: Call) -> Answer {
-    manage(&call, AccessRequest::Tenants {}).await
+async fn list_tenants(call: HttpCall) -> HttpResult {
+    manage_access(&call, AccessRequest::Tenants {}).await
 }
 
 /// The body of a request that sets a tenant.
@@ -231,14 +248,14 @@ struct Limits {
     feeds_max: Option<u32>,
 }
 
-async fn set_tenant(mut call: Call) -> Answer {
+async fn set_tenant(mut call: HttpCall) -> HttpResult {
     let Limits { prefix, records_max, bytes_max, requests_per_second, feeds_max } =
-        call.parsed().await?;
+        call.parse_body().await?;
     let name = call.path("name");
     let tenant = NewTenant { name, prefix, records_max, bytes_max, requests_per_second, feeds_max };
-    manage(&call, AccessRequest::SetTenant(tenant)).await
+    manage_access(&call, AccessRequest::SetTenant(tenant)).await
 }
 
-async fn remove_tenant(call: Call) -> Answer {
-    manage(&call, AccessRequest::RemoveTenant { name: call.path("name") }).await
+async fn remove_tenant(call: HttpCall) -> HttpResult {
+    manage_access(&call, AccessRequest::RemoveTenant { name: call.path("name") }).await
 }

@@ -8,46 +8,49 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use crate::app::App;
-use crate::http::call::Call;
-use crate::http::stream::{self, PIECE_BYTES};
-use crate::requests::stream::Pieces;
+use crate::http::call::HttpCall;
+use crate::http::stream::{self, CHUNK_BYTES};
+use crate::requests::stream::ChunkSender;
 
 /// The body of a response with all that `write` writes.
-pub async fn body(
-    call: &Call,
+pub async fn stream_body(
+    call: &HttpCall,
     write: impl FnOnce(&App, &mut dyn Write) -> Result<()> + Send + 'static,
 ) -> Result<Body> {
-    let (begun, has_begun) = oneshot::channel();
-    let produce = move |app: &App, pieces: &Pieces<Bytes>| {
-        let mut out = BufWriter::with_capacity(PIECE_BYTES, Sender { pieces, begun: Some(begun) });
-        let written = write(app, &mut out).and_then(|()| {
+    let (start_signal, start_receiver) = oneshot::channel();
+    let produce = move |app: &App, chunks: &ChunkSender<Bytes>| {
+        let mut out = BufWriter::with_capacity(
+            CHUNK_BYTES,
+            ChunkWriter { sender: chunks, start_signal: Some(start_signal) },
+        );
+        let result = write(app, &mut out).and_then(|()| {
             out.flush().map_err(|error| Error::new(Code::Unavailable, error.to_string()))
         });
         // An error before the first chunk becomes a problem document. A later one aborts the response.
-        match out.into_parts().0.begun {
-            Some(begun) => begun.send(written).or(Ok(())),
-            None => written,
+        match out.into_parts().0.start_signal {
+            Some(start_signal) => start_signal.send(result).or(Ok(())),
+            None => result,
         }
     };
-    let pieces = call.app.stream(produce).await?;
-    has_begun.await.map_err(|_| call.app.ended_early())??;
-    Ok(stream::body(pieces))
+    let chunks = call.app.stream(produce).await?;
+    start_receiver.await.map_err(|_| call.app.record_panic())??;
+    Ok(stream::body(chunks))
 }
 
 /// Sends each write as a chunk of the response.
-struct Sender<'a> {
-    pieces: &'a Pieces<Bytes>,
+struct ChunkWriter<'a> {
+    sender: &'a ChunkSender<Bytes>,
     /// Lets the response begin. `None` after the first chunk.
-    begun: Option<oneshot::Sender<Result<()>>>,
+    start_signal: Option<oneshot::Sender<Result<()>>>,
 }
 
-impl Write for Sender<'_> {
+impl Write for ChunkWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if let Some(begun) = self.begun.take() {
-            // If the client has disconnected, `put` reports it.
-            let _ = begun.send(Ok(()));
+        if let Some(start_signal) = self.start_signal.take() {
+            // If the client has disconnected, `blocking_send` reports it.
+            let _ = start_signal.send(Ok(()));
         }
-        self.pieces.put(Bytes::copy_from_slice(bytes)).map_err(io::Error::other)?;
+        self.sender.blocking_send(Bytes::copy_from_slice(bytes)).map_err(io::Error::other)?;
         Ok(bytes.len())
     }
 

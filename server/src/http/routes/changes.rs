@@ -2,37 +2,37 @@
 //! with new commits.
 
 use axum::http::Method;
-use blockdb::hosting::collections::{Cursor, Filter, Sort, query_hash};
+use blockdb::hosting::collections::{Filter, QueryCursor, Sort, query_hash};
 use blockdb::hosting::limits::PAGE_BYTES_MAX;
-use blockdb::{Code, Error, Event, LogBound, Object, Place, Record, Records, Result};
+use blockdb::{Code, Error, Event, LogBound, LogPosition, Object, Record, Records, Result};
 use serde_json::json;
 
-use super::feed::{self, Scope};
+use super::feed::{self, FeedScope};
 use crate::app::App;
-use crate::http::answer::{EVENTS, NDJSON, array, json as json_text, page};
-use crate::http::call::{Call, line_limit};
-use crate::http::formats::Format;
-use crate::http::route::{Answer, Route, on};
-use crate::http::schema::{self, flag, named, place, text};
+use crate::http::call::{HttpCall, line_limit};
+use crate::http::formats::ResponseFormat;
+use crate::http::response::{EVENT_STREAM, NDJSON, json as json_text, json_array, page_json};
+use crate::http::route::{HttpResult, Route, on};
+use crate::http::schema::{self, flag, position, reference, text};
 use crate::http::stream;
 
 /// Records that are read for one page, so that a filter with few matches does not hold a thread for long.
-const LOOKED_AT_MAX: u64 = 100_000;
+const SCANNED_RECORDS_MAX: u64 = 100_000;
 
-const NOT_OF_EVENTS: &str = "cannot be combined with text/event-stream";
+const SSE_CONFLICT: &str = "cannot be combined with text/event-stream";
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
-    let followed = |route: Route| {
+    let with_sse_params = |route: Route| {
         route
             .query("receipt", flag(), "Adds a receipt in base64 to each server-sent event.")
             .header("Last-Event-ID", text(), "Events continue after this one.")
             .deprecates(&["receipt", "Last-Event-ID"])
             // The position belongs to another log.
-            .fails(&[Code::PreconditionFailed])
+            .fails_with(&[Code::PreconditionFailed])
     };
     vec![
-        followed(
+        with_sse_params(
             on!(
                 Method::GET,
                 "/changes",
@@ -40,20 +40,20 @@ pub fn routes() -> Vec<Route> {
                 "Lists all revisions in sequence order.",
                 changes
             )
-            .query("after", place(), "Only changes after this position.")
-            .query("until", place(), "Only changes up to this position, inclusive.")
+            .query("after", position(), "Only changes after this position.")
+            .query("until", position(), "Only changes up to this position, inclusive.")
             .query("limit", schema::page_limit(), "Maximum number of records.")
             .query("cursor", text(), "The `next_cursor` of the previous page.")
             .query("filter", text(), "Only records that match this filter, in JSON.")
-            .gives(
+            .responds(
                 200,
                 "A page, which can be shorter than `limit`. Each record has a `cursor`.",
-                named("RecordPage"),
+                reference("RecordPage"),
             )
-            .or_lines("getChangeLines")
-            .or_as(Format::Events, "followChanges"),
+            .ndjson_variant("getChangeLines")
+            .variant(ResponseFormat::Events, "followChanges"),
         ),
-        followed(
+        with_sse_params(
             Route::new(
                 Method::GET,
                 "/v1/changes",
@@ -69,37 +69,37 @@ pub fn routes() -> Vec<Route> {
                 "Only changes after the event with this cursor, or after this time.",
             )
             .query("cursor", text(), "The `next_cursor` of the previous page. It replaces `after`.")
-            .gives(
+            .responds(
                 200,
                 "A page. The cursor of its last event stays valid for later requests.",
-                schema::page("events", named("Event")),
+                schema::page("events", reference("Event")),
             )
-            .or_lines("getAllChangeLines")
-            .or_as(Format::Events, "followAllChanges"),
+            .ndjson_variant("getAllChangeLines")
+            .variant(ResponseFormat::Events, "followAllChanges"),
         ),
     ]
 }
 
 /// A request for the changes of one collection.
-struct Asked {
-    name: String,
+struct ChangesQuery {
+    collection: String,
     after: LogBound,
     until: LogBound,
     filter: Object,
 }
 
-async fn changes(call: Call) -> Answer {
+async fn changes(call: HttpCall) -> HttpResult {
     let name = call.path("collection");
-    let after = call.place("after")?;
-    let given = call.filter("filter")?;
-    if call.accepts(EVENTS) {
-        call.refuse(&["until", "limit", "cursor"], NOT_OF_EVENTS)?;
-        let scope = Scope::Collection(name.clone());
-        let named = (after != LogBound::Open).then(|| after.to_string());
-        return feed::follow(call, scope, named, move |app, begins| {
+    let after = call.position("after")?;
+    let filter_param = call.filter("filter")?;
+    if call.accepts(EVENT_STREAM) {
+        call.refuse_params(&["until", "limit", "cursor"], SSE_CONFLICT)?;
+        let scope = FeedScope::Collection(name.clone());
+        let start_param = (after != LogBound::Open).then(|| after.to_string());
+        return feed::follow(call, scope, start_param, move |app, start| {
             let collection = app.db.collection(&name);
-            let after = LogBound::parse(begins)?;
-            match given {
+            let after = LogBound::parse(start)?;
+            match filter_param {
                 Some(filter) => collection.watch_matching(after, filter),
                 None => collection.watch(after),
             }
@@ -107,35 +107,37 @@ async fn changes(call: Call) -> Answer {
         .await;
     }
     feed::refuse_options(&call)?;
-    let filter = given.unwrap_or_default();
-    let asked = Asked { name, after, until: call.place("until")?, filter };
+    let filter = filter_param.unwrap_or_default();
+    let query = ChangesQuery { collection: name, after, until: call.position("until")?, filter };
     if call.accepts(NDJSON) {
         let limit = call.line_limit()?;
         return stream::lines(&call, move |app| {
-            let filter = Filter::parse(&asked.filter)?;
-            let time = app.db.collection(&asked.name).describe()?.settings.event_time()?;
+            let filter = Filter::parse(&query.filter)?;
+            let time = app.db.collection(&query.collection).describe()?.settings.event_time()?;
             let filter = filter.with_event_time(time.as_ref());
-            let records = app.db.collection(&asked.name).changes(asked.after, asked.until)?;
-            let wanted = records.filter_map(move |record| match record {
-                Ok(record) => wants(&filter, &record).map(|is| is.then_some(record)).transpose(),
+            let records = app.db.collection(&query.collection).changes(query.after, query.until)?;
+            let matches = records.filter_map(move |record| match record {
+                Ok(record) => matches_filter(&filter, &record)
+                    .map(|is_match| is_match.then_some(record))
+                    .transpose(),
                 Err(error) => Some(Err(error)),
             });
-            Ok(wanted.take(limit).map(|record| record.map(|record| with_cursor(&record))))
+            Ok(matches.take(limit).map(|record| record.map(|record| record_json(&record))))
         })
         .await;
     }
     let limit = call.page_limit()?;
     let cursor = call.query("cursor");
     let (records, next_cursor) =
-        call.run(move |app| asked.page(app, limit, cursor.as_deref())).await?;
-    Ok(json_text(page("records", array(records), next_cursor.as_deref())))
+        call.run(move |app| query.page(app, limit, cursor.as_deref())).await?;
+    Ok(json_text(page_json("records", json_array(records), next_cursor.as_deref())))
 }
 
-fn wants(filter: &Filter, record: &Record) -> Result<bool> {
+fn matches_filter(filter: &Filter, record: &Record) -> Result<bool> {
     filter.check(&record.encoded())
 }
 
-impl Asked {
+impl ChangesQuery {
     /// Up to `limit` records, and the cursor of the next page. All pages end where the log ended for the first page.
     fn page(
         &self,
@@ -144,63 +146,67 @@ impl Asked {
         cursor: Option<&str>,
     ) -> Result<(Vec<String>, Option<String>)> {
         let filter = Filter::parse(&self.filter)?;
-        let info = app.db.collection(&self.name).describe()?;
-        let scope = self.scope(app, &info.id)?;
+        let info = app.db.collection(&self.collection).describe()?;
+        let scope = self.cursor_scope(app, &info.id)?;
         let query = query_hash(scope.as_bytes(), &filter, &Sort::default());
         let filter = filter.with_event_time(info.settings.event_time()?.as_ref());
         // A cursor contains the end of the log for the first page.
         let mut end_seq = info.size;
         let mut after = self.after;
         if let Some(cursor) = cursor {
-            let cursor = Cursor::decode(cursor).map_err(|error| match LogBound::parse(cursor) {
-                Ok(_) => Error::invalid(
-                    "this is the cursor of a record, not of a page; send it as `after`",
-                ),
-                Err(_) => error,
-            })?;
+            let cursor =
+                QueryCursor::decode(cursor).map_err(|error| match LogBound::parse(cursor) {
+                    Ok(_) => Error::invalid(
+                        "this is the cursor of a record, not of a page; send it as `after`",
+                    ),
+                    Err(_) => error,
+                })?;
             cursor.check(query)?;
             end_seq = cursor.end_seq;
-            after = LogBound::Place(Place::Seq(cursor.last_seq));
+            after = LogBound::Place(LogPosition::Seq(cursor.last_seq));
         }
         let mut records = self.records(app, after, end_seq)?;
-        let mut shown = Vec::new();
-        let mut looked_at = 0;
+        let mut items = Vec::new();
+        let mut scanned = 0;
         let mut bytes = 0;
         let mut last_seq = 0;
-        while (shown.len() as u64) < limit && looked_at < LOOKED_AT_MAX && bytes < PAGE_BYTES_MAX {
-            let Some(record) = records.next().transpose()? else { return Ok((shown, None)) };
-            looked_at += 1;
+        while (items.len() as u64) < limit
+            && scanned < SCANNED_RECORDS_MAX
+            && bytes < PAGE_BYTES_MAX
+        {
+            let Some(record) = records.next().transpose()? else { return Ok((items, None)) };
+            scanned += 1;
             last_seq = record.seq;
-            if wants(&filter, &record)? {
+            if matches_filter(&filter, &record)? {
                 bytes += record.document.len_bytes();
-                shown.push(with_cursor(&record));
+                items.push(record_json(&record));
             }
         }
         if records.next().transpose()?.is_none() {
-            return Ok((shown, None));
+            return Ok((items, None));
         }
-        let cursor = Cursor { query, end_seq, after: Vec::new(), last_seq };
-        Ok((shown, Some(cursor.encode()?)))
+        let cursor = QueryCursor { query, end_seq, after: Vec::new(), last_seq };
+        Ok((items, Some(cursor.encode()?)))
     }
 
     /// Identifies the query and the log for which a cursor is valid. After a restore the log is a different one.
-    fn scope(&self, app: &App, id: &str) -> Result<String> {
-        let log = match app.engine.collection(&self.name)?.descriptor.incarnation() {
+    fn cursor_scope(&self, app: &App, id: &str) -> Result<String> {
+        let log = match app.engine.collection(&self.collection)?.descriptor.log_generation() {
             1 => id.to_owned(),
-            incarnation => format!("{id}~{incarnation}"),
+            generation => format!("{id}~{generation}"),
         };
         // The text of numbers and times must not change, so that older cursors stay valid.
-        let word = |bound| match bound {
+        let bound_text = |bound| match bound {
             LogBound::Open => "None".to_owned(),
-            LogBound::Place(place) => format!("Some({place:?})"),
+            LogBound::Place(position) => format!("Some({position:?})"),
             record => record.to_string(),
         };
-        Ok(format!("changes {log} {} {}", word(self.after), word(self.until)))
+        Ok(format!("changes {log} {} {}", bound_text(self.after), bound_text(self.until)))
     }
 
     /// The records after `after` and up to the end of the request, in a log of `end_seq` leaves.
     fn records(&self, app: &App, after: LogBound, end_seq: u64) -> Result<Records> {
-        let collection = app.db.collection(&self.name);
+        let collection = app.db.collection(&self.collection);
         let last_seq = end_seq.saturating_sub(1);
         let is_within = move |record: &Result<Record>| match record {
             Ok(record) => record.seq <= last_seq,
@@ -210,13 +216,13 @@ impl Asked {
     }
 }
 
-async fn all_changes(call: Call) -> Answer {
+async fn all_changes(call: HttpCall) -> HttpResult {
     let prefix = call.query("prefix").unwrap_or_default();
     let cursor = call.query("cursor").or_else(|| call.query("after"));
-    if call.accepts(EVENTS) {
-        call.refuse(&["limit"], NOT_OF_EVENTS)?;
-        let scope = Scope::Prefix(prefix.clone());
-        let open = move |app: &App, begins: &str| app.db.watch(&prefix, Some(begins));
+    if call.accepts(EVENT_STREAM) {
+        call.refuse_params(&["limit"], SSE_CONFLICT)?;
+        let scope = FeedScope::Prefix(prefix.clone());
+        let open = move |app: &App, start: &str| app.db.watch(&prefix, Some(start));
         return feed::follow(call, scope, cursor, open).await;
     }
     feed::refuse_options(&call)?;
@@ -224,7 +230,7 @@ async fn all_changes(call: Call) -> Answer {
         let limit = line_limit(call.number("limit")?, None)?;
         return stream::lines(&call, move |app| {
             let events = app.db.changes(&prefix, cursor.as_deref())?;
-            Ok(events.take(limit).map(|event| event.map(|event| shown(&event))))
+            Ok(events.take(limit).map(|event| event.map(|event| event_json(&event))))
         })
         .await;
     }
@@ -232,29 +238,29 @@ async fn all_changes(call: Call) -> Answer {
     let (events, next_cursor) = call
         .run(move |app| {
             let mut events = app.db.changes(&prefix, cursor.as_deref())?;
-            let mut found = Vec::new();
+            let mut items = Vec::new();
             let mut bytes = 0;
             let mut last = None;
-            while (found.len() as u64) < limit && bytes < PAGE_BYTES_MAX {
-                let Some(event) = events.next().transpose()? else { return Ok((found, None)) };
+            while (items.len() as u64) < limit && bytes < PAGE_BYTES_MAX {
+                let Some(event) = events.next().transpose()? else { return Ok((items, None)) };
                 bytes += event.record.document.len_bytes();
-                found.push(shown(&event));
+                items.push(event_json(&event));
                 last = Some(event.cursor);
             }
-            let more = events.next().transpose()?.is_some();
-            Ok((found, last.filter(|_| more)))
+            let has_more = events.next().transpose()?.is_some();
+            Ok((items, last.filter(|_| has_more)))
         })
         .await?;
-    Ok(json_text(page("events", array(events), next_cursor.as_deref())))
+    Ok(json_text(page_json("events", json_array(events), next_cursor.as_deref())))
 }
 
 /// A record as JSON, with the cursor after which the feed of its collection continues.
-fn with_cursor(record: &Record) -> String {
+fn record_json(record: &Record) -> String {
     let mut object = record.to_json();
     object.pop();
     format!("{object},\"cursor\":{}}}", json!(record.cursor()))
 }
 
-fn shown(event: &Event) -> String {
+fn event_json(event: &Event) -> String {
     format!("{{\"cursor\":{},\"record\":{}}}", json!(event.cursor), event.record.to_json())
 }

@@ -11,11 +11,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::app::App;
-use crate::http::answer::{NDJSON, TEXT, told, typed};
-use crate::http::call::{Call, parse};
-use crate::http::progress::{self, Progress};
-use crate::http::route::{Answer, Route};
-use crate::http::schema::{closed, named, optional_count, text};
+use crate::http::call::{HttpCall, parse};
+use crate::http::progress::{self, CallProgress};
+use crate::http::response::{NDJSON, TEXT, serialize_response, with_media_type};
+use crate::http::route::{HttpResult, Route};
+use crate::http::schema::{optional_count, reference, strict_object, text};
 use crate::tasks::StopWhenDropped;
 
 /// The routes of this module.
@@ -29,13 +29,13 @@ pub fn routes() -> Vec<Route> {
             verifier_key,
         )
         .query("collection", text(), "Returns the keys under the name of this collection's log, as third-party libraries need them.")
-        .gives_as(200, "One key per line, the newest first.", TEXT, text())
-        .fails(&[Code::NotFound, Code::CollectionNotFound]),
+        .responds_as(200, "One key per line, the newest first.", TEXT, text())
+        .fails_with(&[Code::NotFound, Code::CollectionNotFound]),
         Route::new(Method::POST, "/v1/verify", "verify", "Hashes all data again.", verify_all)
-            .takes(verify_options(false))
-            .or_nothing()
-            .gives(200, "The verified data, and its faults.", named("VerifyReport"))
-            .or_lines("verifyWithProgress"),
+            .json_body(verify_options(false))
+            .optional_body()
+            .responds(200, "The verified data, and its faults.", reference("VerifyReport"))
+            .ndjson_variant("verifyWithProgress"),
         Route::new(
             Method::POST,
             "/v1/backup",
@@ -43,9 +43,9 @@ pub fn routes() -> Vec<Route> {
             "Copies new data into a backup, a folder on the server.",
             backup,
         )
-        .takes(closed(json!({ "folder": text() })))
-        .gives(200, "The content of the backup, and how much was copied.", named("BackupReport"))
-        .fails(&[
+        .json_body(strict_object(json!({ "folder": text() })))
+        .responds(200, "The content of the backup, and how much was copied.", reference("BackupReport"))
+        .fails_with(&[
             Code::IntegrityViolation,
             Code::Corrupt,
             Code::StorageFailed,
@@ -56,7 +56,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 /// The schema for the options of a verification.
-pub fn verify_options(of_collection: bool) -> Value {
+pub fn verify_options(is_for_collection: bool) -> Value {
     let mut fields = json!({
         "verifier_key?": {
             "type": ["string", "null"],
@@ -72,28 +72,28 @@ pub fn verify_options(of_collection: bool) -> Value {
             "description": "An earlier receipt that must still be valid.",
         },
     });
-    if of_collection {
+    if is_for_collection {
         fields["from_block?"] = optional_count();
     }
-    closed(fields)
+    strict_object(fields)
 }
 
-async fn verifier_key(call: Call) -> Answer {
+async fn verifier_key(call: HttpCall) -> HttpResult {
     let collection = call.query("collection");
     let lines = call.run(move |app| {
-        let all = app.db.verifier_key()?;
-        let Some(name) = collection else { return Ok(all) };
-        let keys = VerifierKeys::parse(&all)?.logs(&app.db.collection(&name).origin()?);
+        let all_keys = app.db.verifier_key()?;
+        let Some(name) = collection else { return Ok(all_keys) };
+        let keys = VerifierKeys::parse(&all_keys)?.logs(&app.db.collection(&name).origin()?);
         let lines = keys.iter().map(|key| match key.until() {
             Some(size) => format!("{key} until {size}\n"),
             None => format!("{key}\n"),
         });
         Ok(lines.collect())
     });
-    Ok(typed(TEXT, lines.await?))
+    Ok(with_media_type(TEXT, lines.await?))
 }
 
-async fn verify_all(call: Call) -> Answer {
+async fn verify_all(call: HttpCall) -> HttpResult {
     verify(call, VerifyOptions::default()).await
 }
 
@@ -114,50 +114,50 @@ struct Target {
     folder: String,
 }
 
-async fn backup(mut call: Call) -> Answer {
-    let body = call.text().await?;
+async fn backup(mut call: HttpCall) -> HttpResult {
+    let body = call.body_text().await?;
     let Target { folder } = parse(&body)?;
-    told(&call.app.backup(folder).await?)
+    serialize_response(&call.app.backup(folder).await?)
 }
 
 /// Verifies the data that `options` select, with the options in the body.
-pub async fn verify(mut call: Call, options: VerifyOptions) -> Answer {
-    let body = call.text().await?;
+pub async fn verify(mut call: HttpCall, options: VerifyOptions) -> HttpResult {
+    let body = call.body_text().await?;
     let stop = StopWhenDropped::default();
-    let progress = Arc::new(Progress::default());
-    let stopped = stop.0.clone();
-    let shown = progress.clone();
+    let progress = Arc::new(CallProgress::default());
+    let stop_flag = stop.0.clone();
+    let shared_progress = progress.clone();
     let verify = move |app: &App| {
         // Checking thousands of keys takes longer than other requests may wait.
-        let asked: Asked = if body.is_empty() { Asked::default() } else { parse(&body)? };
-        let expect = asked.expect.map(|text| STANDARD.decode(text)).transpose();
+        let request: Asked = if body.is_empty() { Asked::default() } else { parse(&body)? };
+        let expect = request.expect.map(|text| STANDARD.decode(text)).transpose();
         let options = VerifyOptions {
             // Leave half of the processors to other requests. A permit of a tenant covers only one thread.
             threads: match app.tenant() {
                 None => std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2),
                 Some(_) => 1,
             },
-            verifier_keys: asked.verifier_key.as_deref().map(VerifierKeys::parse).transpose()?,
-            against: asked.against,
+            verifier_keys: request.verifier_key.as_deref().map(VerifierKeys::parse).transpose()?,
+            against: request.against,
             expect: expect.map_err(|error| Error::invalid(format!("expect: {error}")))?,
-            from_block: asked.from_block,
-            stop: Some(stopped),
+            from_block: request.from_block,
+            stop: Some(stop_flag),
             ..options
         };
         let report = app.db.verify_as_given(&options, &|done, total| progress.set(done, total))?;
         // With the caller's own keys or claims, a fault need not be one of the database.
         #[cfg(feature = "console")]
         if body.is_empty() || body.trim() == "{}" {
-            app.verifications.note_report(&app.engine, &report);
+            app.verifications.record_report(&app.engine, &report);
         }
         Ok(report.into_claim())
     };
     if !call.accepts(NDJSON) {
-        return call.answer(verify).await;
+        return call.run_to_json(verify).await;
     }
     let work = async move {
         let _stop = stop;
         call.run(verify).await
     };
-    progress::lines(shown, work).await
+    progress::stream_progress(shared_progress, work).await
 }

@@ -9,7 +9,7 @@ use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
 use blockdb::proof::period::any_times_of;
 use blockdb::{Code, Document, Error, Result, Timestamp};
-use blockdb_evidence::{PeriodWriter, Selection, collect_for, in_commit_times};
+use blockdb_evidence::{PeriodWriter, Selection, collect_for, to_source_time_filter};
 use blockdb_transfer::period::Period;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
@@ -17,24 +17,24 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::attachment;
-use super::queries::{Fields, Query, filter};
+use super::queries::{Fields, Query, parse_filter};
 use crate::app::App;
-use crate::http::answer::{typed, with};
-use crate::http::call::{Call, parse};
-use crate::http::route::{Answer, Route, on};
-use crate::http::schema::{self, closed, flag, named_or_null, or_null, sort};
+use crate::http::call::{HttpCall, parse};
+use crate::http::response::{with_header, with_media_type};
+use crate::http::route::{HttpResult, Route, on};
+use crate::http::schema::{self, flag, or_null, reference_or_null, sort, strict_object};
 
 /// The header with the number of records in the file.
-const RECORDS: HeaderName = HeaderName::from_static("blockdb-records");
+const RECORDS_HEADER: HeaderName = HeaderName::from_static("blockdb-records");
 /// The header of a file that does not prove that no other record matches: the reason, in percent-encoding.
-const INCOMPLETE: HeaderName = HeaderName::from_static("blockdb-incomplete");
+const INCOMPLETE_HEADER: HeaderName = HeaderName::from_static("blockdb-incomplete");
 /// The header of a file that is complete only up to the last leaf, because no leaf with the present time could be
 /// written.
-const STALE: HeaderName = HeaderName::from_static("blockdb-stale");
+const STALE_HEADER: HeaderName = HeaderName::from_static("blockdb-stale");
 /// The reason can quote the filter, and proxies limit the size of headers.
 const REASON_CHARS_MAX: usize = 400;
 const PERIOD_MEDIA: &str = "application/octet-stream";
-const FAILURES: &[Code] = &[
+const ERROR_CODES: &[Code] = &[
     Code::NotFound,
     Code::PreconditionFailed,
     Code::Conflict,
@@ -53,8 +53,8 @@ pub fn routes() -> Vec<Route> {
             "Returns the matching records as an HTML file that checks itself.",
             make_evidence
         )
-        .takes(closed(json!({
-            "filter?": named_or_null("Filter"),
+        .json_body(strict_object(json!({
+            "filter?": reference_or_null("Filter"),
             "sort?": or_null(sort()),
             "limit?": schema::optional_count(),
             "as_of?": or_null(schema::time()),
@@ -65,23 +65,23 @@ pub fn routes() -> Vec<Route> {
             "time_zone?": or_null(schema::text()),
             "verifier_key?": or_null(schema::text()),
         })))
-        .gives_as(200, "The evidence file, as an attachment.", "text/html", schema::binary())
-        .fails(FAILURES),
+        .responds_as(200, "The evidence file, as an attachment.", "text/html", schema::binary())
+        .fails_with(ERROR_CODES),
 on!(Method::POST, "/period", "provePeriod", "Returns every revision and erasure of a period as a file, with the proof that none is missing.", prove_period)
-        .takes(closed(json!({
-            "filter?": named_or_null("Filter"),
+        .json_body(strict_object(json!({
+            "filter?": reference_or_null("Filter"),
             "since?": or_null(schema::text()),
             "until?": or_null(schema::text()),
             "time_zone?": or_null(schema::text()),
             "verifier_key?": or_null(schema::text()),
         })))
-.gives_as(200, "The period file, as an attachment.", PERIOD_MEDIA, schema::binary())
-.fails(FAILURES),
+.responds_as(200, "The period file, as an attachment.", PERIOD_MEDIA, schema::binary())
+.fails_with(ERROR_CODES),
     ]
 }
 
 /// Reads the body of `find`. Its fields for parts of a result are refused, because the file would contain more.
-fn selection(body: &str) -> Result<Selection> {
+fn parse_selection(body: &str) -> Result<Selection> {
     let query: Query = parse(body)?;
     let has_fields = query.fields.is_some_and(|fields| !fields.is_empty());
     for (name, is_given) in [
@@ -97,7 +97,7 @@ fn selection(body: &str) -> Result<Selection> {
         }
     }
     Ok(Selection {
-        filter: filter(query.filter.as_deref())?,
+        filter: parse_filter(query.filter.as_deref())?,
         sort: query.sort.map(Fields::into_list).unwrap_or_default(),
         limit: query.limit,
         as_of: query.as_of,
@@ -107,7 +107,7 @@ fn selection(body: &str) -> Result<Selection> {
 }
 
 /// The body of both routes.
-struct Request {
+struct EvidenceRequest {
     /// The fields `since`, `until` and `time_zone`.
     period: Period,
     /// The field `verifier_key`, with the text of the reader's file.
@@ -116,32 +116,32 @@ struct Request {
     query: String,
 }
 
-impl Request {
-    fn read(body: &str) -> Result<Request> {
+impl EvidenceRequest {
+    fn parse(body: &str) -> Result<EvidenceRequest> {
         let mut fields: BTreeMap<String, &RawValue> = parse(body)?;
-        let mut take = |name: &str| -> Result<Option<String>> {
+        let mut take_field = |name: &str| -> Result<Option<String>> {
             let text = fields.remove(name).map_or(Ok(None), |it| serde_json::from_str(it.get()));
             text.map_err(|_| Error::invalid(format!("`{name}` must be a text")))
         };
         let period = Period::parse(
-            take("since")?.as_deref(),
-            take("until")?.as_deref(),
-            take("time_zone")?.as_deref(),
+            take_field("since")?.as_deref(),
+            take_field("until")?.as_deref(),
+            take_field("time_zone")?.as_deref(),
         )?;
-        let keys = take("verifier_key")?
+        let keys = take_field("verifier_key")?
             .map(|text| VerifierKeys::of_file("verifier_key".as_ref(), Some(text.as_bytes())));
         let query = serde_json::to_string(&fields).expect("the fields were read from JSON");
-        Ok(Request { period, keys: keys.transpose()?, query })
+        Ok(EvidenceRequest { period, keys: keys.transpose()?, query })
     }
 }
 
-async fn make_evidence(mut call: Call) -> Answer {
-    let body = call.text().await?;
+async fn make_evidence(mut call: HttpCall) -> HttpResult {
+    let body = call.body_text().await?;
     let name = call.path("collection");
     let (mut selection, keys, is_period) = call
         .convert(body.len(), move || {
-            let Request { period, keys, query } = Request::read(&body)?;
-            let mut selection = selection(&query)?;
+            let EvidenceRequest { period, keys, query } = EvidenceRequest::parse(&body)?;
+            let mut selection = parse_selection(&query)?;
             let is_period = selection.filter.is_empty() && !period.is_open();
             selection.filter = period.narrow_object(selection.filter)?;
             Ok::<_, Error>((selection, keys, is_period))
@@ -152,24 +152,26 @@ async fn make_evidence(mut call: Call) -> Answer {
         .run(move |app: &App| {
             if is_period {
                 let range = Document::from_value(&selection.filter)?;
-                selection.filter = in_commit_times(&app.db.collection(&name), range)?.to_object();
+                selection.filter =
+                    to_source_time_filter(&app.db.collection(&name), range)?.to_object();
             }
             collect_for(&app.db, &name, &selection, now, recipient(app, keys.as_ref()))
                 .map_err(with_http_status)
         })
         .await?;
-    let response = typed("text/html; charset=utf-8", evidence.html);
-    let mut response = with(response, RECORDS, &evidence.records.to_string());
-    if let Some(why) = evidence.unanswered {
+    let response = with_media_type("text/html; charset=utf-8", evidence.html);
+    let mut response = with_header(response, RECORDS_HEADER, &evidence.records.to_string());
+    if let Some(why) = evidence.unproven_reason {
         let detail: String = why.detail.chars().take(REASON_CHARS_MAX).collect();
         let detail = utf8_percent_encode(&detail, NON_ALPHANUMERIC);
-        response = with(response, INCOMPLETE, &detail.to_string());
+        response = with_header(response, INCOMPLETE_HEADER, &detail.to_string());
     }
     if evidence.is_stale {
-        response = with(response, STALE, "true");
+        response = with_header(response, STALE_HEADER, "true");
     }
-    let response = with(response, CONTENT_DISPOSITION, "attachment; filename=\"evidence.html\"");
-    Ok(with(response, CACHE_CONTROL, "no-store"))
+    let response =
+        with_header(response, CONTENT_DISPOSITION, "attachment; filename=\"evidence.html\"");
+    Ok(with_header(response, CACHE_CONTROL, "no-store"))
 }
 
 /// The other fields of a request for a period file.
@@ -180,37 +182,41 @@ struct OfPeriod<'a> {
     filter: Option<&'a RawValue>,
 }
 
-async fn prove_period(mut call: Call) -> Answer {
-    let body = call.text().await?;
+async fn prove_period(mut call: HttpCall) -> HttpResult {
+    let body = call.body_text().await?;
     let name = call.path("collection");
-    let read = call.convert(body.len(), move || {
-        let Request { period, keys, query } = Request::read(&body)?;
-        let given: OfPeriod<'_> = parse(&query)?;
-        let range = period.narrow_object(filter(given.filter)?)?;
+    let parsed = call.convert(body.len(), move || {
+        let EvidenceRequest { period, keys, query } = EvidenceRequest::parse(&body)?;
+        let fields: OfPeriod<'_> = parse(&query)?;
+        let range = period.narrow_object(parse_filter(fields.filter)?)?;
         Ok::<_, Error>((Document::from_value(&range)?, keys))
     });
-    let (range, keys) = read.await?;
+    let (range, keys) = parsed.await?;
     if any_times_of(&range).is_none() {
         let detail = "a period file has all that was stored in a period; give `since` and `until`, or a filter with only a range of $time";
         return Err(Error::invalid(detail).into());
     }
     // The header is sent only if the collection exists, and such a name needs no escaping.
     let disposition = format!("attachment; filename=\"{name}.period\"");
-    let begun = call.run(move |app: &App| {
-        let range = in_commit_times(&app.db.collection(&name), range)?;
+    let opening = call.run(move |app: &App| {
+        let range = to_source_time_filter(&app.db.collection(&name), range)?;
         PeriodWriter::begin(&app.db, &name, &range, recipient(app, keys.as_ref()))
             .map_err(with_http_status)
     });
-    let writer = begun.await?.on_one_thread();
-    let file = attachment::body(&call, move |_, out| {
+    let writer = opening.await?.on_one_thread();
+    let file = attachment::stream_body(&call, move |_, out| {
         writer.write(out, "the response".as_ref(), &|_, _| {}).map(drop)
     });
-    let response = with(typed(PERIOD_MEDIA, file.await?), CONTENT_DISPOSITION, &disposition);
-    Ok(with(response, CACHE_CONTROL, "no-store"))
+    let response =
+        with_header(with_media_type(PERIOD_MEDIA, file.await?), CONTENT_DISPOSITION, &disposition);
+    Ok(with_header(response, CACHE_CONTROL, "no-store"))
 }
 
 fn recipient<'a>(app: &App, keys: Option<&'a VerifierKeys>) -> Recipient<'a> {
-    Recipient { keys, is_served: app.attesting().is_some_and(|it| !it.witnesses.load().is_empty()) }
+    Recipient {
+        keys,
+        is_served: app.attestation_jobs().is_some_and(|it| !it.witnesses.load().is_empty()),
+    }
 }
 
 /// The code `unverified` has no HTTP status. Here it means that the keys in the request would not accept the file.

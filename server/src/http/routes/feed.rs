@@ -28,116 +28,120 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_stream::StreamExt;
 
 use crate::app::App;
-use crate::http::answer::{EVENTS, typed, with};
-use crate::http::call::Call;
-use crate::http::inputs::{ONLY_FOR_EVENTS, unsupported_header};
-use crate::http::route::Answer;
+use crate::http::call::HttpCall;
+use crate::http::response::{EVENT_STREAM, with_header, with_media_type};
+use crate::http::route::HttpResult;
+use crate::http::validation::{LAST_EVENT_ID_ADVICE, unsupported_header};
 use crate::requests::problem::error_event;
-use crate::requests::stream::{Pieces, with_outcome};
+use crate::requests::stream::{ChunkSender, with_producer_error};
 use crate::tasks::spawn;
 
 /// Interval of comments on an idle feed. Proxies close connections that are silent for longer.
-const HEARTBEAT: Duration = Duration::from_secs(15);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// Pause between two reads, so that a thousand feeds do not read a thousand times for each commit.
-const BETWEEN_LOOKS: Duration = Duration::from_millis(10);
+const READ_PAUSE: Duration = Duration::from_millis(10);
 /// Pause between two reads if too many calls wait for the database.
-const WHEN_BUSY: Duration = Duration::from_secs(1);
+const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Events are collected up to this size before they are sent.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 /// Chunks that are buffered between a feed and its connection.
-const PIECES_WAITING: usize = 2;
+const BUFFERED_CHUNKS: usize = 2;
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 /// The collections that a feed follows. The id of an event is a cursor, which is refused by other logs.
-pub enum Scope {
+pub enum FeedScope {
     /// One collection.
     Collection(String),
     /// All collections with this prefix.
     Prefix(String),
 }
 
-impl Scope {
+impl FeedScope {
     /// A number that changes when there are new events. `None` if this node cannot know it.
-    fn state(&self, app: &App) -> Option<u64> {
+    fn change_counter(&self, app: &App) -> Option<u64> {
         let database = &app.engine;
         match self {
-            Scope::Collection(name) => database.collection(name).ok().map(|view| view.end_seq),
-            Scope::Prefix(_) => (!app.is_whole()).then(|| database.status().applied),
+            FeedScope::Collection(name) => database.collection(name).ok().map(|view| view.end_seq),
+            FeedScope::Prefix(_) => (!app.spans_groups()).then(|| database.status().applied_index),
         }
     }
 }
 
 /// The id of the last event that the client has received.
-fn last_event(call: &Call) -> Result<Option<String>> {
+fn last_event_id(call: &HttpCall) -> Result<Option<String>> {
     Ok(call.header(LAST_EVENT_ID)?.filter(|id| !id.is_empty()).map(str::to_owned))
 }
 
 /// Refuses the options of events in a request for pages or lines.
-pub fn refuse_options(call: &Call) -> Result<()> {
-    if last_event(call)?.is_some() {
-        return Err(unsupported_header("last-event-id", ONLY_FOR_EVENTS));
+pub fn refuse_options(call: &HttpCall) -> Result<()> {
+    if last_event_id(call)?.is_some() {
+        return Err(unsupported_header("last-event-id", LAST_EVENT_ID_ADVICE));
     }
-    call.refuse(&["receipt"], "needs …/changes.sse, or the header Accept: text/event-stream")
+    call.refuse_params(&["receipt"], "needs …/changes.sse, or the header Accept: text/event-stream")
 }
 
 /// Streams the events of the watch that `open` returns, without an end. `open` gets the start position: the last event
-/// that the client has received, the position in `named`, or the present.
+/// that the client has received, the position in `start_param`, or the present.
 pub async fn follow(
-    call: Call,
-    scope: Scope,
-    named: Option<String>,
+    call: HttpCall,
+    scope: FeedScope,
+    start_param: Option<String>,
     open: impl FnOnce(&App, &str) -> Result<Watch> + Send + 'static,
-) -> Answer {
+) -> HttpResult {
     // A receipt can seal a block, and HEAD must not write.
     let with_receipts = call.flag("receipt")? && !call.is_head;
-    let accepts_old = call.header(HeaderName::from_static(READS))? == Some(LOCAL);
-    let place = call.app.place_for_feed()?;
-    let news = call.app.commits.listen()?;
-    let begins = match (last_event(&call)?.or(named), &scope) {
-        (Some(place), _) => place,
-        (None, Scope::Prefix(prefix)) => call.app.present(prefix).await?.to_string(),
-        (None, Scope::Collection(_)) => call.app.now().to_string(),
+    let accepts_stale = call.header(HeaderName::from_static(READS))? == Some(LOCAL);
+    let permit = call.app.acquire_feed_permit()?;
+    let commits = call.app.commits.subscribe()?;
+    let start = match (last_event_id(&call)?.or(start_param), &scope) {
+        (Some(permit), _) => permit,
+        (None, FeedScope::Prefix(prefix)) => call.app.prefix_commit_time(prefix).await?.to_string(),
+        (None, FeedScope::Collection(_)) => call.app.last_commit_time().to_string(),
     };
-    let (pieces, unread) = Pieces::channel(PIECES_WAITING);
+    let (sender, receiver) = ChunkSender::channel(BUFFERED_CHUNKS);
     // An id without data is not an event. But a client that loses the connection before the first event sends this id
     // when it reconnects.
-    pieces.send(Bytes::from(format!("id: {begins}\n\n"))).await?;
-    let watch = call.run(move |app| open(app, &begins)).await?;
-    let source = Source { watch, with_receipts };
+    sender.send(Bytes::from(format!("id: {start}\n\n"))).await?;
+    let watch = call.run(move |app| open(app, &start)).await?;
+    let reader = EventReader { watch, with_receipts };
     let feed = Feed {
         app: call.app.clone(),
         scope: Arc::new(scope),
-        source: Arc::new(Mutex::new(source)),
-        pieces,
-        accepts_old,
+        reader: Arc::new(Mutex::new(reader)),
+        sender,
+        accepts_stale,
     };
-    let running = spawn(async move {
-        let _held = place;
-        feed.run(news).await
+    let task = spawn(async move {
+        let _permit = permit;
+        feed.run(commits).await
     });
-    let stream = with_outcome(&call.app, unread, running)
-        .map(|piece| Ok::<_, Infallible>(piece.unwrap_or_else(error_event)));
-    let response = with(typed(EVENTS, Body::from_stream(stream)), CACHE_CONTROL, "no-store");
+    let stream = with_producer_error(&call.app, receiver, task)
+        .map(|chunk| Ok::<_, Infallible>(chunk.unwrap_or_else(error_event)));
+    let response = with_header(
+        with_media_type(EVENT_STREAM, Body::from_stream(stream)),
+        CACHE_CONTROL,
+        "no-store",
+    );
     // Otherwise nginx keeps events back until its buffer is full.
-    Ok(with(response, HeaderName::from_static("x-accel-buffering"), "no"))
+    Ok(with_header(response, HeaderName::from_static("x-accel-buffering"), "no"))
 }
 
 struct Feed {
     /// The state of the server, with the rights of the feed's client.
     app: App,
     /// The collections whose state is compared after each commit, to skip needless reads.
-    scope: Arc<Scope>,
+    scope: Arc<FeedScope>,
     /// Locked by the blocking thread of each read. The reads of one feed never overlap.
-    source: Arc<Mutex<Source>>,
+    reader: Arc<Mutex<EventReader>>,
     /// The bounded buffer of encoded events for the connection.
-    pieces: Pieces<Bytes>,
+    sender: ChunkSender<Bytes>,
     /// Whether the feed may stay on a node that is cut off from its cluster.
-    accepts_old: bool,
+    accepts_stale: bool,
 }
 
 /// The result of one read.
-struct Look {
+struct EventBatch {
     events: Vec<u8>,
     /// Whether more events may be available already.
     is_full: bool,
@@ -146,83 +150,84 @@ struct Look {
 
 impl Feed {
     /// Runs until an error, for example because the client disconnects. The caller must report it to the client.
-    async fn run(&self, mut news: watch::Receiver<u64>) -> Result<()> {
+    async fn run(&self, mut commits: watch::Receiver<u64>) -> Result<()> {
         let app = &self.app;
-        let mut looked_at = None;
-        let mut beat_at = Instant::now();
+        let mut last_counter = None;
+        let mut heartbeat_at = Instant::now();
         loop {
-            news.borrow_and_update();
-            let state = self.scope.state(app);
-            if state.is_none() || looked_at != state {
-                let look = match self.look().await {
+            commits.borrow_and_update();
+            let counter = self.scope.change_counter(app);
+            if counter.is_none() || last_counter != counter {
+                let batch = match self.read_batch().await {
                     Err(error) if error.code() == Code::RateLimited => {
-                        sleep(WHEN_BUSY).await;
+                        sleep(BUSY_RETRY_DELAY).await;
                         continue;
                     }
-                    look => look?,
+                    batch => batch?,
                 };
-                if !look.events.is_empty() {
-                    self.pieces.send(look.events.into()).await?;
-                    beat_at = Instant::now() + HEARTBEAT;
+                if !batch.events.is_empty() {
+                    self.sender.send(batch.events.into()).await?;
+                    heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
                 }
-                if let Some(error) = look.error {
+                if let Some(error) = batch.error {
                     return Err(error);
                 }
-                if look.is_full {
+                if batch.is_full {
                     continue;
                 }
-                looked_at = state;
-                sleep(BETWEEN_LOOKS).await;
+                last_counter = counter;
+                sleep(READ_PAUSE).await;
             }
-            match timeout_at(beat_at, news.changed()).await {
+            match timeout_at(heartbeat_at, commits.changed()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => {
                     return Err(Error::new(Code::Unavailable, "the server is stopping"));
                 }
                 Err(_) => {
-                    app.check_feed(self.accepts_old)?;
-                    self.pieces.send(Bytes::from_static(b":\n\n")).await?;
-                    beat_at = Instant::now() + HEARTBEAT;
+                    app.check_feed(self.accepts_stale)?;
+                    self.sender.send(Bytes::from_static(b":\n\n")).await?;
+                    heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
                 }
             }
         }
     }
 
-    async fn look(&self) -> Result<Look> {
-        let source = self.source.clone();
-        let look =
-            move |app: &App| Ok(source.lock().unwrap_or_else(PoisonError::into_inner).look(app));
-        self.app.call(look).await
+    async fn read_batch(&self) -> Result<EventBatch> {
+        let reader = self.reader.clone();
+        let read = move |app: &App| {
+            Ok(reader.lock().unwrap_or_else(PoisonError::into_inner).read_batch(app))
+        };
+        self.app.call(read).await
     }
 }
 
-/// The reading side of a feed, guarded by `Feed::source`.
-struct Source {
+/// The reading side of a feed, guarded by `Feed::reader`.
+struct EventReader {
     /// Holds the position of the feed. It is only read with a timeout of zero.
     watch: Watch,
     /// Whether each event carries the receipt of its record.
     with_receipts: bool,
 }
 
-impl Source {
-    fn look(&mut self, app: &App) -> Look {
+impl EventReader {
+    fn read_batch(&mut self, app: &App) -> EventBatch {
         let mut events = Vec::new();
-        while events.len() < PIECE_BYTES {
+        while events.len() < CHUNK_BYTES {
             let text = match self.watch.next_within(Duration::ZERO) {
-                Ok(Some(event)) => self.text(app, &event),
-                Ok(None) => return Look { events, is_full: false, error: None },
+                Ok(Some(event)) => self.encode(app, &event),
+                Ok(None) => return EventBatch { events, is_full: false, error: None },
                 Err(error) => Err(error),
             };
             match text {
                 Ok(text) => events.extend_from_slice(text.as_bytes()),
-                Err(error) => return Look { events, is_full: false, error: Some(error) },
+                Err(error) => return EventBatch { events, is_full: false, error: Some(error) },
             }
         }
-        Look { events, is_full: true, error: None }
+        EventBatch { events, is_full: true, error: None }
     }
 
     /// Encodes an event. The text is empty if its record was erased since, and has no receipt.
-    fn text(&self, app: &App, event: &Event) -> Result<String> {
+    fn encode(&self, app: &App, event: &Event) -> Result<String> {
         let id = &event.cursor;
         let record = &event.record;
         let mut data = record.to_json();
@@ -242,7 +247,7 @@ mod tests {
 
     use super::*;
     use crate::config::Limits;
-    use crate::running::ms;
+    use crate::context::ms;
 
     /// The paused clock jumps ahead whenever all tasks wait.
     #[tokio::test(start_paused = true)]
@@ -250,30 +255,30 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let db = Db::open(folder.path()).unwrap();
         let events = db.create_collection("events", Default::default()).unwrap();
-        let text = "x".repeat(PIECE_BYTES);
-        for _ in 0..PIECES_WAITING + 2 {
+        let text = "x".repeat(CHUNK_BYTES);
+        for _ in 0..BUFFERED_CHUNKS + 2 {
             events.insert(doc! { "text": text.clone() }).unwrap();
         }
         let app = App::new(db.clone(), 2, 2);
-        let watch = events.watch(Some(blockdb::Place::Seq(0))).unwrap();
-        let (pieces, mut unread) = Pieces::channel(PIECES_WAITING);
+        let watch = events.watch(Some(blockdb::LogPosition::Seq(0))).unwrap();
+        let (sender, mut receiver) = ChunkSender::channel(BUFFERED_CHUNKS);
         let feed = Feed {
-            accepts_old: false,
+            accepts_stale: false,
             app: app.clone(),
-            scope: Arc::new(Scope::Collection("events".to_owned())),
-            source: Arc::new(Mutex::new(Source { watch, with_receipts: false })),
-            pieces,
+            scope: Arc::new(FeedScope::Collection("events".to_owned())),
+            reader: Arc::new(Mutex::new(EventReader { watch, with_receipts: false })),
+            sender,
         };
-        let begun = Instant::now();
-        let error = feed.run(app.commits.listen().unwrap()).await.unwrap_err();
+        let started_at = Instant::now();
+        let error = feed.run(app.commits.subscribe().unwrap()).await.unwrap_err();
         assert_eq!(error.code(), Code::RateLimited);
-        assert!(begun.elapsed() >= ms(Limits::default().idle_ms));
+        assert!(started_at.elapsed() >= ms(Limits::default().idle_ms));
         drop(feed);
-        let mut held = 0;
-        while unread.recv().await.is_some() {
-            held += 1;
+        let mut buffered = 0;
+        while receiver.recv().await.is_some() {
+            buffered += 1;
         }
-        assert_eq!(held, PIECES_WAITING, "nothing else is buffered");
+        assert_eq!(buffered, BUFFERED_CHUNKS, "nothing else is buffered");
         db.close().unwrap();
     }
 }

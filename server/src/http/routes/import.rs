@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use axum::http::Method;
-use blockdb::api::incoming::Skipping;
+use blockdb::api::bulk_input::Skipping;
 use blockdb::hosting::limits::BATCH_RECORDS_MAX;
 use blockdb::hosting::supervision;
-use blockdb::hosting::text::without_mark;
+use blockdb::hosting::text::strip_bom;
 use blockdb::{Code, Error, Keyed, OnError, Reason, Result};
 use bytes::{Buf, Bytes};
 use serde_json::json;
@@ -22,13 +22,13 @@ use tokio::time::timeout;
 
 use super::records::read_item;
 use crate::config::Limits;
-use crate::http::answer::{NDJSON, OCTETS, told};
-use crate::http::call::{Call, unknown_media};
-use crate::http::route::{Answer, Route, on};
-use crate::http::schema::{binary, named, text};
-use crate::http::shared::Room;
-use crate::requests::front::limits;
-use crate::requests::import::{Decoded, Decoder, Import};
+use crate::http::call::{HttpCall, media_type_error};
+use crate::http::response::{NDJSON, OCTETS, serialize_response};
+use crate::http::route::{HttpResult, Route, on};
+use crate::http::schema::{binary, reference, text};
+use crate::http::state::BodyQuota;
+use crate::requests::import::{ImportDecoder, ImportElement, ImportRequest};
+use crate::requests::middleware::limits;
 use crate::requests::problem::Problem;
 
 /// Size limit of a line, which allows for the largest document as JSON.
@@ -36,11 +36,11 @@ const LINE_BYTES_MAX: usize = 64 << 20;
 /// Only longer lines count in the memory of all request bodies.
 const LINE_BYTES_UNCOUNTED: usize = 1 << 20;
 /// Chunks that are buffered between the connection and the thread that reads lines.
-const PIECES_WAITING: usize = 8;
+const BUFFERED_CHUNKS: usize = 8;
 /// Bytes that are still read from a body after the import has failed, because many clients read the response only
 /// after they have sent everything.
-const IGNORED_BYTES_MAX: usize = 64 << 20;
-const REPEATING: &str =
+const DRAINED_BYTES_MAX: usize = 64 << 20;
+const RETRY_ADVICE: &str =
     "give each record a key, because POST …/import passes over those that are stored already";
 
 /// The routes of this module.
@@ -55,12 +55,12 @@ pub fn routes() -> Vec<Route> {
     vec![
         with_options(route)
             // Java's native client can only send a string, and Python's generator knows only the second media type.
-            .takes_as(NDJSON, text())
-            .takes_as(OCTETS, binary())
-            .gives(200, "The counts, and the first refused lines.", named("BulkResult"))
-            .writes()
-            .without_key(REPEATING)
-            .fails(&[Code::DuplicateKey, Code::SchemaViolation]),
+            .body_as(NDJSON, text())
+            .body_as(OCTETS, binary())
+            .responds(200, "The counts, and the first refused lines.", reference("BulkResult"))
+            .with_write_errors()
+            .refuses_idempotency_key(RETRY_ADVICE)
+            .fails_with(&[Code::DuplicateKey, Code::SchemaViolation]),
     ]
 }
 
@@ -76,9 +76,9 @@ pub fn with_options(route: Route) -> Route {
     )
 }
 
-async fn import(call: Call) -> Answer {
-    if ![NDJSON, OCTETS].contains(&&*call.media()) {
-        return Err(unknown_media(&call.media(), &[NDJSON]));
+async fn import(call: HttpCall) -> HttpResult {
+    if ![NDJSON, OCTETS].contains(&&*call.media_type()) {
+        return Err(media_type_error(&call.media_type(), &[NDJSON]));
     }
     let mut import = options(&call)?;
     import.skipping.identical = true;
@@ -86,41 +86,47 @@ async fn import(call: Call) -> Answer {
 }
 
 /// Inserts lines that were sent to the route for one record. There, a record that is stored already is an error.
-pub async fn insert_lines(call: Call) -> Answer {
-    call.refuse_key(REPEATING)?;
+pub async fn insert_lines(call: HttpCall) -> HttpResult {
+    call.refuse_idempotency_key(RETRY_ADVICE)?;
     let import = options(&call)?;
     run(call, import).await
 }
 
-async fn run(mut call: Call, import: Import) -> Answer {
-    let place = call.app.place_for_stream()?;
-    let (pieces, incoming) = mpsc::channel(PIECES_WAITING);
-    let lines = Lines::new(incoming, import.skipping.on_error, call.room(), limits::current());
+async fn run(mut call: HttpCall, import: ImportRequest) -> HttpResult {
+    let permit = call.app.try_stream_permit()?;
+    let (chunks, incoming) = mpsc::channel(BUFFERED_CHUNKS);
+    let lines =
+        LineReader::new(incoming, import.skipping.on_error, call.body_quota(), limits::current());
     // If the client disconnects, the batches that have arrived are inserted all the same.
-    let inserting = call.app.begin(call.app.share(), place, None, false, move |app| {
+    let task = call.app.spawn_call(call.app.caller_permits(), permit, None, false, move |app| {
         import.run(app, lines, &mut |_, _| {}).map_err(with_advice)
     });
-    let received = receive(&mut call, pieces).await;
-    let result = inserting.await.map_err(|_| call.app.ended_early())?;
+    let received = forward_body(&mut call, chunks).await;
+    let result = task.await.map_err(|_| call.app.record_panic())?;
     match received {
-        Ok(()) => told(&result?),
-        Err(problem) => Err(problem.ending_bulk(result.err().and_then(|error| error.bulk_stop()))),
+        Ok(()) => serialize_response(&result?),
+        Err(problem) => {
+            Err(problem.with_bulk_stop(result.err().and_then(|error| error.bulk_stop())))
+        }
     }
 }
 
 /// Passes the body on to the thread that inserts.
-async fn receive(call: &mut Call, pieces: mpsc::Sender<Option<Bytes>>) -> Result<(), Problem> {
+async fn forward_body(
+    call: &mut HttpCall,
+    pieces: mpsc::Sender<Option<Bytes>>,
+) -> Result<(), Problem> {
     let mut chunks = call.chunks();
-    let mut ignored = 0;
+    let mut drained_bytes = 0;
     loop {
         let chunk = chunks.next().await?;
         let is_last = chunk.is_none();
         let length = chunk.as_ref().map_or(0, Bytes::len);
         // Sending fails once the import has ended.
         if pieces.send(chunk).await.is_err() {
-            ignored += length;
+            drained_bytes += length;
         }
-        if is_last || ignored > IGNORED_BYTES_MAX {
+        if is_last || drained_bytes > DRAINED_BYTES_MAX {
             return Ok(());
         }
     }
@@ -142,7 +148,7 @@ fn with_advice(error: Error) -> Error {
     }
 }
 
-fn options(call: &Call) -> Result<Import> {
+fn options(call: &HttpCall) -> Result<ImportRequest> {
     let batch = call.number("batch")?;
     if let Some(batch) = batch.filter(|batch| !(1..=BATCH_RECORDS_MAX as u64).contains(batch)) {
         return Err(Error::invalid(format!(
@@ -156,49 +162,49 @@ fn options(call: &Call) -> Result<Import> {
             return Err(Error::invalid(format!("on_error must be stop or skip, found {other:?}")));
         }
     };
-    Ok(Import {
+    Ok(ImportRequest {
         collection: call.path("collection"),
         batch: batch.map(|batch| batch as usize),
         skipping: Skipping { on_error, identical: false },
     })
 }
 
-impl Decoder for Lines {
-    fn decode(&mut self, patience: impl Fn() -> Option<Duration>) -> Result<Option<Decoded>> {
+impl ImportDecoder for LineReader {
+    fn decode(&mut self, wait_max: impl Fn() -> Option<Duration>) -> Result<Option<ImportElement>> {
         loop {
-            match self.next(&patience) {
-                Some(Next::Line(Ok(line))) if without_mark(&line).trim_ascii().is_empty() => {}
-                Some(Next::Line(line)) => {
-                    return Ok(Some(Decoded::Item(line.and_then(|line| item(&line)))));
+            match self.next(&wait_max) {
+                Some(NextLine::Line(Ok(line))) if strip_bom(&line).trim_ascii().is_empty() => {}
+                Some(NextLine::Line(line)) => {
+                    return Ok(Some(ImportElement::Item(line.and_then(|line| parse_line(&line)))));
                 }
-                Some(Next::Late) => return Ok(Some(Decoded::Pause)),
-                None => return self.failure.take().map_or(Ok(None), Err),
+                Some(NextLine::TimedOut) => return Ok(Some(ImportElement::Pause)),
+                None => return self.fatal_error.take().map_or(Ok(None), Err),
             }
         }
     }
 }
 
-fn item(line: &[u8]) -> Result<Keyed> {
+fn parse_line(line: &[u8]) -> Result<Keyed> {
     supervision::check()?;
     supervision::begin_conversion(line.len())?;
     // If the body was joined from several files, any line can begin with a byte-order mark.
-    let text = str::from_utf8(without_mark(line));
+    let text = str::from_utf8(strip_bom(line));
     let text = text.map_err(|_| Error::invalid("the line is not UTF-8; send the text as UTF-8"))?;
     read_item(text)
 }
 
 /// Splits chunks into lines, without their newlines.
-struct Lines {
+struct LineReader {
     /// `None` marks the end of the body. If the channel closes without it, the body ended early.
-    pieces: mpsc::Receiver<Option<Bytes>>,
+    chunks: mpsc::Receiver<Option<Bytes>>,
     /// The unread part of the current chunk.
-    piece: Bytes,
+    chunk: Bytes,
     /// The beginning of the current line, from earlier chunks.
     line: Vec<u8>,
     /// Length of that beginning, which is not kept if it is too long.
     length: usize,
     /// Why the current line is refused.
-    fault: Option<Error>,
+    line_error: Option<Error>,
     /// Set at the end of the body, or after a fault that ends the import.
     has_ended: bool,
     /// Decides whether a line that is too long is skipped, or ends the import.
@@ -206,71 +212,71 @@ struct Lines {
     /// Size limit of a line.
     bytes_max: usize,
     /// The memory of the current line.
-    room: Room,
+    quota: BodyQuota,
     /// The limits at the start of the request, against which `room` is checked.
     limits: Limits,
     /// Why the rest of the body was not read.
-    failure: Option<Error>,
+    fatal_error: Option<Error>,
 }
 
 /// The next line of a body.
 #[derive(Debug)]
-enum Next {
+enum NextLine {
     Line(Result<Vec<u8>>),
     /// The next chunk has not come in time.
-    Late,
+    TimedOut,
 }
 
-impl Lines {
+impl LineReader {
     fn new(
-        pieces: mpsc::Receiver<Option<Bytes>>,
+        chunks: mpsc::Receiver<Option<Bytes>>,
         on_error: OnError,
-        room: Room,
+        quota: BodyQuota,
         limits: Limits,
     ) -> Self {
-        Lines {
-            pieces,
-            piece: Bytes::new(),
+        LineReader {
+            chunks,
+            chunk: Bytes::new(),
             line: Vec::new(),
             length: 0,
-            fault: None,
+            line_error: None,
             has_ended: false,
             on_error,
             bytes_max: LINE_BYTES_MAX,
-            room,
+            quota,
             limits,
-            failure: None,
+            fatal_error: None,
         }
     }
 
-    /// Returns the next line, or `None` at the end. `patience` returns how long the next chunk may take. It is only
+    /// Returns the next line, or `None` at the end. `wait_max` returns how long the next chunk may take. It is only
     /// called if a chunk is needed.
-    fn next(&mut self, patience: impl Fn() -> Option<Duration>) -> Option<Next> {
+    fn next(&mut self, wait_max: impl Fn() -> Option<Duration>) -> Option<NextLine> {
         while !self.has_ended {
-            let end = self.piece.iter().position(|byte| *byte == b'\n');
-            let part = self.piece.split_to(end.unwrap_or(self.piece.len()));
-            self.keep(&part);
-            if let Some(fault) = self.fault.as_ref().filter(|fault| !self.skips(fault)) {
-                self.failure = Some(fault.again());
+            let end = self.chunk.iter().position(|byte| *byte == b'\n');
+            let part = self.chunk.split_to(end.unwrap_or(self.chunk.len()));
+            self.append(&part);
+            if let Some(fault) = self.line_error.as_ref().filter(|fault| !self.can_skip(fault)) {
+                self.fatal_error = Some(fault.again());
                 self.has_ended = true;
-                return Some(Next::Line(self.take()));
+                return Some(NextLine::Line(self.finish_line()));
             }
             if end.is_some() {
-                self.piece.advance(1);
-                return Some(Next::Line(self.take()));
+                self.chunk.advance(1);
+                return Some(NextLine::Line(self.finish_line()));
             }
-            match self.receive(patience()) {
-                Err(_) => return Some(Next::Late),
-                Ok(Some(Some(piece))) => self.piece = piece,
+            match self.receive(wait_max()) {
+                Err(_) => return Some(NextLine::TimedOut),
+                Ok(Some(Some(chunk))) => self.chunk = chunk,
                 Ok(Some(None)) => {
                     self.has_ended = true;
-                    return (self.length > 0).then(|| Next::Line(self.take()));
+                    return (self.length > 0).then(|| NextLine::Line(self.finish_line()));
                 }
                 Ok(None) => {
                     self.has_ended = true;
                     let error = Error::because(Reason::BodyIncomplete, "the body ended early");
-                    self.failure = Some(error.again());
-                    return Some(Next::Line(Err(error)));
+                    self.fatal_error = Some(error.again());
+                    return Some(NextLine::Line(Err(error)));
                 }
             }
         }
@@ -279,56 +285,57 @@ impl Lines {
 
     /// Whether the import continues after a line with this fault. An import that skips refused lines reads to the end
     /// of a long line, but not for ever.
-    fn skips(&self, fault: &Error) -> bool {
+    fn can_skip(&self, fault: &Error) -> bool {
         self.on_error == OnError::Skip
             && fault.code() == Code::TooLarge
             && self.length <= 2 * self.bytes_max
     }
 
-    /// Waits for the next message of the channel, at most for the time `patience`.
-    fn receive(&mut self, patience: Option<Duration>) -> Result<Option<Option<Bytes>>, Elapsed> {
-        match self.pieces.try_recv() {
-            Ok(piece) => return Ok(Some(piece)),
+    /// Waits for the next message of the channel, at most for the time `wait_max`.
+    fn receive(&mut self, wait_max: Option<Duration>) -> Result<Option<Option<Bytes>>, Elapsed> {
+        match self.chunks.try_recv() {
+            Ok(chunk) => return Ok(Some(chunk)),
             Err(TryRecvError::Disconnected) => return Ok(None),
-            Err(TryRecvError::Empty) => supervision::rest(),
+            Err(TryRecvError::Empty) => supervision::release_cpu(),
         }
-        match patience {
-            None => Ok(self.pieces.blocking_recv()),
-            Some(patience) => {
-                Handle::current().block_on(async { timeout(patience, self.pieces.recv()).await })
+        match wait_max {
+            None => Ok(self.chunks.blocking_recv()),
+            Some(wait_max) => {
+                Handle::current().block_on(async { timeout(wait_max, self.chunks.recv()).await })
             }
         }
     }
 
     /// Adds `part` to the current line, unless the line becomes too long. Counts the length in any case.
-    fn keep(&mut self, part: &[u8]) {
+    fn append(&mut self, part: &[u8]) {
         self.length += part.len();
-        if self.fault.is_some() {
+        if self.line_error.is_some() {
             return;
         }
         if self.length > self.bytes_max {
             // Free the memory while the rest of the line is skipped.
             self.line = Vec::new();
             let limit = "the length of a line in bytes";
-            self.fault = Some(Error::too_large(limit, self.length as u64, self.bytes_max as u64));
+            self.line_error =
+                Some(Error::too_large(limit, self.length as u64, self.bytes_max as u64));
             return;
         }
         if self.length > LINE_BYTES_UNCOUNTED
-            && let Err(fault) = self.room.take(part.len() as u64, &self.limits)
+            && let Err(fault) = self.quota.reserve(part.len() as u64, &self.limits)
         {
-            self.fault = Some(fault);
+            self.line_error = Some(fault);
             return;
         }
         self.line.extend_from_slice(part);
     }
 
     /// Ends the current line.
-    fn take(&mut self) -> Result<Vec<u8>> {
+    fn finish_line(&mut self) -> Result<Vec<u8>> {
         if std::mem::take(&mut self.length) > LINE_BYTES_UNCOUNTED {
-            self.room = self.room.another();
+            self.quota = self.quota.for_next_body();
         }
         let line = std::mem::take(&mut self.line);
-        self.fault.take().map_or(Ok(line), Err)
+        self.line_error.take().map_or(Ok(line), Err)
     }
 }
 
@@ -337,38 +344,38 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::requests::sharing::{BodyForm, Shares};
+    use crate::requests::admission::{BodyStage, PermitPools};
 
-    fn reader(pieces: mpsc::Receiver<Option<Bytes>>, on_error: OnError) -> Lines {
+    fn reader(chunks: mpsc::Receiver<Option<Bytes>>, on_error: OnError) -> LineReader {
         let limits = Limits::default();
-        let tenant = Shares::new(&limits).body(None, BodyForm::Decompressed);
-        Lines::new(pieces, on_error, Room::new(Arc::default(), tenant), limits)
+        let tenant = PermitPools::new(&limits).body_quota(None, BodyStage::Decompressed);
+        LineReader::new(chunks, on_error, BodyQuota::new(Arc::default(), tenant), limits)
     }
 
     /// Reads all lines, however long the chunks take.
-    fn all(lines: &mut Lines) -> impl Iterator<Item = Result<Vec<u8>>> {
+    fn read_all(lines: &mut LineReader) -> impl Iterator<Item = Result<Vec<u8>>> {
         std::iter::from_fn(|| match lines.next(|| None)? {
-            Next::Line(line) => Some(line),
-            Next::Late => panic!("nothing limits the time"),
+            NextLine::Line(line) => Some(line),
+            NextLine::TimedOut => panic!("nothing limits the time"),
         })
     }
 
-    fn lines(pieces: &[Option<&'static str>]) -> Vec<Result<String, &'static str>> {
-        let (send, receive) = mpsc::channel(pieces.len().max(1));
-        for piece in pieces {
-            send.try_send(piece.map(|text| Bytes::from_static(text.as_bytes()))).unwrap();
+    fn lines(chunks: &[Option<&'static str>]) -> Vec<Result<String, &'static str>> {
+        let (send, receive) = mpsc::channel(chunks.len().max(1));
+        for chunk in chunks {
+            send.try_send(chunk.map(|text| Bytes::from_static(text.as_bytes()))).unwrap();
         }
         drop(send);
-        all(&mut reader(receive, OnError::Stop))
+        read_all(&mut reader(receive, OnError::Stop))
             .map(|line| line.map(|line| String::from_utf8(line).unwrap()).map_err(|_| "!"))
             .collect()
     }
 
     #[test]
     fn lines_are_the_same_however_they_are_cut() {
-        let whole = ["a", "", "bc"].map(|line| Ok(line.to_owned()));
-        assert_eq!(lines(&[Some("a\n\nbc"), None]), whole);
-        assert_eq!(lines(&[Some("a"), Some("\n"), Some("\nb"), Some("c\n"), None]), whole);
+        let expected = ["a", "", "bc"].map(|line| Ok(line.to_owned()));
+        assert_eq!(lines(&[Some("a\n\nbc"), None]), expected);
+        assert_eq!(lines(&[Some("a"), Some("\n"), Some("\nb"), Some("c\n"), None]), expected);
         assert_eq!(lines(&[None]), []);
     }
 
@@ -384,12 +391,12 @@ mod tests {
         let begin: String = lengths.iter().map(|length| "x".repeat(*length) + "\n").collect();
         let sending = std::thread::spawn(move || {
             send.blocking_send(Some(begin.into())).unwrap();
-            let piece = || Some(Bytes::from_static(&[b'x'; 100]));
-            std::iter::from_fn(|| send.blocking_send(piece()).ok()).count() * 100
+            let chunk = || Some(Bytes::from_static(&[b'x'; 100]));
+            std::iter::from_fn(|| send.blocking_send(chunk()).ok()).count() * 100
         });
-        let mut lines = Lines { bytes_max: 1000, ..reader(receive, on_error) };
-        let errors = all(&mut lines).filter_map(|line| Some(line.err()?.code())).collect();
-        assert_eq!(lines.failure.as_ref().map(Error::code), Some(Code::TooLarge));
+        let mut lines = LineReader { bytes_max: 1000, ..reader(receive, on_error) };
+        let errors = read_all(&mut lines).filter_map(|line| Some(line.err()?.code())).collect();
+        assert_eq!(lines.fatal_error.as_ref().map(Error::code), Some(Code::TooLarge));
         drop(lines);
         (errors, sending.join().unwrap())
     }

@@ -8,18 +8,18 @@ mod collections;
 #[cfg(feature = "console")]
 mod console;
 mod database;
+pub mod etags;
 #[cfg(feature = "console")]
 mod evidence;
 pub mod feed;
+mod get_many;
 mod import;
-mod keys;
 pub mod operations;
 mod proofs;
 pub mod queries;
 mod records;
-mod steps;
-pub mod tags;
 mod tlog;
+mod transaction_ops;
 pub mod transactions;
 pub mod warnings;
 

@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
-use blockdb::api::operation::{ALL, Control, Facts, Generic, Offer};
+use blockdb::api::operation::{ALL, Control, DynamicDispatch, OperationSpec, Registration};
 use blockdb::{BackupReport, Document, Error, Object, Result, Value};
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::Value as Json;
 
 use crate::app::App;
-use crate::http::answer::{JSON, created, json as json_text};
-use crate::http::call::Call;
+use crate::http::call::HttpCall;
 use crate::http::openapi::path_params;
-use crate::http::portable::allows;
-use crate::http::route::{Answer, Body, Param, Place, Reply, Route};
+use crate::http::portable_schema::allows_type;
+use crate::http::response::{JSON, created, json as json_text};
+use crate::http::route::{BodySpec, HttpResult, ParamLocation, ResponseSpec, Route, RouteParam};
 use crate::http::schema;
 use crate::requests::problem::Problem;
 
@@ -25,26 +25,29 @@ pub fn routes(others: &[Route]) -> Vec<Route> {
     let is_served = |method: &str, path: &str| {
         others.iter().any(|route| route.method == method && *route.path == *path)
     };
-    let offered = ALL.iter().filter_map(|offer| {
-        let generic = offer.generic?;
-        let http = offer.facts.http?;
+    let generated = ALL.iter().filter_map(|registration| {
+        let generic = registration.generic?;
+        let http = registration.facts.http?;
         let (method, path) = http.split_once(' ')?;
         let path = format!("/v1{path}");
-        (!is_served(method, &path)).then(|| route(offer, generic, method, path))
+        (!is_served(method, &path)).then(|| build_route(registration, generic, method, path))
     });
-    offered.collect()
+    generated.collect()
 }
 
 /// The schemas to which the schemas of the operations refer.
 pub fn components() -> Json {
-    let (mut asked, mut answered) = generators();
-    for generic in ALL.iter().filter_map(|offer| offer.generic) {
-        (generic.arguments)(&mut asked);
-        (generic.answer)(&mut answered);
+    let (mut request_generator, mut response_generator) = generators();
+    for generic in ALL.iter().filter_map(|registration| registration.generic) {
+        (generic.arguments)(&mut request_generator);
+        (generic.answer)(&mut response_generator);
     }
-    answered.subschema_for::<BackupReport>();
-    let both = asked.take_definitions(true).into_iter().chain(answered.take_definitions(true));
-    Json::Object(both.map(|(name, schema)| (name, schema::plain(schema))).collect())
+    response_generator.subschema_for::<BackupReport>();
+    let definitions = request_generator
+        .take_definitions(true)
+        .into_iter()
+        .chain(response_generator.take_definitions(true));
+    Json::Object(definitions.map(|(name, schema)| (name, schema::simplified(schema))).collect())
 }
 
 /// The generators of schemas for requests and for responses. In a response, a field with a default is always present.
@@ -53,14 +56,14 @@ fn generators() -> (SchemaGenerator, SchemaGenerator) {
         SchemaSettings::draft2020_12()
             .with(|settings| settings.definitions_path = "/components/schemas".into())
     };
-    let asked = settings().for_deserialize().into_generator();
-    (asked, settings().for_serialize().into_generator())
+    let request_generator = settings().for_deserialize().into_generator();
+    (request_generator, settings().for_serialize().into_generator())
 }
 
 /// The arguments of an operation, and where its route takes them from.
 #[derive(Clone, Debug)]
-struct Arguments {
-    facts: Facts,
+struct ArgumentLayout {
+    spec: OperationSpec,
     /// The arguments in the path, with their schemas.
     in_path: Vec<(String, Json)>,
     /// The arguments in the query.
@@ -71,11 +74,16 @@ struct Arguments {
     needs_body: bool,
 }
 
-fn route(offer: &'static Offer, generic: Generic, method: &str, path: String) -> Route {
-    let facts = offer.facts;
+fn build_route(
+    registration: &'static Registration,
+    generic: DynamicDispatch,
+    method: &str,
+    path: String,
+) -> Route {
+    let spec = registration.facts;
     // Divide the arguments of the operation into path parameters and others.
-    let (mut asked, mut answered) = generators();
-    let mut schema = schema::plain((generic.arguments)(&mut asked).to_value());
+    let (mut request_generator, mut response_generator) = generators();
+    let mut schema = schema::simplified((generic.arguments)(&mut request_generator).to_value());
     let fields = schema["properties"].take();
     let is_required = |name: &str| {
         schema["required"].as_array().is_some_and(|names| names.iter().any(|one| one == name))
@@ -90,61 +98,69 @@ fn route(offer: &'static Offer, generic: Generic, method: &str, path: String) ->
     let has_body = !matches!(method, "GET" | "DELETE") && !others.is_empty();
     let needs_body = has_body && others.iter().any(|(name, _)| is_required(name));
     let body = has_body.then(|| {
-        let whole =
-            facts.route.body.and_then(|whole| others.iter().find(|(name, _)| name == whole));
-        let schema = match whole {
+        let body_argument = spec
+            .route
+            .body
+            .and_then(|body_argument| others.iter().find(|(name, _)| name == body_argument));
+        let schema = match body_argument {
             Some((_, schema)) => schema.clone(),
             None => {
-                let named = |(name, schema): &(String, Json)| match is_required(name) {
+                let schema_field = |(name, schema): &(String, Json)| match is_required(name) {
                     true => (name.clone(), schema.clone()),
                     false => (format!("{name}?"), schema.clone()),
                 };
-                schema::closed(Json::Object(others.iter().map(named).collect()))
+                schema::strict_object(Json::Object(others.iter().map(schema_field).collect()))
             }
         };
-        Body { optional: !needs_body, media: vec![(JSON, schema)] }
+        BodySpec { optional: !needs_body, media: vec![(JSON, schema)] }
     });
     let in_query = if has_body { Vec::new() } else { others };
     let params = in_query.iter().map(|(name, schema)| {
         let mut schema = schema.clone();
-        let about = schema.as_object_mut().and_then(|schema| schema.remove("description"));
-        let about = about.as_ref().and_then(Json::as_str).unwrap_or_default().to_owned();
+        let description = schema.as_object_mut().and_then(|schema| schema.remove("description"));
+        let description =
+            description.as_ref().and_then(Json::as_str).unwrap_or_default().to_owned();
         let required = is_required(name);
-        Param {
-            place: Place::Query,
+        RouteParam {
+            location: ParamLocation::Query,
             name: name.clone().into(),
             schema,
             required,
             is_deprecated: false,
-            about: about.into(),
+            description: description.into(),
         }
     });
     // Derive the status and the body of the response from the type of the result.
-    let answer = schema::plain((generic.answer)(&mut answered).to_value());
-    let has_answer = answer["type"] != "null";
-    let (status, about) = match facts.route.creates {
-        _ if !has_answer => (204, "It is done."),
+    let result_schema = schema::simplified((generic.answer)(&mut response_generator).to_value());
+    let has_result = result_schema["type"] != "null";
+    let (status, description) = match spec.route.creates {
+        _ if !has_result => (204, "It is done."),
         Some(_) => (201, "The created object."),
         None => (200, "The result."),
     };
-    let media = if has_answer { vec![(JSON, answer)] } else { Vec::new() };
+    let media = if has_result { vec![(JSON, result_schema)] } else { Vec::new() };
     // Assemble the route with its handler.
-    let name = facts.route.id.map_or_else(|| camel(facts.name), str::to_owned);
-    let arguments =
-        Arc::new(Arguments { facts, in_path, in_query: in_query.clone(), has_body, needs_body });
+    let name = spec.route.id.map_or_else(|| camel_case(spec.name), str::to_owned);
+    let arguments = Arc::new(ArgumentLayout {
+        spec,
+        in_path,
+        in_query: in_query.clone(),
+        has_body,
+        needs_body,
+    });
     let method = Method::from_bytes(method.as_bytes()).unwrap_or_default();
-    let act = move |call: Call| perform(offer, arguments.clone(), status, call);
-    let mut route = Route::of(method, path.into(), name.into(), facts.about.into(), act);
+    let handler = move |call: HttpCall| perform(registration, arguments.clone(), status, call);
+    let mut route = Route::dynamic(method, path.into(), name.into(), spec.about.into(), handler);
     route.params = params.collect();
     route.body = body;
-    route.replies = vec![Reply { status, about: about.into(), media }];
-    let route = if facts.writes { route.writes() } else { route };
-    let route = if facts.can_repeat { route.repeatable() } else { route };
-    route.fails(facts.route.errors)
+    route.responses = vec![ResponseSpec { status, description: description.into(), media }];
+    let route = if spec.writes { route.with_write_errors() } else { route };
+    let route = if spec.can_repeat { route.idempotent() } else { route };
+    route.fails_with(spec.route.errors)
 }
 
 /// The name of an operation in the spelling of generated clients.
-fn camel(name: &str) -> String {
+fn camel_case(name: &str) -> String {
     let mut words = name.split('_');
     let first = words.next().unwrap_or_default().to_owned();
     words.fold(first, |name, word| {
@@ -153,35 +169,35 @@ fn camel(name: &str) -> String {
     })
 }
 
-impl Arguments {
+impl ArgumentLayout {
     /// The arguments in the body.
-    async fn in_body(&self, call: &mut Call) -> Result<Object, Problem> {
+    async fn read_body(&self, call: &mut HttpCall) -> Result<Object, Problem> {
         if !self.has_body {
             return Ok(Object::new());
         }
-        let text = call.text().await?;
+        let text = call.body_text().await?;
         let length = text.len();
         if text.is_empty() && !self.needs_body {
             return Ok(Object::new());
         }
         let read = move || Document::from_json(&text)?.try_to_object();
         let body = call.convert(length, read).await?;
-        Ok(match self.facts.route.body {
+        Ok(match self.spec.route.body {
             Some(name) => Object::from_iter([(name, body)]),
             None => body,
         })
     }
 
     /// Adds the arguments in path and query to those in the body.
-    fn read(&self, call: &Call, mut arguments: Object) -> Result<Document> {
+    fn merge_path_and_query(&self, call: &HttpCall, mut arguments: Object) -> Result<Document> {
         for (name, schema) in &self.in_path {
-            if arguments.insert(name, typed(name, schema, call.path(name))?).is_some() {
+            if arguments.insert(name, parse_argument(name, schema, call.path(name))?).is_some() {
                 return Err(Error::invalid(format!("{name} belongs into the path, not the body")));
             }
         }
         for (name, schema) in &self.in_query {
             if let Some(text) = call.query(name) {
-                arguments.insert(name, typed(name, schema, text)?);
+                arguments.insert(name, parse_argument(name, schema, text)?);
             }
         }
         Document::from_value(&arguments)
@@ -189,7 +205,7 @@ impl Arguments {
 }
 
 /// The path of the resource that an operation with these arguments creates.
-fn place_of(template: &str, arguments: &Document) -> Result<String> {
+fn created_path(template: &str, arguments: &Document) -> Result<String> {
     let mut path = format!("/v1{template}");
     for name in path_params(template) {
         let value = arguments.text(name)?.unwrap_or_default();
@@ -199,11 +215,11 @@ fn place_of(template: &str, arguments: &Document) -> Result<String> {
 }
 
 /// Converts an argument from text to the type in its schema.
-fn typed(name: &str, schema: &Json, text: String) -> Result<Value> {
-    if allows(schema, "integer") {
-        return crate::http::call::number(name, &text)?.try_into();
+fn parse_argument(name: &str, schema: &Json, text: String) -> Result<Value> {
+    if allows_type(schema, "integer") {
+        return crate::http::call::parse_number(name, &text)?.try_into();
     }
-    match (allows(schema, "boolean"), &*text) {
+    match (allows_type(schema, "boolean"), &*text) {
         (true, "true") => Ok(Value::Bool(true)),
         (true, "false") => Ok(Value::Bool(false)),
         (true, _) => Err(Error::invalid(format!("{name} must be true or false: {text:?}"))),
@@ -212,23 +228,23 @@ fn typed(name: &str, schema: &Json, text: String) -> Result<Value> {
 }
 
 async fn perform(
-    offer: &'static Offer,
-    arguments: Arc<Arguments>,
+    registration: &'static Registration,
+    arguments: Arc<ArgumentLayout>,
     status: u16,
-    mut call: Call,
-) -> Answer {
-    let facts = offer.facts;
-    let body = arguments.in_body(&mut call).await?;
-    let given = arguments.read(&call, body)?;
-    let place = facts.route.creates.map(|path| place_of(path, &given)).transpose()?;
-    let execute = move |app: &App| app.perform(offer, &given, &Control::default());
-    let answer = match facts.is_urgent {
-        true => call.app.administer(execute).await?,
+    mut call: HttpCall,
+) -> HttpResult {
+    let spec = registration.facts;
+    let body = arguments.read_body(&mut call).await?;
+    let values = arguments.merge_path_and_query(&call, body)?;
+    let location = spec.route.creates.map(|path| created_path(path, &values)).transpose()?;
+    let execute = move |app: &App| app.perform(registration, &values, &Control::default());
+    let result = match spec.is_urgent {
+        true => call.app.call_as_admin(execute).await?,
         false => call.run(execute).await?,
     };
-    Ok(match place {
+    Ok(match location {
         _ if status == 204 => StatusCode::NO_CONTENT.into_response(),
-        Some(place) => created(&place, json_text(answer)),
-        None => json_text(answer),
+        Some(location) => created(&location, json_text(result)),
+        None => json_text(result),
     })
 }

@@ -1,25 +1,25 @@
 //! Routes for queries with a filter: pages, lines, counts and query plans.
 
 use axum::http::Method;
-use blockdb::{Code, Document, Error, LogBound, Object, Result, Tally};
+use blockdb::{Code, Document, Error, LogBound, Object, QueryWarnings, Result};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::warnings::Uncovered;
+use super::warnings::AsOfWarnings;
 use crate::app::App;
-use crate::http::answer::{NDJSON, json as json_text, page_of};
-use crate::http::call::{Call, line_limit, page_limit, parse};
-use crate::http::route::{Answer, Route, on};
+use crate::http::call::{HttpCall, line_limit, page_limit, parse};
+use crate::http::response::{NDJSON, json as json_text, records_page_json};
+use crate::http::route::{HttpResult, Route, on};
 use crate::http::schema::{
-    self, closed, count, fields, flag, named, named_or_null, object, or_null, sort,
+    self, count, fields, flag, object, or_null, reference, reference_or_null, sort, strict_object,
 };
 use crate::http::stream;
 
 /// The schemas of this module.
 pub fn components() -> Value {
-    let find = closed(json!({
-        "filter?": named_or_null("Filter"),
+    let find = strict_object(json!({
+        "filter?": reference_or_null("Filter"),
         "sort?": or_null(sort()),
         "fields?": or_null(fields()),
         "skip?": schema::optional_count(),
@@ -34,14 +34,14 @@ pub fn components() -> Value {
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
-    let find = named("FindRecordsRequest");
-    let left_out = schema::list(named("LeftOut"));
+    let find = reference("FindRecordsRequest");
+    let skipped = schema::list(reference("LeftOut"));
     vec![
         on!(Method::POST, "/find", "findRecords", "Finds records by a filter.", find_records)
-            .takes(find.clone())
-            .gives(200, "A page.", named("RecordPage"))
-            .or_lines("findRecordLines")
-            .fails(&[Code::PreconditionFailed]),
+            .json_body(find.clone())
+            .responds(200, "A page.", reference("RecordPage"))
+            .ndjson_variant("findRecordLines")
+            .fails_with(&[Code::PreconditionFailed]),
         on!(
             Method::POST,
             "/explain",
@@ -49,9 +49,9 @@ pub fn routes() -> Vec<Route> {
             "Runs a query, and returns its plan.",
             explain_query
         )
-        .takes(find)
-        .gives(200, "The plan, and how much the query has read.", named("Explain"))
-        .fails(&[Code::PreconditionFailed]),
+        .json_body(find)
+        .responds(200, "The plan, and how much the query has read.", reference("Explain"))
+        .fails_with(&[Code::PreconditionFailed]),
         on!(
             Method::POST,
             "/count",
@@ -59,18 +59,18 @@ pub fn routes() -> Vec<Route> {
             "Counts the records that match a filter.",
             count_records
         )
-        .takes(closed(json!({
-            "filter?": named_or_null("Filter"),
+        .json_body(strict_object(json!({
+            "filter?": reference_or_null("Filter"),
             "as_of?": or_null(schema::time()),
             "as_of_seq?": schema::optional_count(),
             "all_revisions?": flag(),
         })))
-        .gives(
+        .responds(
             200,
             "The number of records.",
-            object(json!({ "count": count(), "left_out?": left_out })),
+            object(json!({ "count": count(), "left_out?": skipped })),
         )
-        .fails(&[Code::PreconditionFailed]),
+        .fails_with(&[Code::PreconditionFailed]),
     ]
 }
 
@@ -113,32 +113,32 @@ impl Fields {
 }
 
 /// Parses a filter. Without one, all records match.
-pub fn filter(raw: Option<&RawValue>) -> Result<Object> {
+pub fn parse_filter(raw: Option<&RawValue>) -> Result<Object> {
     let Some(raw) = raw else { return Ok(Object::new()) };
-    let read = Document::from_json(raw.get()).and_then(|filter| filter.try_to_object());
-    read.map_err(|error| error.within("filter"))
+    let parsed = Document::from_json(raw.get()).and_then(|filter| filter.try_to_object());
+    parsed.map_err(|error| error.within("filter"))
 }
 
-async fn find_records(call: Call) -> Answer {
+async fn find_records(call: HttpCall) -> HttpResult {
     run_query(call, false).await
 }
 
-async fn explain_query(call: Call) -> Answer {
+async fn explain_query(call: HttpCall) -> HttpResult {
     run_query(call, true).await
 }
 
-async fn run_query(mut call: Call, wants_plan: bool) -> Answer {
-    let body = call.text().await?;
+async fn run_query(mut call: HttpCall, wants_plan: bool) -> HttpResult {
+    let body = call.body_text().await?;
     let length = body.len();
     let read = move || {
         let mut query: Query = parse(&body)?;
         let as_of = LogBound::moment(query.as_of.as_deref(), query.as_of_seq)?;
-        Ok::<_, Error>((filter(query.filter.take().as_deref())?, as_of, query))
+        Ok::<_, Error>((parse_filter(query.filter.take().as_deref())?, as_of, query))
     };
     let (filter, as_of, query) = call.convert(length, read).await?;
     let Query { sort, fields, skip, limit, cursor, explain, all_revisions, .. } = query;
     let name = call.path("collection");
-    let ask = move |app: &App| {
+    let build_query = move |app: &App| {
         let sort = sort.map(Fields::into_list).unwrap_or_default();
         let fields = fields.unwrap_or_default();
         let find = app.db.collection(&name).find(filter)?.sort_by(&sort)?.fields(&fields)?;
@@ -152,28 +152,30 @@ async fn run_query(mut call: Call, wants_plan: bool) -> Answer {
             .into());
         }
         let limit = limit.map(|limit| page_limit(Some(limit))).transpose()?;
-        let explained = move |app: &App| match limit {
-            Some(limit) => ask(app)?.limit(limit).explain(),
-            None => ask(app)?.explain(),
+        let explain_plan = move |app: &App| match limit {
+            Some(limit) => build_query(app)?.limit(limit).explain(),
+            None => build_query(app)?.explain(),
         };
-        return call.answer(explained).await;
+        return call.run_to_json(explain_plan).await;
     }
     if call.accepts(NDJSON) {
         let limit = line_limit(limit, cursor.as_deref())?;
-        let uncovered = Uncovered::at(&call, as_of).await?;
+        let uncovered = AsOfWarnings::fetch(&call, as_of).await?;
         let lines = stream::lines(&call, move |app| {
-            let records = ask(app)?.limit(limit as u64).iter()?;
+            let records = build_query(app)?.limit(limit as u64).iter()?;
             Ok(records.map(|record| record.map(|record| record.to_json())))
         });
-        return uncovered.add_to(lines.await);
+        return uncovered.add_to_response(lines.await);
     }
     let limit = page_limit(limit)?;
-    let found = move |app: &App| {
-        let tally = Tally::default();
-        let page = page_of(&ask(app)?.tallying(&tally).page(limit, cursor.as_deref())?);
-        Ok(with_left_out(page, &tally))
+    let read_page = move |app: &App| {
+        let warnings = QueryWarnings::default();
+        let page = records_page_json(
+            &build_query(app)?.tallying(&warnings).page(limit, cursor.as_deref())?,
+        );
+        Ok(with_skipped(page, &warnings))
     };
-    Ok(json_text(call.run(found).await?))
+    Ok(json_text(call.run(read_page).await?))
 }
 
 /// The body of `count`.
@@ -188,25 +190,25 @@ struct Count<'a> {
     all_revisions: bool,
 }
 
-async fn count_records(mut call: Call) -> Answer {
-    let body = call.text().await?;
+async fn count_records(mut call: HttpCall) -> HttpResult {
+    let body = call.body_text().await?;
     let name = call.path("collection");
     let count = move |app: &App| {
         let Count { filter: raw, as_of, as_of_seq, all_revisions } = parse(&body)?;
         let as_of = LogBound::moment(as_of.as_deref(), as_of_seq)?;
-        let find = app.db.collection(&name).find(filter(raw)?)?;
-        let tally = Tally::default();
-        let count = find.as_of(as_of).all_revisions(all_revisions).tallying(&tally).count()?;
-        Ok(with_left_out(json!({ "count": count }).to_string(), &tally))
+        let find = app.db.collection(&name).find(parse_filter(raw)?)?;
+        let warnings = QueryWarnings::default();
+        let count = find.as_of(as_of).all_revisions(all_revisions).tallying(&warnings).count()?;
+        Ok(with_skipped(json!({ "count": count }).to_string(), &warnings))
     };
     Ok(json_text(call.run(count).await?))
 }
 
 /// Adds the field `left_out` to a JSON object, if the query has left something out.
-pub(super) fn with_left_out(mut object: String, tally: &Tally) -> String {
-    let left_out = tally.take();
-    if !left_out.is_empty() {
-        object.insert_str(object.len() - 1, &format!(",\"left_out\":{}", json!(left_out)));
+pub(super) fn with_skipped(mut object: String, warnings: &QueryWarnings) -> String {
+    let skipped = warnings.take();
+    if !skipped.is_empty() {
+        object.insert_str(object.len() - 1, &format!(",\"left_out\":{}", json!(skipped)));
     }
     object
 }

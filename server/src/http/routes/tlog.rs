@@ -14,22 +14,23 @@ use blockdb::{Code, Error, Result};
 
 use crate::app::App;
 use crate::http::Compressible;
-use crate::http::answer::{OCTETS, TEXT, typed, with};
-use crate::http::call::Call;
-use crate::http::route::{Answer, Route, on};
+use crate::http::call::HttpCall;
+use crate::http::response::{OCTETS, TEXT, with_header, with_media_type};
+use crate::http::route::{HttpResult, Route, on};
 use crate::http::schema::{binary, text};
 
 /// For tiles and bundles if the path names the log.
-const FOR_EVER: &str = "max-age=31536000, immutable";
+const CACHE_FOREVER: &str = "max-age=31536000, immutable";
 /// For tiles and bundles if the path names only the collection. When it is dropped, another log can get its name.
-const A_MINUTE: &str = "max-age=60";
+const CACHE_ONE_MINUTE: &str = "max-age=60";
 /// For the checkpoint, because the server can sign a new one every second.
-const A_SECOND: &str = "max-age=1";
+const CACHE_ONE_SECOND: &str = "max-age=1";
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
-    let file =
-        |route: Route| route.gives_as(200, "The file.", OCTETS, binary()).fails(&[Code::NotFound]);
+    let with_file_response = |route: Route| {
+        route.responds_as(200, "The file.", OCTETS, binary()).fails_with(&[Code::NotFound])
+    };
     vec![
         on!(
             Method::GET,
@@ -38,16 +39,16 @@ pub fn routes() -> Vec<Route> {
             "Returns the last signed checkpoint.",
             checkpoint
         )
-        .gives_as(200, "A C2SP signed note.", TEXT, text())
-        .fails(&[Code::NotFound]),
-        file(on!(
+        .responds_as(200, "A C2SP signed note.", TEXT, text())
+        .fails_with(&[Code::NotFound]),
+        with_file_response(on!(
             Method::GET,
             "/tlog/tile/{level}/{*tile}",
             "getTlogTile",
             "Returns hashes of the tree.",
             tile
         )),
-        file(on!(
+        with_file_response(on!(
             Method::GET,
             "/tlog/tile/entries/{*tile}",
             "getTlogEntries",
@@ -57,59 +58,64 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-async fn checkpoint(call: Call) -> Answer {
+async fn checkpoint(call: HttpCall) -> HttpResult {
     let path = call.path("collection");
-    let note =
-        call.run(move |app| app.db.collection(named_log(app, &path)?.0).last_checkpoint()).await?;
-    let none = || Error::new(Code::NotFound, "there is no signed checkpoint yet");
-    Ok(with(typed(TEXT, note.ok_or_else(none)?), CACHE_CONTROL, A_SECOND))
+    let note = call
+        .run(move |app| app.db.collection(resolve_log(app, &path)?.0).last_checkpoint())
+        .await?;
+    let not_found = || Error::new(Code::NotFound, "there is no signed checkpoint yet");
+    Ok(with_header(
+        with_media_type(TEXT, note.ok_or_else(not_found)?),
+        CACHE_CONTROL,
+        CACHE_ONE_SECOND,
+    ))
 }
 
-async fn tile(call: Call) -> Answer {
+async fn tile(call: HttpCall) -> HttpResult {
     let level = call.path("level");
     file(call, &level).await
 }
 
-async fn entries(call: Call) -> Answer {
+async fn entries(call: HttpCall) -> HttpResult {
     file(call, "entries").await
 }
 
-async fn file(call: Call, folder: &str) -> Answer {
+async fn file(call: HttpCall, folder: &str) -> HttpResult {
     let path = call.path("collection");
     let number = call.path("tile");
     let file = TilePath::parse(&format!("tile/{folder}/{number}"))?;
-    let (bytes, is_log) = call
+    let (bytes, names_generation) = call
         .run(move |app| {
-            let (name, is_log) = named_log(app, &path)?;
-            Ok((read(app, name, file)?, is_log))
+            let (name, names_generation) = resolve_log(app, &path)?;
+            Ok((read_tile(app, name, file)?, names_generation))
         })
         .await?;
-    let keep = if is_log { FOR_EVER } else { A_MINUTE };
-    let mut answer = with(typed(OCTETS, bytes), CACHE_CONTROL, keep);
+    let cache_control = if names_generation { CACHE_FOREVER } else { CACHE_ONE_MINUTE };
+    let mut response = with_header(with_media_type(OCTETS, bytes), CACHE_CONTROL, cache_control);
     if file.content == TileContent::Entries {
-        answer.extensions_mut().insert(Compressible);
+        response.extensions_mut().insert(Compressible);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// The collection that a path names, and whether the path names its log too. `not_found` if that log has ended.
-fn named_log<'a>(app: &App, path: &'a str) -> Result<(&'a str, bool)> {
+fn resolve_log<'a>(app: &App, path: &'a str) -> Result<(&'a str, bool)> {
     let Some((name, number)) = path.split_once('~') else { return Ok((path, false)) };
-    app.reach("export_tlog", name)?;
-    let newest = app.engine.collection(name)?.descriptor.incarnation();
-    match number.parse() == Ok(newest) {
+    app.checked_engine("export_tlog", name)?;
+    let generation = app.engine.collection(name)?.descriptor.log_generation();
+    match number.parse() == Ok(generation) {
         true => Ok((name, true)),
         false => Err(Error::new(
             Code::NotFound,
-            format!("the log of {name:?} is {name}~{newest} now, not {path}"),
+            format!("the log of {name:?} is {name}~{generation} now, not {path}"),
         )),
     }
 }
 
 /// The bytes of a file, if the last signed checkpoint covers all of it.
-fn read(app: &App, name: &str, file: TilePath) -> Result<Vec<u8>> {
-    let database = app.reach("export_tlog", name)?;
-    let size = database.prover().last_checkpoint(name)?.map_or(0, |note| note.signed.size);
+fn read_tile(app: &App, name: &str, file: TilePath) -> Result<Vec<u8>> {
+    let database = app.checked_engine("export_tlog", name)?;
+    let size = database.prover().last_checkpoint(name)?.map_or(0, |note| note.tree_head.size);
     let covered = match file.content {
         TileContent::Hashes { level } => blockdb::proof::tile::tile_level_hashes(size, level),
         TileContent::Entries => size,

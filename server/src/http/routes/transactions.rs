@@ -3,20 +3,20 @@
 
 use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
-use blockdb::hosting::limits::{ANSWER_BYTES_MAX, TRANSACTION_MS_MAX};
+use blockdb::hosting::limits::{RESPONSE_BYTES_MAX, TRANSACTION_MS_MAX};
 use blockdb::{Code, OperationList, Result, TransactionOptions};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::steps::Step;
+use super::transaction_ops::TransactionOp;
 use crate::app::App;
-use crate::http::answer::{created, json as json_text, text_of, told};
-use crate::http::call::{Call, parse};
-use crate::http::lists::{Item, Part};
-use crate::http::route::{Answer, Route};
+use crate::http::call::{HttpCall, parse};
+use crate::http::pagination::{ListItem, PageLimits};
+use crate::http::response::{created, json as json_text, serialize_response, to_json_text};
+use crate::http::route::{HttpResult, Route};
 use crate::http::schema::{
-    closed, collection_name, count, fields, flag, key, list, named, named_or_null, object,
-    optional_count, optional_text, or_null, sort, text, time,
+    collection_name, count, fields, flag, key, list, object, optional_count, optional_text,
+    or_null, reference, reference_or_null, sort, strict_object, text, time,
 };
 use crate::http::spool::Spool;
 use crate::http::stream;
@@ -24,10 +24,10 @@ use crate::requests::problem::Problem;
 use crate::requests::transactions::LEASE;
 
 /// Errors that concurrent transactions can cause.
-const GIVING_WAY: &[Code] =
+const CONTENTION_ERRORS: &[Code] =
     &[Code::Conflict, Code::Deadlock, Code::LockTimeout, Code::TransactionExpired];
 /// Errors that a write can cause.
-const REFUSED: &[Code] = &[
+const WRITE_ERRORS: &[Code] = &[
     Code::CollectionNotFound,
     Code::DuplicateKey,
     Code::PreconditionFailed,
@@ -37,7 +37,7 @@ const REFUSED: &[Code] = &[
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
-    let options = |route: Route| {
+    let with_options = |route: Route| {
         let timeout_ms = json!({ "type": "integer", "minimum": 1, "maximum": TRANSACTION_MS_MAX });
         route
             .query("read_only", flag(), "Read one snapshot, and lock nothing.")
@@ -49,65 +49,65 @@ pub fn routes() -> Vec<Route> {
         object(json!({ "transaction": text(), "state": states }))
     };
     vec![
-        options(Route::new(
+        with_options(Route::new(
             Method::POST,
             "/v1/transactions",
             "transact",
             "Carries out operations in order, all or nothing.",
             transact,
         ))
-        .once()
-        .takes(list(named("Operation")))
-        .gives(200, "One result for each operation.", results_of_all())
-        .writes()
-        .fails(&[Code::Erased])
-        .fails(GIVING_WAY)
-        .fails(REFUSED),
-        options(Route::new(
+        .accepts_idempotency_key()
+        .json_body(list(reference("Operation")))
+        .responds(200, "One result for each operation.", transact_result_schema())
+        .with_write_errors()
+        .fails_with(&[Code::Erased])
+        .fails_with(CONTENTION_ERRORS)
+        .fails_with(WRITE_ERRORS),
+        with_options(Route::new(
             Method::POST,
             "/v1/transactions/begin",
             "beginTransaction",
             "Begins a transaction. End it with commit or rollback.",
             begin,
         ))
-        .gives(
+        .responds(
             201,
             "Its id. It is rolled back after `lease_ms` without a request.",
             object(json!({ "transaction": text(), "started_at": time(), "lease_ms": count() })),
         )
-        .leads(
+        .links_to(
             "transaction",
             "id",
             &["operate", "commitTransaction", "rollBackTransaction", "getTransaction"],
         )
-        .fails(&[Code::ReadOnly]),
+        .fails_with(&[Code::ReadOnly]),
         Route::new(
             Method::GET,
             "/v1/transactions/{id}",
             "getTransaction",
             "Whether a transaction is open, or how it ended.",
-            state,
+            get_state,
         )
-        .gives(200, "The state.", outcome())
-        .fails(&[Code::NotFound]),
+        .responds(200, "The state.", outcome())
+        .fails_with(&[Code::NotFound]),
         Route::new(
             Method::POST,
             "/v1/transactions/{id}/operations",
             "operate",
             "Carries out operations in an open transaction, up to the first that fails.",
-            operate,
+            execute_operations,
         )
-        .takes(list(named("Step")))
-        .gives(
+        .json_body(list(reference("Step")))
+        .responds(
             200,
             "One result for each operation.",
-            object(json!({ "results": list(named_or_null("StepResult")) })),
+            object(json!({ "results": list(reference_or_null("StepResult")) })),
         )
-        .writes()
-        .without_key("if it gets no response, roll the transaction back and run it again, or send all operations to POST /v1/transactions")
-        .fails(&[Code::Erased])
-        .fails(GIVING_WAY)
-        .fails(REFUSED),
+        .with_write_errors()
+        .refuses_idempotency_key("if it gets no response, roll the transaction back and run it again, or send all operations to POST /v1/transactions")
+        .fails_with(&[Code::Erased])
+        .fails_with(CONTENTION_ERRORS)
+        .fails_with(WRITE_ERRORS),
         Route::new(
             Method::POST,
             "/v1/transactions/{id}/commit",
@@ -115,10 +115,10 @@ pub fn routes() -> Vec<Route> {
             "Commits a transaction: all writes or none.",
             commit,
         )
-        .gives(200, "The written records.", named("Commit"))
-        .writes().repeatable()
-        .fails(GIVING_WAY)
-        .fails(REFUSED),
+        .responds(200, "The written records.", reference("Commit"))
+        .with_write_errors().idempotent()
+        .fails_with(CONTENTION_ERRORS)
+        .fails_with(WRITE_ERRORS),
         Route::new(
             Method::POST,
             "/v1/transactions/{id}/rollback",
@@ -126,8 +126,8 @@ pub fn routes() -> Vec<Route> {
             "Rolls a transaction back.",
             roll_back,
         )
-        .gives_nothing(204, "It was rolled back.")
-        .fails(&[Code::TransactionExpired]),
+        .responds_empty(204, "It was rolled back.")
+        .fails_with(&[Code::TransactionExpired]),
     ]
 }
 
@@ -138,7 +138,7 @@ pub fn components() -> Value {
         "op": { "enum": ["insert", "put", "get"] },
         "collection": collection_name(),
         "key?": only_for("insert, put and get", optional_text()),
-        "document?": named("Document"),
+        "document?": reference("Document"),
         "expect?": only_for("put", optional_count()),
     });
     let mut step = operation.clone();
@@ -149,7 +149,7 @@ pub fn components() -> Value {
     step["end?"] = only_for("scan", optional_text());
     step["reverse?"] = only_for("scan", flag());
     step["limit?"] = only_for("scan, find and aggregate", optional_count());
-    step["filter?"] = named("Filter");
+    step["filter?"] = reference("Filter");
     step["sort?"] = only_for("find and aggregate", or_null(sort()));
     step["fields?"] = only_for("find", or_null(fields()));
     step["skip?"] = only_for("find", optional_count());
@@ -172,18 +172,18 @@ pub fn components() -> Value {
         "schema?": count(),
         "transaction?": text(),
         "actor?": text(),
-        "document?": named("Document"),
-        "records?": only_for("scan and find", list(named("Record"))),
+        "document?": reference("Document"),
+        "records?": only_for("scan and find", list(reference("Record"))),
         "has_more?": only_for("scan and find", flag()),
         "count?": only_for("count", count()),
-        "groups?": only_for("aggregate", list(named("Document"))),
+        "groups?": only_for("aggregate", list(reference("Document"))),
     }));
     result["description"] = json!(
         "A write returns its key. `get` returns the fields of a record, or null if the key is missing."
     );
     // Without this, the default Java client of openapi-generator throws for null in a list of results.
     result["additionalProperties"] = json!(true);
-    json!({ "Operation": closed(operation), "Step": closed(step), "StepResult": result })
+    json!({ "Operation": strict_object(operation), "Step": strict_object(step), "StepResult": result })
 }
 
 fn only_for(operations: &str, mut schema: Value) -> Value {
@@ -191,15 +191,15 @@ fn only_for(operations: &str, mut schema: Value) -> Value {
     schema
 }
 
-fn results_of_all() -> Value {
+fn transact_result_schema() -> Value {
     object(json!({
         "transaction": text(),
         "timestamp": { "type": ["string", "null"], "format": "date-time" },
-        "results": list(named_or_null("StepResult")),
+        "results": list(reference_or_null("StepResult")),
     }))
 }
 
-fn options(call: &Call) -> Result<TransactionOptions> {
+fn options(call: &HttpCall) -> Result<TransactionOptions> {
     let default = TransactionOptions::default();
     Ok(TransactionOptions {
         read_only: call.flag("read_only")?,
@@ -208,91 +208,92 @@ fn options(call: &Call) -> Result<TransactionOptions> {
     })
 }
 
-async fn transact(mut call: Call) -> Answer {
+async fn transact(mut call: HttpCall) -> HttpResult {
     let options = options(&call)?;
     let id = call.request_id()?;
-    let body = call.text().await?;
+    let body = call.body_text().await?;
     stream::json(&call, move |app| {
-        let list = OperationList::from_json(&body)?.holding_at_most(ANSWER_BYTES_MAX);
-        let done = match id {
+        let list = OperationList::from_json(&body)?.holding_at_most(RESPONSE_BYTES_MAX);
+        let outcome = match id {
             Some(id) => app.db.run_once(&list, options, &id)?,
             None => app.db.run(&list, options)?,
         };
-        let transaction = json!(done.transaction);
-        let timestamp = json!(done.timestamp);
-        let begin =
+        let transaction = json!(outcome.transaction);
+        let timestamp = json!(outcome.timestamp);
+        let prefix =
             format!("{{\"transaction\":{transaction},\"timestamp\":{timestamp},\"results\":");
         let app = app.clone();
-        let results = done.results.into_iter().map(move |result| -> Result<Item> {
-            Ok(Item { text: app.complete(result)?.to_json(), ..Item::default() })
+        let results = outcome.results.into_iter().map(move |result| -> Result<ListItem> {
+            Ok(ListItem { text: app.reload_document(result)?.to_json(), ..ListItem::default() })
         });
-        Ok(Part::WHOLE.texts(begin, results))
+        Ok(PageLimits::UNLIMITED.json_fragments(prefix, results))
     })
     .await
-    .map_err(Problem::of_write)
+    .map_err(Problem::for_write)
 }
 
-async fn begin(call: Call) -> Answer {
+async fn begin(call: HttpCall) -> HttpResult {
     let options = options(&call)?;
     let (id, started_at) = call
         .run(move |app| {
             let transaction = app.db.begin(options)?;
             let started_at = transaction.started_at().to_string();
-            Ok((app.transactions.hold(transaction)?, started_at))
+            Ok((app.transactions.register(transaction)?, started_at))
         })
         .await?;
     let lease_ms = LEASE.as_millis() as u64;
-    let begun = json!({ "transaction": id, "started_at": started_at, "lease_ms": lease_ms });
-    Ok(created(&format!("/v1/transactions/{id}"), told(&begun)?))
+    let body = json!({ "transaction": id, "started_at": started_at, "lease_ms": lease_ms });
+    Ok(created(&format!("/v1/transactions/{id}"), serialize_response(&body)?))
 }
 
-async fn state(call: Call) -> Answer {
+async fn get_state(call: HttpCall) -> HttpResult {
     let id = call.path("id");
     let outcome =
         move |app: &App| Ok(json!({ "transaction": id, "state": app.transactions.outcome(&id)? }));
-    call.answer(outcome).await
+    call.run_to_json(outcome).await
 }
 
-async fn operate(mut call: Call) -> Answer {
+async fn execute_operations(mut call: HttpCall) -> HttpResult {
     let id = call.path("id");
-    let body = call.text().await?;
+    let body = call.body_text().await?;
     stream::json(&call, move |app| {
         // Read all operations before the first one is executed.
         let raw: Vec<&RawValue> = parse(&body)?;
         let steps = raw.iter().enumerate().map(|(index, raw)| {
-            Step::read(raw.get()).map_err(|error| error.note(format!("in operation {index}")))
+            TransactionOp::parse(raw.get())
+                .map_err(|error| error.note(format!("in operation {index}")))
         });
         let steps = steps.collect::<Result<Vec<_>>>()?;
-        let transaction = app.transactions.using(&id)?;
+        let transaction = app.transactions.acquire(&id)?;
         let mut results = Spool::new(&app.engine);
         results.push("{\"results\":[")?;
         for (index, step) in steps.into_iter().enumerate() {
-            let done = step.carry_out(&transaction);
-            let text = done.map_err(|error| error.note(format!("in operation {index}")))?;
+            let outcome = step.execute(&transaction);
+            let text = outcome.map_err(|error| error.note(format!("in operation {index}")))?;
             results.push(if index > 0 { "," } else { "" })?;
             results.push(text)?;
         }
         results.push("]}")?;
-        results.into_pieces()
+        results.into_chunks()
     })
     .await
-    .map_err(Problem::of_write)
+    .map_err(Problem::for_write)
 }
 
-async fn commit(call: Call) -> Answer {
+async fn commit(call: HttpCall) -> HttpResult {
     let id = call.path("id");
-    let commit = move |app: &App| text_of(&app.transactions.commit(&id)?);
-    Ok(json_text(call.app.release(commit).await?))
+    let commit = move |app: &App| to_json_text(&app.transactions.commit(&id)?);
+    Ok(json_text(call.app.call_unqueued(commit).await?))
 }
 
-async fn roll_back(call: Call) -> Answer {
+async fn roll_back(call: HttpCall) -> HttpResult {
     let id = call.path("id");
     let roll_back = move |app: &App| {
         // Fails if the transaction has ended already, so that the client is informed.
-        drop(app.transactions.using(&id)?);
+        drop(app.transactions.acquire(&id)?);
         app.transactions.rollback(&id);
         Ok(())
     };
-    call.app.release(roll_back).await?;
+    call.app.call_unqueued(roll_back).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -12,19 +12,19 @@ const SECOND_US: i64 = 1_000_000;
 
 /// Times of backups.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Schedule {
+pub enum BackupCadence {
     /// So many microseconds after the last one.
     Every(i64),
     /// Every day at this time.
     Daily(Time, TimeZone),
 }
 
-impl Schedule {
+impl BackupCadence {
     /// Parses `6h`, `03:30` or `03:30 Europe/Berlin`.
-    pub fn parse(text: &str) -> Result<Schedule> {
-        let refuse = |why: &str| {
+    pub fn parse(text: &str) -> Result<BackupCadence> {
+        let refuse = |reason: &str| {
             Error::invalid(format!(
-                "invalid schedule {text:?}: {why}; use an interval, as 6h, or a time, as 03:30 or 03:30 Europe/Berlin"
+                "invalid schedule {text:?}: {reason}; use an interval, as 6h, or a time, as 03:30 or 03:30 Europe/Berlin"
             ))
         };
         let mut words = text.split_whitespace();
@@ -47,7 +47,7 @@ impl Schedule {
                     TimeZone::get(name).map_err(|_| refuse("the time zone is unknown"))?
                 }
             };
-            return Ok(Schedule::Daily(time, zone));
+            return Ok(BackupCadence::Daily(time, zone));
         }
         if zone.is_some() {
             return Err(refuse("an interval has no time zone"));
@@ -55,7 +55,9 @@ impl Schedule {
         let interval = duration::parse(first, &[MINUTES, HOURS, DAYS]);
         let interval_us = interval.map(|it| i64::try_from(it.as_micros()).unwrap_or(i64::MAX));
         match interval_us {
-            Some(interval_us) if interval_us >= INTERVAL_US_MIN => Ok(Schedule::Every(interval_us)),
+            Some(interval_us) if interval_us >= INTERVAL_US_MIN => {
+                Ok(BackupCadence::Every(interval_us))
+            }
             Some(_) => Err(refuse("the interval is too short")),
             None => Err(refuse("the interval needs a number and m, h or d")),
         }
@@ -64,8 +66,8 @@ impl Schedule {
     /// When the backup after the one of `last_us` is due. Both are microseconds since 1970.
     pub fn next_us(&self, last_us: i64) -> i64 {
         match self {
-            Schedule::Every(interval_us) => last_us.saturating_add(*interval_us),
-            Schedule::Daily(time, zone) => {
+            BackupCadence::Every(interval_us) => last_us.saturating_add(*interval_us),
+            BackupCadence::Daily(time, zone) => {
                 let next = next_daily(last_us, *time, zone);
                 // Only times outside of the calendar have none.
                 next.unwrap_or_else(|| last_us.saturating_add(24 * 3600 * SECOND_US))
@@ -94,7 +96,7 @@ mod tests {
 
     fn next(schedule: &str, last: &str) -> String {
         let last_us = blockdb::Timestamp::parse(last).unwrap().micros();
-        let next_us = Schedule::parse(schedule).unwrap().next_us(last_us);
+        let next_us = BackupCadence::parse(schedule).unwrap().next_us(last_us);
         blockdb::Timestamp::from_micros(next_us).to_string()[..16].to_owned()
     }
 
@@ -119,7 +121,7 @@ mod tests {
     #[test]
     fn an_invalid_schedule_is_refused_with_its_text() {
         for text in ["", "6", "h", "0h", "-1h", "6 h", "25:00", "3:30", "03:30 Nowhere", "6h UTC"] {
-            let error = Schedule::parse(text).unwrap_err();
+            let error = BackupCadence::parse(text).unwrap_err();
             assert!(error.detail().contains(&format!("{text:?}")), "{error}");
         }
     }

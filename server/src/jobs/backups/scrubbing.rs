@@ -11,117 +11,122 @@ use blockdb::hosting::backups::{ScrubCursor, ScrubSlice};
 use blockdb::{Code, Error, Result, Timestamp};
 use blockdb_storage::runtime::blocking;
 
-use super::memory::PlaceMemory;
-use super::plan::Plan;
+use super::plan::BackupPlan;
+use super::state_file::DestinationState;
 
 const MINUTE_US: i64 = 60_000_000;
 /// The time between the beginnings of two passes. Each one downloads the whole backup.
-const PASS_US: i64 = 7 * 24 * 60 * MINUTE_US;
+const PASS_INTERVAL_US: i64 = 7 * 24 * 60 * MINUTE_US;
 /// The pause after a slice.
-const SLICE_US: i64 = MINUTE_US;
+const SLICE_PAUSE_US: i64 = MINUTE_US;
 /// About 1 MiB in a second. Slices are longer if a pass would not end in time.
 const SLICE_BYTES: u64 = 64 << 20;
 /// The pause between two checks of the destination while no pass runs, and after a failure.
-const IDLE_US: i64 = 15 * MINUTE_US;
+const IDLE_PAUSE_US: i64 = 15 * MINUTE_US;
 /// So many failed checks in sequence raise the alert. Fewer can be a short outage.
-const FAILURES_MIN: u32 = 4;
+const ALERT_FAILURES_MIN: u32 = 4;
 /// The alert stays for this time after a repair, because the storage may be failing.
-const REPAIRED_US: i64 = 24 * 60 * MINUTE_US;
+const REPAIR_ALERT_US: i64 = 24 * 60 * MINUTE_US;
 
 /// What this node knows about the backups in the destination.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Scrubbing {
+pub struct BackupScrubState {
     /// The current state, which may be newer than the file.
-    memory: PlaceMemory,
+    state: DestinationState,
     /// The content of the file. `None` until it is read.
-    stored: Option<PlaceMemory>,
+    persisted: Option<DestinationState>,
     /// Why this node must not write there.
     refusal: Option<String>,
     /// Why the last failed check has failed.
-    failure: Option<String>,
-    failures: u32,
+    last_error: Option<String>,
+    consecutive_failures: u32,
     /// When the next check is due, in monotonic microseconds.
     next_us: u64,
     /// When damage was noticed, if no backup has tried to repair it yet.
     pub repair_due_us: Option<i64>,
 }
 
-impl Scrubbing {
-    /// Whether [`Scrubbing::look`] is due.
+impl BackupScrubState {
+    /// Whether [`BackupScrubState::run_step`] is due.
     pub fn is_due(&self, database: &Database) -> bool {
         database.host().clock.monotonic_us() >= self.next_us
     }
 
     /// Inspects the destination, and reads the next slice. `last_us` is the newest backup that this node has seen
     /// there.
-    pub async fn look(&mut self, plan: &Plan, database: &Arc<Database>, last_us: Option<i64>) {
-        let mut pause_us = IDLE_US;
+    pub async fn run_step(
+        &mut self,
+        plan: &BackupPlan,
+        database: &Arc<Database>,
+        last_us: Option<i64>,
+    ) {
+        let mut pause_us = IDLE_PAUSE_US;
         match self.read_slice(plan, database, last_us).await {
             Ok(has_more) => {
-                self.failures = 0;
-                pause_us = if has_more { SLICE_US } else { IDLE_US };
+                self.consecutive_failures = 0;
+                pause_us = if has_more { SLICE_PAUSE_US } else { IDLE_PAUSE_US };
             }
             // Another node is making a backup.
             Err(error) if error.code() == Code::Locked => {}
             Err(error) => {
                 tracing::warn!(%error, "the backup cannot be verified");
-                self.failure = Some(error.to_string());
-                self.failures += 1;
+                self.last_error = Some(error.to_string());
+                self.consecutive_failures += 1;
             }
         }
         self.next_us = database.host().clock.monotonic_us() + pause_us.unsigned_abs();
-        self.store(database).await;
+        self.persist(database).await;
     }
 
     /// Returns whether the pass has more slices.
     async fn read_slice(
         &mut self,
-        plan: &Plan,
+        plan: &BackupPlan,
         database: &Arc<Database>,
         last_us: Option<i64>,
     ) -> Result<bool> {
         self.inspect(plan, database).await?;
         let now_us = database.wall_us();
-        let Some(from) = next_slice(&self.memory, last_us, now_us) else { return Ok(false) };
-        let slices_max = (PASS_US / SLICE_US).unsigned_abs();
-        let slice = ScrubSlice { from, bytes_min: SLICE_BYTES, slices_max };
-        let scrubbed = plan.target.scrub(database, slice).await?;
-        for fault in &scrubbed.report.faults {
+        let Some(start) = next_slice(&self.state, last_us, now_us) else { return Ok(false) };
+        let slices_max = (PASS_INTERVAL_US / SLICE_PAUSE_US).unsigned_abs();
+        let slice = ScrubSlice { start, bytes_min: SLICE_BYTES, slices_max };
+        let outcome = plan.target.scrub(database, slice).await?;
+        for fault in &outcome.report.faults {
             tracing::warn!(file = %fault.file.display(), what = fault.what, "the backup is damaged");
-            self.note_marks(true, now_us);
+            self.record_damage_marks(true, now_us);
         }
-        if let Some(why) = scrubbed.report.not_marked {
-            let detail = format!("its damage cannot be marked for a repair: {why}");
+        if let Some(reason) = outcome.report.not_marked {
+            let detail = format!("its damage cannot be marked for a repair: {reason}");
             return Err(Error::new(Code::Corrupt, detail));
         }
-        if self.memory.cursor.is_none() {
-            self.memory.pass_began_us = Some(now_us);
+        if self.state.cursor.is_none() {
+            self.state.pass_began_us = Some(now_us);
         }
-        self.memory.cursor = scrubbed.next;
-        if self.memory.cursor.is_none() {
+        self.state.cursor = outcome.next;
+        if self.state.cursor.is_none() {
             tracing::info!("the whole backup was read");
         }
-        Ok(self.memory.cursor.is_some())
+        Ok(self.state.cursor.is_some())
     }
 
     /// Looks for marks of damage. Fails if the earlier backups are gone, or belong to the original of this database.
-    pub async fn inspect(&mut self, plan: &Plan, database: &Arc<Database>) -> Result<()> {
+    pub async fn inspect(&mut self, plan: &BackupPlan, database: &Arc<Database>) -> Result<()> {
         // A refusal ends if the operator has deleted the file.
-        let is_stored = self.stored.as_ref() == Some(&self.memory);
-        if self.stored.is_none() || self.refusal.is_some() && is_stored {
+        let is_stored = self.persisted.as_ref() == Some(&self.state);
+        if self.persisted.is_none() || self.refusal.is_some() && is_stored {
             self.load(plan, database).await?;
         }
-        let PlaceMemory { place, folder, .. } = &self.memory;
-        let file = PlaceMemory::path(database);
+        let DestinationState { place: destination, folder, .. } = &self.state;
+        let file = DestinationState::path(database);
         let file = file.display();
-        self.refusal = if self.memory.is_copy {
+        self.refusal = if self.state.is_copy {
             Some(format!(
-                "this database is a copy of the one in {folder}, whose backups are in {place}; set another backup.place. If the original \
+                "this database is a copy of the one in {folder}, whose backups are in {destination}; set another backup.place. If the original \
                  is gone for good, delete {file}"
             ))
-        } else if self.memory.had_backups && plan.target.is_empty().await? {
+        } else if self.state.had_backups && plan.target.is_empty().await? {
             Some(format!(
-                "the earlier backups in {place} are gone; mount it again, or check its endpoint. To begin without them, set another \
+                "the earlier backups in {destination} are gone; mount it again, or check its endpoint. To begin without them, set another \
                  backup.place, or delete {file}"
             ))
         } else {
@@ -130,127 +135,134 @@ impl Scrubbing {
         if let Some(refusal) = &self.refusal {
             return Err(Error::new(Code::PreconditionFailed, refusal.clone()));
         }
-        if self.memory.had_backups {
-            self.note_marks(plan.target.has_marks(database).await?, database.wall_us());
+        if self.state.had_backups {
+            self.record_damage_marks(
+                plan.target.has_damage_marks(database).await?,
+                database.wall_us(),
+            );
         }
         Ok(())
     }
 
-    fn note_marks(&mut self, has_marks: bool, now_us: i64) {
-        match (self.memory.is_damaged, has_marks) {
+    fn record_damage_marks(&mut self, has_marks: bool, now_us: i64) {
+        match (self.state.is_damaged, has_marks) {
             (false, true) => self.repair_due_us = Some(now_us),
             (true, false) => {
                 tracing::info!("the backup was repaired");
-                self.memory.repaired_us = Some(now_us);
+                self.state.repaired_us = Some(now_us);
                 self.repair_due_us = None;
             }
             _ => {}
         }
-        self.memory.is_damaged = has_marks;
+        self.state.is_damaged = has_marks;
     }
 
     /// Records that the destination has a backup of this database.
-    pub async fn note_backups(&mut self, database: &Arc<Database>) {
-        self.memory.had_backups = true;
-        self.store(database).await;
+    pub async fn record_has_backups(&mut self, database: &Arc<Database>) {
+        self.state.had_backups = true;
+        self.persist(database).await;
     }
 
     /// Records the end of an attempt. `made_us` is the time of its state, if it has succeeded.
-    pub async fn note_attempt(
+    pub async fn record_attempt(
         &mut self,
-        plan: &Plan,
+        plan: &BackupPlan,
         database: &Arc<Database>,
         made_us: Option<i64>,
     ) {
         self.repair_due_us = None;
         if made_us.is_some() {
-            self.memory.had_backups = true;
-            self.memory.made_us = made_us;
-            if self.memory.is_damaged
+            self.state.had_backups = true;
+            self.state.made_us = made_us;
+            if self.state.is_damaged
                 && let Err(error) = self.inspect(plan, database).await
             {
                 tracing::warn!(%error, "the repair of the backup is not confirmed yet");
             }
         }
-        self.store(database).await;
+        self.persist(database).await;
     }
 
     /// Begins a pass now, unless one runs or has found damage. It is called when a backup meets damage, because only a
     /// scrub marks damage for a repair.
-    pub fn hasten(&mut self) {
-        if self.memory.cursor.is_none() && !self.memory.is_damaged {
-            self.memory.pass_began_us = None;
+    pub fn start_pass_now(&mut self) {
+        if self.state.cursor.is_none() && !self.state.is_damaged {
+            self.state.pass_began_us = None;
             self.next_us = 0;
         }
     }
 
-    async fn load(&mut self, plan: &Plan, database: &Arc<Database>) -> Result<()> {
+    async fn load(&mut self, plan: &BackupPlan, database: &Arc<Database>) -> Result<()> {
         let reader = database.clone();
-        let place = plan.target.to_string();
-        let stored = blocking(move || PlaceMemory::load(&reader, &place)).await?;
+        let destination = plan.target.to_string();
+        let persisted = blocking(move || DestinationState::load(&reader, &destination)).await?;
         let reader = database.clone();
-        let memory = stored.clone();
-        self.memory = blocking(move || memory.with_folder(&reader)).await?;
-        self.stored = Some(stored);
+        let state = persisted.clone();
+        self.state = blocking(move || state.with_folder(&reader)).await?;
+        self.persisted = Some(persisted);
         // A restart may have interrupted the repair.
-        self.repair_due_us = self.memory.is_damaged.then(|| database.wall_us());
+        self.repair_due_us = self.state.is_damaged.then(|| database.wall_us());
         Ok(())
     }
 
     /// Stores the state if it has changed. A failure is logged, because a full disk must not stop backups.
-    async fn store(&mut self, database: &Arc<Database>) {
+    async fn persist(&mut self, database: &Arc<Database>) {
         // A mistyped destination must not replace the state of the right one.
-        if !self.memory.had_backups || self.stored.as_ref().is_none_or(|it| *it == self.memory) {
+        if !self.state.had_backups || self.persisted.as_ref().is_none_or(|it| *it == self.state) {
             return;
         }
         let writer = database.clone();
-        let memory = self.memory.clone();
-        match blocking(move || memory.store(&writer).map(|()| memory)).await {
-            Ok(memory) => self.stored = Some(memory),
+        let state = self.state.clone();
+        match blocking(move || state.store(&writer).map(|()| state)).await {
+            Ok(state) => self.persisted = Some(state),
             Err(error) => tracing::warn!(%error, "a restart would forget the state of the backups"),
         }
     }
 
     /// A message for operators if the backups are gone, damaged or unreadable. `failure` is that of the last backup.
     pub fn problem(&self, failure: Option<&str>) -> Option<String> {
-        let place = &self.memory.place;
+        let destination = &self.state.place;
         if self.refusal.is_some() {
             return self.refusal.clone();
         }
-        if self.memory.is_damaged {
+        if self.state.is_damaged {
             return Some(match failure {
-                None => format!("the backup in {place} is damaged, and the next backup repairs it"),
-                Some(why) => format!(
-                    "the backup in {place} is damaged, and the last backup has failed: {why}"
+                None => format!(
+                    "the backup in {destination} is damaged, and the next backup repairs it"
+                ),
+                Some(reason) => format!(
+                    "the backup in {destination} is damaged, and the last backup has failed: {reason}"
                 ),
             });
         }
-        let why = self.failure.as_ref().filter(|_| self.failures >= FAILURES_MIN)?;
-        Some(format!("the backup in {place} cannot be verified: {why}"))
+        let reason =
+            self.last_error.as_ref().filter(|_| self.consecutive_failures >= ALERT_FAILURES_MIN)?;
+        Some(format!("the backup in {destination} cannot be verified: {reason}"))
     }
 
-    /// [`Scrubbing::problem`], or else a message about a recent repair.
-    pub fn complaint(&self, now_us: i64, failure: Option<&str>) -> Option<String> {
+    /// [`BackupScrubState::problem`], or else a message about a recent repair.
+    pub fn alert_message(&self, now_us: i64, failure: Option<&str>) -> Option<String> {
         if let Some(problem) = self.problem(failure) {
             return Some(problem);
         }
-        let place = &self.memory.place;
+        let destination = &self.state.place;
         let repaired_us =
-            self.memory.repaired_us.filter(|it| is_recent(*it, now_us, REPAIRED_US))?;
+            self.state.repaired_us.filter(|it| is_recent(*it, now_us, REPAIR_ALERT_US))?;
         let time = Timestamp::from_micros(repaired_us);
         Some(format!(
-            "the backup in {place} was damaged, and was repaired at {time}; check its storage"
+            "the backup in {destination} was damaged, and was repaired at {time}; check its storage"
         ))
     }
 }
 
 /// Where the next slice begins. `None` if no pass is due, or if another node has made the last backup.
-fn next_slice(memory: &PlaceMemory, last_us: Option<i64>, now_us: i64) -> Option<ScrubCursor> {
-    if memory.made_us.is_none() || memory.made_us < last_us {
+fn next_slice(state: &DestinationState, last_us: Option<i64>, now_us: i64) -> Option<ScrubCursor> {
+    if state.made_us.is_none() || state.made_us < last_us {
         return None;
     }
-    let is_read = memory.pass_began_us.is_some_and(|it| is_recent(it, now_us, PASS_US));
-    memory.cursor.clone().or_else(|| (!is_read).then(ScrubCursor::default))
+    let is_pass_recent =
+        state.pass_began_us.is_some_and(|it| is_recent(it, now_us, PASS_INTERVAL_US));
+    state.cursor.clone().or_else(|| (!is_pass_recent).then(ScrubCursor::default))
 }
 
 /// A time far in the future comes from a wrong clock, and is not recent.
@@ -264,15 +276,15 @@ mod tests {
 
     #[test]
     fn the_node_of_the_last_backup_finishes_its_pass_and_begins_one_each_week() {
-        let mut memory = PlaceMemory { made_us: Some(5), ..PlaceMemory::default() };
+        let mut state = DestinationState { made_us: Some(5), ..DestinationState::default() };
         let first = Some(ScrubCursor::default());
-        assert_eq!(next_slice(&memory, Some(5), 0), first);
-        assert_eq!(next_slice(&memory, Some(6), 0), None);
-        memory.pass_began_us = Some(0);
-        assert_eq!(next_slice(&memory, Some(5), PASS_US - 1), None);
-        assert_eq!(next_slice(&memory, Some(5), PASS_US), first);
-        assert_eq!(next_slice(&memory, Some(5), -PASS_US), first);
-        memory.cursor = Some(ScrubCursor { name: "a".to_owned(), block: 7 });
-        assert_eq!(next_slice(&memory, None, 2 * PASS_US), memory.cursor);
+        assert_eq!(next_slice(&state, Some(5), 0), first);
+        assert_eq!(next_slice(&state, Some(6), 0), None);
+        state.pass_began_us = Some(0);
+        assert_eq!(next_slice(&state, Some(5), PASS_INTERVAL_US - 1), None);
+        assert_eq!(next_slice(&state, Some(5), PASS_INTERVAL_US), first);
+        assert_eq!(next_slice(&state, Some(5), -PASS_INTERVAL_US), first);
+        state.cursor = Some(ScrubCursor { name: "a".to_owned(), block: 7 });
+        assert_eq!(next_slice(&state, None, 2 * PASS_INTERVAL_US), state.cursor);
     }
 }

@@ -5,62 +5,67 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use blockdb::hosting::Database;
-use blockdb::hosting::backups::{ScrubSlice, Scrubbed};
-use blockdb::hosting::system::{RealVfs, list_found};
+use blockdb::hosting::backups::{ScrubOutcome, ScrubSlice};
+use blockdb::hosting::system::{RealVfs, list_if_exists};
 use blockdb::{Error, Result};
 use blockdb_storage::backup::{self, BlockingBucket};
 use blockdb_storage::runtime::blocking;
-use blockdb_storage::{Place, PlaceOptions, folder_of};
+use blockdb_storage::{ObjectStorage, PlaceOptions, folder_of};
 
 use crate::config::BackupSettings;
 
 /// Where scheduled backups are stored.
 #[derive(Clone, Debug)]
-pub enum Target {
+pub enum BackupDestination {
     Folder(PathBuf),
     /// A bucket with the files of a local copy.
     Bucket {
-        place: Place,
+        object_store: ObjectStorage,
         options: PlaceOptions,
-        copy: PathBuf,
+        local_copy: PathBuf,
     },
     /// A bucket with a direct backup.
     Direct {
-        place: Place,
+        object_store: ObjectStorage,
         options: PlaceOptions,
     },
 }
 
-impl fmt::Display for Target {
+impl fmt::Display for BackupDestination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Target::Folder(dir) => dir.display().fmt(f),
-            Target::Bucket { place, .. } | Target::Direct { place, .. } => place.fmt(f),
+            BackupDestination::Folder(dir) => dir.display().fmt(f),
+            BackupDestination::Bucket { object_store, .. }
+            | BackupDestination::Direct { object_store, .. } => object_store.fmt(f),
         }
     }
 }
 
-impl Target {
+impl BackupDestination {
     /// Reads the settings. This sends no request.
-    pub fn new(settings: &BackupSettings) -> Result<Target> {
-        let BackupSettings { place, copy, .. } = settings;
-        if place.starts_with("s3://") {
+    pub fn new(settings: &BackupSettings) -> Result<BackupDestination> {
+        let BackupSettings { place: object_store, copy, .. } = settings;
+        if object_store.starts_with("s3://") {
             if !copy.is_empty() && !Path::new(copy).is_absolute() {
                 return Err(Error::invalid(format!(
                     "backup.copy is invalid: use an absolute path instead of {copy:?}, or remove the setting"
                 )));
             }
             let options = settings.place_options();
-            let place = Place::open(place, &options)
+            let object_store = ObjectStorage::open(object_store, &options)
                 .map_err(|error| Error::invalid(format!("backup.place: {}", error.detail())))?;
             return Ok(match copy.is_empty() {
-                true => Target::Direct { place, options },
-                false => Target::Bucket { place, options, copy: PathBuf::from(copy) },
+                true => BackupDestination::Direct { object_store, options },
+                false => BackupDestination::Bucket {
+                    object_store,
+                    options,
+                    local_copy: PathBuf::from(copy),
+                },
             });
         }
-        let folder = folder_of(place).unwrap_or_else(|| PathBuf::from(place));
+        let folder = folder_of(object_store).unwrap_or_else(|| PathBuf::from(object_store));
         match folder.is_absolute() {
-            true => Ok(Target::Folder(folder)),
+            true => Ok(BackupDestination::Folder(folder)),
             false => Err(Error::invalid(
                 "backup.place is invalid: use the absolute path of a folder, or s3://bucket/prefix",
             )),
@@ -70,35 +75,38 @@ impl Target {
     /// Whether it has no trace of a backup, like a folder below a lost mount.
     pub async fn is_empty(&self) -> Result<bool> {
         match self.clone() {
-            Target::Folder(dir) => {
-                let entries = blocking(move || list_found(&RealVfs, &dir)).await?;
+            BackupDestination::Folder(dir) => {
+                let entries = blocking(move || list_if_exists(&RealVfs, &dir)).await?;
                 Ok(entries.iter().all(|entry| entry.name == "lost+found"))
             }
-            Target::Bucket { place, .. } | Target::Direct { place, .. } => {
-                Ok(!backup::exists(&place).await?)
+            BackupDestination::Bucket { object_store, .. }
+            | BackupDestination::Direct { object_store, .. } => {
+                Ok(!backup::exists(&object_store).await?)
             }
         }
     }
 
     /// Whether its backup has marked damage.
-    pub async fn has_marks(&self, database: &Database) -> Result<bool> {
+    pub async fn has_damage_marks(&self, database: &Database) -> Result<bool> {
         let scrubber = database.backups().scrubber();
         match self.clone() {
-            Target::Folder(dir) => blocking(move || scrubber.has_marks(&dir)).await,
-            Target::Bucket { place, .. } | Target::Direct { place, .. } => {
-                backup::has_marks(&place).await
+            BackupDestination::Folder(dir) => blocking(move || scrubber.has_marks(&dir)).await,
+            BackupDestination::Bucket { object_store, .. }
+            | BackupDestination::Direct { object_store, .. } => {
+                backup::has_damage_marks(&object_store).await
             }
         }
     }
 
     /// Reads a slice of its backup, and marks the damage.
-    pub async fn scrub(&self, database: &Database, slice: ScrubSlice) -> Result<Scrubbed> {
+    pub async fn scrub(&self, database: &Database, slice: ScrubSlice) -> Result<ScrubOutcome> {
         let scrubber = database.backups().scrubber();
         let target = self.clone();
         blocking(move || match target {
-            Target::Folder(dir) => scrubber.folder(&dir, &slice),
-            Target::Bucket { place, options, .. } | Target::Direct { place, options } => {
-                BlockingBucket::open(&place.to_string(), &options)?.scrub(&scrubber, &slice)
+            BackupDestination::Folder(dir) => scrubber.scrub_folder(&dir, &slice),
+            BackupDestination::Bucket { object_store, options, .. }
+            | BackupDestination::Direct { object_store, options } => {
+                BlockingBucket::open(&object_store.to_string(), &options)?.scrub(&scrubber, &slice)
             }
         })
         .await
@@ -109,9 +117,10 @@ impl Target {
         let database = database.clone();
         let target = self.clone();
         blocking(move || match target {
-            Target::Folder(dir) => database.backups().is_behind_folder(&dir),
-            Target::Bucket { place, options, .. } | Target::Direct { place, options } => {
-                BlockingBucket::open(&place.to_string(), &options)?.is_ahead_of(&database)
+            BackupDestination::Folder(dir) => database.backups().is_behind_folder(&dir),
+            BackupDestination::Bucket { object_store, options, .. }
+            | BackupDestination::Direct { object_store, options } => {
+                BlockingBucket::open(&object_store.to_string(), &options)?.is_ahead_of(&database)
             }
         })
         .await

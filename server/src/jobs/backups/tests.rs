@@ -10,7 +10,7 @@ use std::task::Poll;
 
 use blockdb::{Db, EraseOptions, Options, VerifyOptions, doc};
 use blockdb_proto::cluster::NodeStatus;
-use blockdb_storage::{Place, PlaceOptions, backup};
+use blockdb_storage::{ObjectStorage, PlaceOptions, backup};
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 
@@ -34,34 +34,39 @@ impl Setup {
         self.dir.path().join(name)
     }
 
-    fn place(&self) -> Place {
-        Place::open(self.path("place").to_str().unwrap(), &PlaceOptions::default()).unwrap()
+    fn object_store(&self) -> ObjectStorage {
+        ObjectStorage::open(self.path("place").to_str().unwrap(), &PlaceOptions::default()).unwrap()
     }
 
-    fn plan(&self, copy: &str) -> Plan {
-        Plan::for_test(self.place(), self.path(copy))
+    fn plan(&self, copy: &str) -> BackupPlan {
+        BackupPlan::for_test(self.object_store(), self.path(copy))
     }
 
-    fn add(&self, key: &str) {
+    fn insert(&self, key: &str) {
         self.db
             .collection("default")
             .insert((key, doc! { "text": format!("text-of-{key}") }))
             .unwrap();
     }
 
-    async fn back_up(&self, plan: &Plan, stored: &mut Stored) -> Result<i64> {
-        plan.run(self.db.database(), stored).await.map(|(_, time_us)| time_us)
+    async fn back_up(&self, plan: &BackupPlan, cache: &mut LocalCopyCache) -> Result<i64> {
+        plan.run(self.db.database(), cache).await.map(|(_, time_us)| time_us)
     }
 
     /// Restores the backup in the object store, also as of `time_us`. Returns the keys.
-    async fn restored(&self, name: &str, time_us: Option<i64>) -> BTreeSet<String> {
+    async fn restore_keys(&self, name: &str, time_us: Option<i64>) -> BTreeSet<String> {
         let fetched = self.path(&format!("{name}-fetched"));
-        backup::fetch(&self.place(), &fetched).await.unwrap();
-        self.restored_from(&fetched, name, time_us)
+        backup::fetch(&self.object_store(), &fetched).await.unwrap();
+        self.restore_keys_from(&fetched, name, time_us)
     }
 
     /// Restores the backup in the folder `fetched`.
-    fn restored_from(&self, fetched: &Path, name: &str, time_us: Option<i64>) -> BTreeSet<String> {
+    fn restore_keys_from(
+        &self,
+        fetched: &Path,
+        name: &str,
+        time_us: Option<i64>,
+    ) -> BTreeSet<String> {
         let options = Options::new();
         let to = self.path(name);
         match time_us {
@@ -77,7 +82,7 @@ impl Setup {
     }
 
     async fn newest(&self) -> Option<i64> {
-        backup::newest(&self.place()).await.unwrap().map(|(_, list)| list.time_us)
+        backup::newest_manifest(&self.object_store()).await.unwrap().map(|(_, list)| list.time_us)
     }
 }
 
@@ -92,45 +97,45 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     each.collect()
 }
 
-fn set(keys: &[&str]) -> BTreeSet<String> {
+fn key_set(keys: &[&str]) -> BTreeSet<String> {
     keys.iter().map(|key| (*key).to_owned()).collect()
 }
 
 #[tokio::test]
 async fn a_backup_in_a_bucket_is_restored_in_each_state_and_loses_erased_documents() {
     let setup = Setup::new();
-    let mut stored = Stored::default();
+    let mut cache = LocalCopyCache::default();
     let plan = setup.plan("copy");
-    setup.add("a");
-    setup.add("b");
-    let first_us = setup.back_up(&plan, &mut stored).await.unwrap();
-    setup.add("c");
+    setup.insert("a");
+    setup.insert("b");
+    let first_us = setup.back_up(&plan, &mut cache).await.unwrap();
+    setup.insert("c");
     // Another process continues the backup.
-    setup.back_up(&plan, &mut Stored::default()).await.unwrap();
-    assert_eq!(setup.restored("newest", None).await, set(&["a", "b", "c"]));
-    assert_eq!(setup.restored("first", Some(first_us)).await, set(&["a", "b"]));
+    setup.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap();
+    assert_eq!(setup.restore_keys("newest", None).await, key_set(&["a", "b", "c"]));
+    assert_eq!(setup.restore_keys("first", Some(first_us)).await, key_set(&["a", "b"]));
     let count = files(&setup.path("place")).len();
 
     let options = EraseOptions { reason: "a request".into(), ..EraseOptions::default() };
     setup.db.collection("default").erase(&["a"], &options).unwrap();
     for _ in 0..3 {
-        setup.back_up(&plan, &mut stored).await.unwrap();
+        setup.back_up(&plan, &mut cache).await.unwrap();
     }
     assert!(files(&setup.path("place")).len() < count + 20, "unused parts are deleted");
-    assert_eq!(setup.restored("erased", Some(first_us)).await.len(), 1);
+    assert_eq!(setup.restore_keys("erased", Some(first_us)).await.len(), 1);
     assert_eq!(plan.newest(setup.db.database()).await.unwrap().unzip().0, setup.newest().await);
 }
 
 /// Runs `future` on a runtime of its own, which accesses one file at a time. Access that has begun ends before this
 /// returns.
-fn finish<T>(future: impl Future<Output = T>) -> T {
+fn block_on_serial<T>(future: impl Future<Output = T>) -> T {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_all().max_blocking_threads(1).build().unwrap().block_on(future)
 }
 
-/// Polls `future` up to `steps` times, inside [`finish`]. Each step begins the next access to files and waits for its
+/// Polls `future` up to `steps` times, inside [`block_on_serial`]. Each step begins the next access to files and waits for its
 /// end. So the progress does not depend on the speed of the threads.
-async fn advance<T>(mut future: Pin<&mut impl Future<Output = T>>, steps: u32) -> Option<T> {
+async fn poll_steps<T>(mut future: Pin<&mut impl Future<Output = T>>, steps: u32) -> Option<T> {
     for _ in 0..steps {
         // While the only thread for files is occupied, no access can end during the poll.
         let (release, released) = mpsc::channel();
@@ -149,19 +154,23 @@ async fn advance<T>(mut future: Pin<&mut impl Future<Output = T>>, steps: u32) -
 #[test]
 fn a_backup_that_is_killed_at_any_moment_leaves_a_whole_one() {
     let setup = Setup::new();
-    let mut stored = Stored::default();
+    let mut cache = LocalCopyCache::default();
     let plan = setup.plan("copy");
-    setup.add("first");
-    finish(setup.back_up(&plan, &mut stored)).unwrap();
+    setup.insert("first");
+    block_on_serial(setup.back_up(&plan, &mut cache)).unwrap();
     let mut is_finished = false;
     for (round, steps) in [1, 4, 9, 16, 25, 36, 49, 10_000].into_iter().enumerate() {
-        setup.add(&format!("k{round}"));
-        let mut running = Box::pin(setup.back_up(&plan, &mut stored));
-        is_finished = finish(advance(running.as_mut(), steps)).transpose().unwrap().is_some();
-        drop(running);
-        let found = finish(setup.restored(&format!("round-{round}"), None));
-        assert!(found.contains("first"), "round {round}");
-        assert!(!is_finished || found.len() == round + 2, "round {round}: {found:?}");
+        setup.insert(&format!("k{round}"));
+        let mut in_progress = Box::pin(setup.back_up(&plan, &mut cache));
+        is_finished =
+            block_on_serial(poll_steps(in_progress.as_mut(), steps)).transpose().unwrap().is_some();
+        drop(in_progress);
+        let restored_keys = block_on_serial(setup.restore_keys(&format!("round-{round}"), None));
+        assert!(restored_keys.contains("first"), "round {round}");
+        assert!(
+            !is_finished || restored_keys.len() == round + 2,
+            "round {round}: {restored_keys:?}"
+        );
     }
     assert!(is_finished, "the last round has enough time");
 }
@@ -169,25 +178,28 @@ fn a_backup_that_is_killed_at_any_moment_leaves_a_whole_one() {
 #[test]
 fn a_restore_continues_with_the_next_backup_if_that_one_replaces_the_first() {
     let setup = Setup::new();
-    let mut stored = Stored::default();
+    let mut cache = LocalCopyCache::default();
     let plan = setup.plan("copy");
-    let place = setup.place();
-    setup.add("first");
-    finish(setup.back_up(&plan, &mut stored)).unwrap();
+    let object_store = setup.object_store();
+    setup.insert("first");
+    block_on_serial(setup.back_up(&plan, &mut cache)).unwrap();
     for (round, steps) in [1, 2, 3, 4, 6, 9].into_iter().enumerate() {
         let fetched = setup.path(&format!("fetched-{round}"));
-        finish(async {
-            let mut fetching = Box::pin(backup::fetch(&place, &fetched));
-            assert!(advance(fetching.as_mut(), steps).await.is_none(), "it was fetched too early");
-            setup.add(&format!("k{round}"));
-            setup.back_up(&plan, &mut stored).await.unwrap();
+        block_on_serial(async {
+            let mut fetching = Box::pin(backup::fetch(&object_store, &fetched));
+            assert!(
+                poll_steps(fetching.as_mut(), steps).await.is_none(),
+                "it was fetched too early"
+            );
+            setup.insert(&format!("k{round}"));
+            setup.back_up(&plan, &mut cache).await.unwrap();
             fetching.await.unwrap();
         });
-        let found = setup.restored_from(&fetched, &format!("round-{round}"), None);
+        let restored_keys = setup.restore_keys_from(&fetched, &format!("round-{round}"), None);
         // The fourth step receives the first part. If the new backup deletes only received parts, the earlier one is
         // fetched.
-        let least = if steps < 4 { round + 2 } else { round + 1 };
-        assert!(found.len() >= least, "after {steps} steps: {found:?}");
+        let keys_min = if steps < 4 { round + 2 } else { round + 1 };
+        assert!(restored_keys.len() >= keys_min, "after {steps} steps: {restored_keys:?}");
     }
 }
 
@@ -196,11 +208,11 @@ async fn another_node_takes_over_with_all_states_and_a_running_one_is_not_distur
     let setup = Setup::new();
     let one = setup.plan("one");
     let other = setup.plan("other");
-    setup.add("a");
-    let first_us = setup.back_up(&one, &mut Stored::default()).await.unwrap();
-    setup.add("b");
-    setup.back_up(&other, &mut Stored::default()).await.unwrap();
-    assert_eq!(setup.restored("first", Some(first_us)).await, set(&["a"]));
+    setup.insert("a");
+    let first_us = setup.back_up(&one, &mut LocalCopyCache::default()).await.unwrap();
+    setup.insert("b");
+    setup.back_up(&other, &mut LocalCopyCache::default()).await.unwrap();
+    assert_eq!(setup.restore_keys("first", Some(first_us)).await, key_set(&["a"]));
     // The copy of the first node would keep documents that are erased from now on.
     assert!(setup.path("one/current").exists());
     one.newest(setup.db.database()).await.unwrap();
@@ -208,96 +220,96 @@ async fn another_node_takes_over_with_all_states_and_a_running_one_is_not_distur
 
     let now_us = setup.db.database().shard.env.host.clock.wall_us();
     let claim = format!(r#"{{"copy":"a third one","until_us":{}}}"#, now_us + 60_000_000);
-    setup.place().put("running", claim.into()).await.unwrap();
-    let error = setup.back_up(&one, &mut Stored::default()).await.unwrap_err();
+    setup.object_store().put("running", claim.into()).await.unwrap();
+    let error = setup.back_up(&one, &mut LocalCopyCache::default()).await.unwrap_err();
     assert_eq!(error.code(), Code::Locked, "{error}");
     let claim = format!(r#"{{"copy":"a third one","until_us":{}}}"#, now_us - 1);
-    setup.place().put("running", claim.into()).await.unwrap();
-    setup.back_up(&one, &mut Stored::default()).await.unwrap();
+    setup.object_store().put("running", claim.into()).await.unwrap();
+    setup.back_up(&one, &mut LocalCopyCache::default()).await.unwrap();
 }
 
 #[tokio::test]
 async fn parts_that_the_bucket_has_deleted_are_stored_again() {
     let setup = Setup::new();
-    let mut stored = Stored::default();
+    let mut cache = LocalCopyCache::default();
     let plan = setup.plan("copy");
-    setup.add("a");
-    setup.back_up(&plan, &mut stored).await.unwrap();
+    setup.insert("a");
+    setup.back_up(&plan, &mut cache).await.unwrap();
     for part in files(&setup.path("place/parts")) {
         std::fs::remove_file(part).unwrap();
     }
-    setup.back_up(&plan, &mut stored).await.unwrap();
-    assert_eq!(setup.restored("again", None).await, set(&["a"]));
+    setup.back_up(&plan, &mut cache).await.unwrap();
+    assert_eq!(setup.restore_keys("again", None).await, key_set(&["a"]));
 }
 
 #[tokio::test]
 async fn a_local_copy_that_has_lost_files_is_fetched_again() {
     let setup = Setup::new();
     let plan = setup.plan("copy");
-    setup.add("a");
-    let first_us = setup.back_up(&plan, &mut Stored::default()).await.unwrap();
+    setup.insert("a");
+    let first_us = setup.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap();
     for file in files(&setup.path("copy/current/collections")) {
         std::fs::remove_file(file).unwrap();
     }
-    setup.add("b");
-    setup.back_up(&plan, &mut Stored::default()).await.unwrap();
-    assert_eq!(setup.restored("newest", None).await, set(&["a", "b"]));
-    assert_eq!(setup.restored("first", Some(first_us)).await, set(&["a"]));
+    setup.insert("b");
+    setup.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap();
+    assert_eq!(setup.restore_keys("newest", None).await, key_set(&["a", "b"]));
+    assert_eq!(setup.restore_keys("first", Some(first_us)).await, key_set(&["a"]));
 }
 
 #[tokio::test]
 async fn a_folder_of_others_is_not_taken_for_the_local_copy() {
     let setup = Setup::new();
-    setup.back_up(&setup.plan("copy"), &mut Stored::default()).await.unwrap();
-    let own = setup.path("app/current/index.html");
-    std::fs::create_dir_all(own.parent().unwrap()).unwrap();
-    std::fs::write(&own, "own").unwrap();
+    setup.back_up(&setup.plan("copy"), &mut LocalCopyCache::default()).await.unwrap();
+    let foreign_file = setup.path("app/current/index.html");
+    std::fs::create_dir_all(foreign_file.parent().unwrap()).unwrap();
+    std::fs::write(&foreign_file, "own").unwrap();
     let plan = setup.plan("app");
-    let error = setup.back_up(&plan, &mut Stored::default()).await.unwrap_err();
+    let error = setup.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap_err();
     assert!(error.detail().contains("backup.copy"), "{error}");
     plan.newest(setup.db.database()).await.unwrap_err();
-    assert!(own.exists());
+    assert!(foreign_file.exists());
 }
 
 #[tokio::test]
 async fn a_backup_uses_the_parts_that_an_interrupted_one_has_sent() {
     let setup = Setup::new();
     let plan = setup.plan("copy");
-    setup.add("a");
+    setup.insert("a");
     // A file with the name of the folder for the lists.
     let lists = setup.path("place/backups");
     std::fs::create_dir(setup.path("place")).unwrap();
     std::fs::write(&lists, "").unwrap();
-    setup.back_up(&plan, &mut Stored::default()).await.unwrap_err();
+    setup.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap_err();
     let sent = files(&setup.path("place/parts"));
     std::fs::remove_file(&lists).unwrap();
-    setup.back_up(&plan, &mut Stored::default()).await.unwrap();
+    setup.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap();
     assert!(sent.iter().any(|part| part.exists()), "{sent:?}");
-    assert_eq!(setup.restored("again", None).await, set(&["a"]));
+    assert_eq!(setup.restore_keys("again", None).await, key_set(&["a"]));
 }
 
 #[tokio::test]
 async fn backups_of_another_database_do_not_count() {
     let setup = Setup::new();
     let other = Setup::new();
-    setup.back_up(&setup.plan("copy"), &mut Stored::default()).await.unwrap();
+    setup.back_up(&setup.plan("copy"), &mut LocalCopyCache::default()).await.unwrap();
     // A configuration that was copied to another server.
-    let plan = Plan::for_test(setup.place(), other.path("copy"));
+    let plan = BackupPlan::for_test(setup.object_store(), other.path("copy"));
     let error = plan.newest(other.db.database()).await.unwrap_err();
     assert!(error.detail().contains("another database"), "{error}");
-    other.back_up(&plan, &mut Stored::default()).await.unwrap_err();
+    other.back_up(&plan, &mut LocalCopyCache::default()).await.unwrap_err();
     assert!(setup.newest().await.is_some());
 
     let folder = setup.path("folder");
     setup.db.backup(&folder).unwrap();
-    let error = other.db.database().backups().times(&folder).unwrap_err();
+    let error = other.db.database().backups().state_times(&folder).unwrap_err();
     assert!(error.detail().contains("another database"), "{error}");
 }
 
 #[tokio::test]
 async fn storage_that_fails_is_reported_and_used_again_when_it_returns() {
     let setup = Setup::new();
-    setup.add("a");
+    setup.insert("a");
     let folder = setup.path("backup");
     let settings = BackupSettings {
         place: folder.to_str().unwrap().to_owned(),
@@ -306,47 +318,50 @@ async fn storage_that_fails_is_reported_and_used_again_when_it_returns() {
     };
     // A file with the name of the folder.
     std::fs::write(&folder, "").unwrap();
-    let backups = Backups::default();
+    let backups = BackupScheduler::default();
     let database = setup.db.database().clone();
     let now_us = || database.shard.env.host.clock.wall_us();
     backups.configure(&settings, now_us());
     backups.run_if_due(&database, 0).await;
     let state = backups.state().unwrap();
-    assert!(state.failure.is_some() && state.failed == 1 && state.last_us.is_none(), "{state:?}");
-    assert_eq!(state.complaint(now_us(), 60), None);
-    let complaint = state.complaint(now_us() + 3_700_000_000, 60).unwrap();
-    assert!(complaint.contains("no good backup yet"), "{complaint}");
+    assert!(
+        state.failure.is_some() && state.failure_count == 1 && state.last_us.is_none(),
+        "{state:?}"
+    );
+    assert_eq!(state.alert_message(now_us(), 60), None);
+    let alert = state.alert_message(now_us() + 3_700_000_000, 60).unwrap();
+    assert!(alert.contains("no good backup yet"), "{alert}");
     // The next attempt waits.
     backups.run_if_due(&database, 0).await;
-    assert_eq!(backups.state().unwrap().failed, 1);
+    assert_eq!(backups.state().unwrap().failure_count, 1);
 
     std::fs::remove_file(&folder).unwrap();
-    backups.lock().again_us = 0;
+    backups.lock().retry_at_us = 0;
     backups.run_if_due(&database, 0).await;
     let state = backups.state().unwrap();
-    assert!(state.failure.is_none() && state.made == 1, "{state:?}");
+    assert!(state.failure.is_none() && state.success_count == 1, "{state:?}");
     assert_eq!(state.due_us, state.last_us.unwrap() + 3_600_000_000);
     // Nothing is due, but a client can ask for one.
     backups.run_if_due(&database, 0).await;
-    assert_eq!(backups.state().unwrap().made, 1);
+    assert_eq!(backups.state().unwrap().success_count, 1);
     backups.run(&database).await.unwrap();
-    assert_eq!(backups.state().unwrap().made, 2);
+    assert_eq!(backups.state().unwrap().success_count, 2);
     Options::new().restore(&folder, setup.path("again"), &[]).unwrap();
-    assert_eq!(keys(&Db::open(setup.path("again")).unwrap()), set(&["a"]));
+    assert_eq!(keys(&Db::open(setup.path("again")).unwrap()), key_set(&["a"]));
 }
 
 #[tokio::test]
 async fn a_backup_does_not_count_for_a_place_that_was_set_meanwhile() {
     let setup = Setup::new();
-    let backups = Backups::default();
+    let backups = BackupScheduler::default();
     let settings = |name: &str| BackupSettings {
         place: setup.path(name).to_str().unwrap().to_owned(),
         ..BackupSettings::default()
     };
     backups.configure(&settings("old"), 1);
     let change = async { backups.configure(&settings("new"), 2) };
-    let (made, ()) = tokio::join!(backups.run(setup.db.database()), change);
-    made.unwrap();
+    let (result, ()) = tokio::join!(backups.run(setup.db.database()), change);
+    result.unwrap();
     assert!(setup.path("old").exists());
     assert_eq!(backups.state().unwrap().last_us, None);
 }
@@ -358,15 +373,15 @@ fn a_log_that_a_wrong_clock_has_dated_neither_ends_the_backups_nor_repeats_them_
     let plan = setup.plan("copy");
     let now_us = 500_000 * hour_us;
     for log_us in [now_us + 9_000 * hour_us, now_us - 9_000 * hour_us] {
-        let mut state = State { due_us: now_us, ..State::default() };
-        state.note_last(&plan, Some(log_us), now_us);
-        assert!(state.is_turn(now_us, 0), "{state:?}");
-        let done = Ok((BackupReport::default(), log_us + 1));
-        state.note(&plan, done, now_us, now_us + 5).unwrap();
+        let mut state = BackupStatus { due_us: now_us, ..BackupStatus::default() };
+        state.record_newest(&plan, Some(log_us), now_us);
+        assert!(state.is_due(now_us, 0), "{state:?}");
+        let result = Ok((BackupReport::default(), log_us + 1));
+        state.record_result(&plan, result, now_us, now_us + 5).unwrap();
         assert_eq!(state.due_us, now_us + hour_us);
         // The next check of the destination finds the same backup.
-        state.note_last(&plan, Some(log_us + 1), now_us + hour_us);
-        assert!(state.is_turn(now_us + hour_us, 0), "{state:?}");
+        state.record_newest(&plan, Some(log_us + 1), now_us + hour_us);
+        assert!(state.is_due(now_us + hour_us, 0), "{state:?}");
     }
 }
 
@@ -374,16 +389,16 @@ fn a_log_that_a_wrong_clock_has_dated_neither_ends_the_backups_nor_repeats_them_
 fn followers_make_the_backups_before_the_leader_and_one_after_the_other() {
     let node = |node| NodeStatus { node, ..NodeStatus::default() };
     let ranks = |leader| {
-        [1, 2, 3].map(|own| {
+        [1, 2, 3].map(|node_id| {
             let nodes = [1, 2, 3].map(node).to_vec();
-            rank(&StatusResponse { node: own, leader, nodes, ..StatusResponse::default() })
+            node_rank(&StatusResponse { node: node_id, leader, nodes, ..StatusResponse::default() })
         })
     };
     assert_eq!(ranks(1), [2, 0, 1]);
     assert_eq!(ranks(3), [0, 1, 2]);
     assert_eq!(ranks(0), [0, 1, 2]);
 
-    let state = State { has_looked: true, due_us: 100, ..State::default() };
-    assert!(state.is_turn(100, 0) && !state.is_turn(99, 0));
-    assert!(state.is_turn(100 + TURN_US, 1) && !state.is_turn(99 + TURN_US, 1));
+    let state = BackupStatus { has_read_destination: true, due_us: 100, ..BackupStatus::default() };
+    assert!(state.is_due(100, 0) && !state.is_due(99, 0));
+    assert!(state.is_due(100 + NODE_STAGGER_US, 1) && !state.is_due(99 + NODE_STAGGER_US, 1));
 }

@@ -9,8 +9,8 @@
 //! Nothing waits for a witness, and no witness waits for another one. One that does not respond is asked again after a
 //! pause. Only the leader of a cluster asks.
 
-mod findings;
 pub mod settings;
+mod status;
 mod targets;
 
 use std::sync::Arc;
@@ -18,160 +18,174 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use blockdb::api::witness::{Exchange, store};
 use blockdb::hosting::system::Mutex;
-use blockdb::hosting::{CollectionId, Signed};
+use blockdb::hosting::{CollectionId, TreeHead};
 use blockdb::proof::{Note, VerifierKey};
 use blockdb::{Code, Collection, Db, Error, Result};
-use blockdb_audit::cosigning::cosignature;
-use blockdb_storage::https::Sender;
+use blockdb_audit::cosigning::request_cosignature;
+use blockdb_storage::https::PostClient;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::attesting::Attesting;
-use super::driver::Job;
+use super::attestation::AttestationJobs;
+use super::driver::AttestationJob;
 use crate::config::{Config, WitnessSettings};
-use crate::running::ms;
+use crate::context::ms;
 use crate::tasks::{blocking, spawn_blocking};
-pub use findings::Asked;
-use findings::Request;
-use targets::Targets;
+use status::CosignGuard;
+pub use status::WitnessStatus;
+use targets::CosignTargets;
 
 /// The witnesses of a running server.
-pub type Roster = ArcSwap<Vec<Arc<Asked>>>;
+pub type WitnessList = ArcSwap<Vec<Arc<WitnessStatus>>>;
 
 /// The witnesses, and how to reach them.
 #[derive(Debug)]
 struct Witnesses {
-    all: Vec<Arc<Asked>>,
+    members: Vec<Arc<WitnessStatus>>,
     keys: Vec<VerifierKey>,
     /// How many of them must sign.
-    needed: usize,
-    sender: Sender,
+    quorum: usize,
+    sender: PostClient,
 }
 
 impl Witnesses {
     fn new(settings: &WitnessSettings) -> Result<Self> {
-        let (addresses, needed) = settings::read(settings)?;
+        let (addresses, quorum) = settings::read(settings)?;
         let keys = addresses.iter().map(|address| address.key.clone()).collect();
-        let all = addresses.into_iter().map(|address| Arc::new(Asked::new(address))).collect();
-        Ok(Witnesses { all, keys, needed, sender: Sender::new(ms(settings.timeout_ms))? })
+        let members =
+            addresses.into_iter().map(|address| Arc::new(WitnessStatus::new(address))).collect();
+        Ok(Witnesses { members, keys, quorum, sender: PostClient::new(ms(settings.timeout_ms))? })
     }
 }
 
 /// Asks the configured witnesses about each new checkpoint.
 #[derive(Debug)]
-pub struct Cosigning {
+pub struct CosigningJob {
     witnesses: Arc<Witnesses>,
-    targets: Targets,
+    targets: CosignTargets,
     /// Dropping it ends all requests.
     requests: JoinSet<()>,
 }
 
-impl Job for Cosigning {
+impl AttestationJob for CosigningJob {
     type Settings = WitnessSettings;
 
     fn settings(config: &Config) -> &WitnessSettings {
         &config.witness
     }
 
-    fn start(group: &Attesting, settings: &WitnessSettings) -> Option<Self> {
+    fn start(group: &AttestationJobs, settings: &WitnessSettings) -> Option<Self> {
         let witnesses = Witnesses::new(settings);
         let witnesses =
             witnesses.inspect_err(|error| tracing::error!(%error, "no witness is asked")).ok();
-        let all = witnesses.as_ref().map(|witnesses| witnesses.all.clone());
-        group.witnesses.store(Arc::new(all.unwrap_or_default()));
-        let witnesses = Arc::new(witnesses.filter(|witnesses| !witnesses.all.is_empty())?);
-        Some(Cosigning { witnesses, targets: Targets::default(), requests: JoinSet::new() })
+        let members = witnesses.as_ref().map(|witnesses| witnesses.members.clone());
+        group.witnesses.store(Arc::new(members.unwrap_or_default()));
+        let witnesses = Arc::new(witnesses.filter(|witnesses| !witnesses.members.is_empty())?);
+        Some(CosigningJob {
+            witnesses,
+            targets: CosignTargets::default(),
+            requests: JoinSet::new(),
+        })
     }
 
-    fn prepare(&mut self, _: &Attesting) -> bool {
+    fn prepare(&mut self, _: &AttestationJobs) -> bool {
         // Remove the requests that have ended.
         while self.requests.try_join_next().is_some() {}
         true
     }
 
-    async fn ask(&mut self, group: &Attesting) {
-        let Cosigning { witnesses, targets, requests } = self;
-        *targets = refreshed(witnesses, &group.db, std::mem::take(targets)).await;
-        ask_all(witnesses, &group.db, targets, requests);
+    async fn tick_as_leader(&mut self, group: &AttestationJobs) {
+        let CosigningJob { witnesses, targets, requests } = self;
+        *targets = refresh_targets(witnesses, &group.db, std::mem::take(targets)).await;
+        spawn_requests(witnesses, &group.db, targets, requests);
     }
 
-    fn stand_by(&mut self, _: &Attesting) {
-        self.witnesses.all.iter().for_each(|witness| witness.retain(|_| false));
-        self.targets = Targets::default();
+    fn tick_as_follower(&mut self, _: &AttestationJobs) {
+        self.witnesses.members.iter().for_each(|witness| witness.retain(|_| false));
+        self.targets = CosignTargets::default();
     }
 }
 
-async fn refreshed(witnesses: &Arc<Witnesses>, db: &Db, mut targets: Targets) -> Targets {
+async fn refresh_targets(
+    witnesses: &Arc<Witnesses>,
+    db: &Db,
+    mut targets: CosignTargets,
+) -> CosignTargets {
     let db = db.clone();
     let witnesses = witnesses.clone();
-    let refreshed = spawn_blocking(move || {
-        targets.refresh(&db, &witnesses.all);
+    let task = spawn_blocking(move || {
+        targets.refresh(&db, &witnesses.members);
         targets
     });
     // After a panic, which is logged, everything is read again.
-    refreshed.await.unwrap_or_default()
+    task.await.unwrap_or_default()
 }
 
 /// A checkpoint for one witness.
-struct Question {
+struct CosignRequest {
     /// Marks the request to this witness as running until it is dropped.
-    request: Request,
+    guard: CosignGuard,
     /// Gives the consistency proof, and stores the cosigned checkpoint.
     collection: Collection,
     /// The id of the collection, under which the result is recorded for the witness.
     id: CollectionId,
     /// The size and the root that the witness has to cosign.
-    signed: Signed,
+    head: TreeHead,
     /// The checkpoint with its signatures so far. The tasks of all witnesses share it, and each
     /// adds its own. The lock is never held across an `await`.
     note: Arc<Mutex<Note>>,
 }
 
 /// Begins to ask the witnesses that have not cosigned the newest checkpoint of a collection.
-fn ask_all(witnesses: &Arc<Witnesses>, db: &Db, targets: &mut Targets, requests: &mut JoinSet<()>) {
-    let all = &witnesses.all;
+fn spawn_requests(
+    witnesses: &Arc<Witnesses>,
+    db: &Db,
+    targets: &mut CosignTargets,
+    requests: &mut JoinSet<()>,
+) {
+    let members = &witnesses.members;
     let now = Instant::now();
-    for (id, target) in &mut targets.all {
+    for (id, target) in &mut targets.by_collection {
         let id = *id;
-        let signed = target.signed;
+        let head = target.head;
         let Some(note) = &target.note else { continue };
-        let cosigned = all.iter().filter(|witness| witness.has_cosigned(id, signed)).count();
-        if cosigned == all.len() {
+        let cosigned = members.iter().filter(|witness| witness.has_cosigned(id, head)).count();
+        if cosigned == members.len() {
             target.note = None;
             continue;
         }
-        let due: Vec<_> = all.iter().filter(|witness| witness.is_due(id, signed, now)).collect();
+        let due: Vec<_> = members.iter().filter(|witness| witness.is_due(id, head, now)).collect();
         // Enough witnesses have to sign the same checkpoint. If too few are free, let the others answer first.
-        let is_enough = cosigned + due.len() >= witnesses.needed;
-        if !is_enough && all.iter().any(|witness| witness.is_asked(id)) {
+        let can_reach_quorum = cosigned + due.len() >= witnesses.quorum;
+        if !can_reach_quorum && members.iter().any(|witness| witness.is_in_flight(id)) {
             continue;
         }
         for witness in due {
-            let request = witness.begin(id);
+            let guard = witness.begin_request(id);
             let collection = db.collection(&target.name);
-            let question = Question { request, collection, id, signed, note: note.clone() };
-            requests.spawn(ask(witnesses.clone(), question));
+            let cosign_request = CosignRequest { guard, collection, id, head, note: note.clone() };
+            requests.spawn(ask(witnesses.clone(), cosign_request));
         }
     }
 }
 
 /// Asks one witness about one checkpoint, and stores its cosignature.
-async fn ask(witnesses: Arc<Witnesses>, question: Question) {
-    let Question { request, collection, id, signed, note } = question;
-    let witness = &request.witness;
+async fn ask(witnesses: Arc<Witnesses>, cosign_request: CosignRequest) {
+    let CosignRequest { guard, collection, id, head, note } = cosign_request;
+    let witness = &guard.witness;
     // The semaphore is never closed.
-    let Ok(_permit) = witness.requests.acquire().await else { return };
+    let Ok(_permit) = witness.permits.acquire().await else { return };
     // Another request may have failed meanwhile.
-    if witness.standing.is_paused(Instant::now()) {
+    if witness.status.is_paused(Instant::now()) {
         return;
     }
     let text = note.lock().to_string();
     let exchange = Exchange::begin(&collection, &text, &witness.address.key, witness.last_size(id));
-    let answered = match exchange {
-        Ok(exchange) => cosignature(&witnesses.sender, &witness.address, exchange).await,
+    let response = match exchange {
+        Ok(exchange) => request_cosignature(&witnesses.sender, &witness.address, exchange).await,
         Err(error) => Err(error),
     };
-    let cosigned = answered.and_then(|line| {
+    let cosigned = response.and_then(|line| {
         let mut note = note.lock();
         note.put(line)?;
         Ok(note.to_string())
@@ -182,23 +196,23 @@ async fn ask(witnesses: Arc<Witnesses>, question: Question) {
         Ok(text) => text,
         Err(error) => {
             tracing::debug!(name, collection = collection_name, %error, "a witness has not cosigned a checkpoint");
-            witness.note_failure(id, &collection_name, signed, &error, Instant::now());
+            witness.record_failure(id, &collection_name, head, &error, Instant::now());
             return;
         }
     };
-    let shared = witnesses.clone();
+    let task_witnesses = witnesses.clone();
     let stored = blocking("asking a witness", move || {
-        store(&collection, &text, &shared.keys, shared.needed)
+        store(&collection, &text, &task_witnesses.keys, task_witnesses.quorum)
     })
     .await;
     match stored {
-        Ok(_) => witness.note_cosigned(id, signed),
+        Ok(_) => witness.record_cosigned(id, head),
         Err(error) => {
             tracing::warn!(collection = collection_name, %error, "the cosignatures of a checkpoint cannot be stored");
             // The witness is asked again after a pause.
             let detail = format!("the cosignature cannot be stored: {}", error.detail());
             let error = Error::new(Code::Unavailable, detail);
-            witness.note_failure(id, &collection_name, signed, &error, Instant::now());
+            witness.record_failure(id, &collection_name, head, &error, Instant::now());
         }
     }
 }

@@ -4,62 +4,62 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use blockdb::hosting::system::Mutex;
-use blockdb::hosting::{CollectionId, Signed};
+use blockdb::hosting::{CollectionId, TreeHead};
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Db, Result};
 
-use super::findings::Asked;
+use super::status::WitnessStatus;
 
 /// A checkpoint that witnesses have to cosign.
 #[derive(Debug)]
-pub struct Target {
+pub struct CosignTarget {
     /// The name of the collection.
     pub name: String,
     /// Size and root.
-    pub signed: Signed,
+    pub head: TreeHead,
     /// The checkpoint, to which each request adds its cosignature; `None` if all witnesses have signed.
     pub note: Option<Arc<Mutex<Note>>>,
 }
 
 /// The checkpoints of all collections.
 #[derive(Debug, Default)]
-pub struct Targets {
+pub struct CosignTargets {
     /// By collection.
-    pub all: BTreeMap<CollectionId, Target>,
-    /// The log entry up to which `all` is complete. Every signature is an entry.
+    pub by_collection: BTreeMap<CollectionId, CosignTarget>,
+    /// The log entry up to which `by_collection` is complete. Every signature is an entry.
     applied: Option<u64>,
 }
 
-impl Targets {
+impl CosignTargets {
     /// Adds the checkpoints that were signed since the last call. This may read files.
-    pub fn refresh(&mut self, db: &Db, witnesses: &[Arc<Asked>]) {
+    pub fn refresh(&mut self, db: &Db, witnesses: &[Arc<WitnessStatus>]) {
         let database = db.database();
-        let applied = database.status().applied;
+        let applied = database.status().applied_index;
         if self.applied == Some(applied) {
             return;
         }
         self.applied = Some(applied);
         let live: BTreeMap<_, _> =
             database.collections().into_iter().map(|it| (it.id, it)).collect();
-        self.all.retain(|id, _| live.contains_key(id));
+        self.by_collection.retain(|id, _| live.contains_key(id));
         witnesses.iter().for_each(|witness| witness.retain(|id| live.contains_key(&id)));
         for (id, view) in &live {
-            let Some(signed) = view.signed else { continue };
-            if self.all.get(id).is_some_and(|target| target.signed == signed) {
+            let Some(head) = view.signed else { continue };
+            if self.by_collection.get(id).is_some_and(|target| target.head == head) {
                 continue;
             }
             let name = &view.descriptor.name;
-            match checkpoint(db, name, signed) {
+            match read_checkpoint(db, name, head) {
                 Ok(Some(note)) => {
-                    let has_signed = |witness: &&Arc<Asked>| {
+                    let has_signed = |witness: &&Arc<WitnessStatus>| {
                         let key = &witness.address.key;
                         let mut lines = note.signatures().iter();
                         lines.any(|line| line.key_id == key.id() && line.name == key.name())
                     };
                     let signers = witnesses.iter().filter(has_signed);
-                    signers.for_each(|witness| witness.note_stored(*id, signed));
+                    signers.for_each(|witness| witness.record_stored(*id, head));
                     let note = Some(Arc::new(Mutex::new(note)));
-                    self.all.insert(*id, Target { name: name.clone(), signed, note });
+                    self.by_collection.insert(*id, CosignTarget { name: name.clone(), head, note });
                 }
                 // The checkpoint is being signed.
                 Ok(None) => self.applied = None,
@@ -72,9 +72,9 @@ impl Targets {
 }
 
 /// Reads the newest checkpoint of a collection. `None` if the checkpoint for `head` is not signed yet.
-fn checkpoint(db: &Db, name: &str, signed: Signed) -> Result<Option<Note>> {
+fn read_checkpoint(db: &Db, name: &str, head: TreeHead) -> Result<Option<Note>> {
     let Some(text) = db.collection(name).last_checkpoint()? else { return Ok(None) };
     let note = Note::parse(&text)?;
     let size = Checkpoint::parse_text(note.text())?.size;
-    Ok(Some(note).filter(|_| size == signed.size))
+    Ok(Some(note).filter(|_| size == head.size))
 }

@@ -9,7 +9,7 @@
 //! A *shortfall* is a required protection that does not work on a node. Nodes send their declarations and shortfalls
 //! to each other with their reports.
 
-mod inheriting;
+mod inheritance;
 mod required;
 #[cfg(test)]
 mod tests;
@@ -18,43 +18,43 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::access::{Event, Outcome};
+use blockdb::hosting::access::{AuditEvent, AuditOutcome};
 use blockdb::hosting::system::Mutex;
 use blockdb::hosting::{Database, record_protections};
 use blockdb::{Document, Result};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
-use self::inheriting::{Compared, Comparison, Inherited, in_force};
+use self::inheritance::{InheritedSettings, ProtectionCheck, ProtectionVerdict, effective_config};
 #[cfg(feature = "authority")]
 pub use self::required::move_paths;
-use self::required::{Declaration, Required, Site};
-use crate::beat;
+use self::required::{DeploymentSite, ProtectionDeclaration, RequiredProtections};
 use crate::config::Config;
-use crate::config::places::server_folder_of;
+use crate::config::paths::server_folder_of;
 use crate::config::protection::Protection;
-use crate::running::Running;
+use crate::context::ServerContext;
 use crate::tasks::{Task, spawn_blocking};
+use crate::tick;
 
 /// The time between two rounds.
-const INTERVAL: Duration = Duration::from_secs(1);
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// A check that takes longer is a shortfall.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// The protections of a running server.
 #[derive(Debug)]
-pub struct Protections {
+pub struct ProtectionState {
     /// Locked while the settings in force are replaced.
     settings: Mutex<SettingSources>,
     /// The shortfalls of this server in its last round.
-    shortfalls: Mutex<Vec<String>>,
+    failures: Mutex<Vec<String>>,
     /// Locked during a round.
-    checks: tokio::sync::Mutex<Checks>,
+    round_state: tokio::sync::Mutex<RoundState>,
 }
 
 /// The state that is kept between rounds.
 #[derive(Debug, Default)]
-struct Checks {
+struct RoundState {
     /// A check that has not ended. Its thread cannot be stopped, so no other check begins meanwhile.
     unfinished: Option<Task<Result<CheckedProtections>>>,
     /// The last check that has succeeded.
@@ -72,72 +72,72 @@ struct CheckedProtections {
 #[derive(Clone, Debug)]
 struct SettingSources {
     /// From the file, the environment and the flags.
-    own: Arc<Config>,
+    local: Arc<Config>,
     /// The recorded settings that apply because the database requires their protections.
-    inherited: Inherited,
+    inherited: InheritedSettings,
 }
 
 /// What a node reports to the others.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeProtections {
-    declared: Declaration,
+    declared: ProtectionDeclaration,
     /// The id of its master key.
     master_key: Option<String>,
     /// Each begins with the name of a protection.
     pub shortfalls: Vec<String>,
 }
 
-impl Protections {
+impl ProtectionState {
     /// The protections of a server with the settings `own`, before its first round.
-    pub fn new(own: Arc<Config>) -> Protections {
-        let settings = Mutex::new(SettingSources { own, inherited: Inherited::new() });
-        Protections {
+    pub fn new(local: Arc<Config>) -> ProtectionState {
+        let settings = Mutex::new(SettingSources { local, inherited: InheritedSettings::new() });
+        ProtectionState {
             settings,
-            shortfalls: Mutex::default(),
-            checks: tokio::sync::Mutex::default(),
+            failures: Mutex::default(),
+            round_state: tokio::sync::Mutex::default(),
         }
     }
 
     /// The settings of the server itself, without those from the database.
-    pub fn own_settings(&self) -> Arc<Config> {
-        self.settings.lock().own.clone()
+    pub fn local_settings(&self) -> Arc<Config> {
+        self.settings.lock().local.clone()
     }
 
     /// The shortfalls of this server.
-    pub fn shortfalls(&self) -> Vec<String> {
-        self.shortfalls.lock().clone()
+    pub fn failures(&self) -> Vec<String> {
+        self.failures.lock().clone()
     }
 }
 
 /// Replaces the settings of the server itself.
-pub fn set_own_settings(running: &Running, own: Config) -> Result<()> {
-    change_settings(running, |sources| sources.own = Arc::new(own))
+pub fn set_local_settings(server: &ServerContext, local: Config) -> Result<()> {
+    change_settings(server, |sources| sources.local = Arc::new(local))
 }
 
-fn change_settings(running: &Running, change: impl FnOnce(&mut SettingSources)) -> Result<()> {
-    let mut sources = running.protections.settings.lock();
+fn change_settings(server: &ServerContext, change: impl FnOnce(&mut SettingSources)) -> Result<()> {
+    let mut sources = server.protections.settings.lock();
     let mut next = sources.clone();
     change(&mut next);
-    let config = in_force(&next.own, &next.inherited)?;
-    running.app.backups.configure(&config.backup, running.database().wall_us());
-    running.config.store(Arc::new(config));
+    let config = effective_config(&next.local, &next.inherited)?;
+    server.app.backups.configure(&config.backup, server.database().wall_us());
+    server.config.store(Arc::new(config));
     *sources = next;
     Ok(())
 }
 
 /// Reads the protections that `database` requires.
-pub fn required_by(database: &Database) -> Result<Required> {
+pub fn required_by(database: &Database) -> Result<RequiredProtections> {
     parse(database.protections()?.as_ref())
 }
 
-fn parse(record: Option<&Document>) -> Result<Required> {
-    record.map_or_else(|| Ok(Required::default()), Document::deserialize)
+fn parse(record: Option<&Document>) -> Result<RequiredProtections> {
+    record.map_or_else(|| Ok(RequiredProtections::default()), Document::deserialize)
 }
 
 /// Whether a server of `database` with the settings `own` demands tokens.
-pub fn demands_tokens(database: &Database, own: &Config) -> Result<bool> {
-    let is_given_up = own.server.give_up.contains(&Protection::Tokens);
-    Ok(own.auth.required || !is_given_up && required_by(database)?.enforces_tokens)
+pub fn demands_tokens(database: &Database, local: &Config) -> Result<bool> {
+    let is_waived = local.server.give_up.contains(&Protection::Tokens);
+    Ok(local.auth.required || !is_waived && required_by(database)?.enforces_tokens)
 }
 
 /// Records the protections of the new, encrypted `database` of the server in `folder`.
@@ -148,35 +148,35 @@ pub fn require_from_start(
     config: &Config,
 ) -> Result<()> {
     let folder = Some(folder.to_string_lossy().into_owned());
-    let site = Site { folder, lineage: database.lineage(), is_cluster: false };
-    let mut required = Required::default();
-    required.adopt(0, &Declaration::new(site, config, true));
+    let site = DeploymentSite { folder, lineage: database.lineage(), is_cluster: false };
+    let mut required = RequiredProtections::default();
+    required.adopt(0, &ProtectionDeclaration::new(site, config, true));
     required.enforces_tokens = true;
     record_protections(database, None, &Document::from_serialize(&required)?, &[])
 }
 
 /// Runs rounds until the future is dropped.
-pub async fn run(running: Arc<Running>) {
+pub async fn run(server: Arc<ServerContext>) {
     loop {
-        beat::next(INTERVAL).await;
-        round(&running).await;
+        tick::next(ROUND_INTERVAL).await;
+        run_round(&server).await;
     }
 }
 
 /// Records new settings if this node leads, applies the record, and finds the shortfalls.
-pub async fn round(running: &Arc<Running>) {
-    let mut checks = running.protections.checks.lock().await;
-    let task = checks.unfinished.get_or_insert_with(|| {
-        let server = running.clone();
-        spawn_blocking(move || check(&server))
+pub async fn run_round(server: &Arc<ServerContext>) {
+    let mut round_state = server.protections.round_state.lock().await;
+    let task = round_state.unfinished.get_or_insert_with(|| {
+        let task_server = server.clone();
+        spawn_blocking(move || check(&task_server))
     });
     let outcome = timeout(CHECK_TIME_MAX, task).await;
     if outcome.is_ok() {
-        checks.unfinished = None;
+        round_state.unfinished = None;
     }
     let failure = match outcome {
         Ok(Ok(Ok(checked))) => {
-            checks.last = Some(checked);
+            round_state.last = Some(checked);
             None
         }
         Ok(Ok(Err(error))) => Some(error.to_string()),
@@ -185,36 +185,36 @@ pub async fn round(running: &Arc<Running>) {
     };
 
     // The earlier shortfalls stay until a check shows that they have ended.
-    let last = checks.last.as_ref();
+    let last = round_state.last.as_ref();
     let mut shortfalls = last.map(|last| last.report.shortfalls.clone()).unwrap_or_default();
     shortfalls.extend(failure.map(|cause| format!("they cannot be checked: {cause}")));
-    if let Some((cluster, last)) = running.cluster.as_ref().zip(last) {
+    if let Some((cluster, last)) = server.cluster.as_ref().zip(last) {
         let report = NodeProtections { shortfalls: shortfalls.clone(), ..last.report.clone() };
         let report = serde_json::to_string(&report).expect("a report has a form in JSON");
-        cluster.notes().set_protections(report, last.requires_encryption);
+        cluster.peer_state().set_protections(report, last.requires_encryption);
     }
-    *running.protections.shortfalls.lock() = shortfalls;
+    *server.protections.failures.lock() = shortfalls;
 }
 
-fn check(running: &Running) -> Result<CheckedProtections> {
-    let database = running.database();
-    let sources = running.protections.settings.lock().clone();
+fn check(server: &ServerContext) -> Result<CheckedProtections> {
+    let database = server.database();
+    let sources = server.protections.settings.lock().clone();
     let master_key = database.master_key_id()?;
-    let declared = declare(running, &sources.own, master_key.is_some());
-    let node = running.cluster.as_ref().map_or(0, |cluster| cluster.identity().node);
-    let mut others =
-        running.cluster.as_ref().map(|cluster| cluster.protections()).unwrap_or_default();
-    others.remove(&node);
+    let declared = build_declaration(server, &sources.local, master_key.is_some());
+    let node = server.cluster.as_ref().map_or(0, |cluster| cluster.identity().node);
+    let mut peer_reports =
+        server.cluster.as_ref().map(|cluster| cluster.protections()).unwrap_or_default();
+    peer_reports.remove(&node);
 
     let record = database.protections()?;
     let mut required = parse(record.as_ref())?;
 
     // Record what is new. This fails during a change of the leader, and the next round repeats it.
     let mut shortfalls = Vec::new();
-    if database.leads() && !database.status().is_read_only {
-        let others = others.iter().map(|(node, report)| (*node, &report.declared));
-        let declarations = [(node, &declared)].into_iter().chain(others);
-        if let Err(error) = adopt(running.database(), record.as_ref(), &mut required, declarations)
+    if database.is_leader() && !database.status().is_read_only {
+        let peer_reports = peer_reports.iter().map(|(node, report)| (*node, &report.declared));
+        let declarations = [(node, &declared)].into_iter().chain(peer_reports);
+        if let Err(error) = adopt(server.database(), record.as_ref(), &mut required, declarations)
             && !error.retryable()
         {
             shortfalls.push(format!("the settings cannot be recorded: {error}"));
@@ -223,13 +223,13 @@ fn check(running: &Running) -> Result<CheckedProtections> {
 
     // A node that has just got new settings need not wait until the leader has recorded them.
     required.adopt(node, &declared);
-    let comparison = Comparison {
-        own: &sources.own,
-        declared: &declared,
+    let comparison = ProtectionCheck {
+        local_config: &sources.local,
+        declaration: &declared,
         dir: database.dir(),
-        in_use: &sources.inherited,
+        already_inherited: &sources.inherited,
     };
-    let Compared { inherited, shortfalls: mut causes } = comparison.with(&required);
+    let ProtectionVerdict { inherited, failures: mut causes } = comparison.compare_with(&required);
     if inherited != sources.inherited {
         for protection in inherited.keys().filter(|each| !sources.inherited.contains_key(each)) {
             let name = protection.as_str();
@@ -237,22 +237,22 @@ fn check(running: &Running) -> Result<CheckedProtections> {
                 "the database requires {name}, so its recorded settings apply; only server.give_up ends this"
             );
         }
-        change_settings(running, |sources| sources.inherited = inherited)?;
+        change_settings(server, |sources| sources.inherited = inherited)?;
     }
 
     // The right settings are not enough: the jobs must also succeed.
     if required.get(Protection::Backups).is_some() {
         causes.extend(
-            other_master_key(node, master_key.as_deref(), &others)
+            master_key_mismatch(node, master_key.as_deref(), &peer_reports)
                 .map(|cause| (Protection::Backups, cause)),
         );
     }
     for protection in Protection::ALL.into_iter().filter(|each| required.get(*each).is_some()) {
-        let cause = causes.remove(&protection).or_else(|| failure_of(running, protection));
+        let cause = causes.remove(&protection).or_else(|| job_failure(server, protection));
         shortfalls.extend(cause.map(|cause| format!("{}: {cause}", protection.as_str())));
     }
     shortfalls
-        .extend(missing_signing_key(running.database()).map(|cause| format!("signing: {cause}")));
+        .extend(missing_signing_key(server.database()).map(|cause| format!("signing: {cause}")));
 
     Ok(CheckedProtections {
         report: NodeProtections { declared, master_key, shortfalls },
@@ -260,15 +260,23 @@ fn check(running: &Running) -> Result<CheckedProtections> {
     })
 }
 
-fn declare(running: &Running, own: &Config, is_encrypted: bool) -> Declaration {
-    let database = running.database();
+fn build_declaration(
+    server: &ServerContext,
+    local: &Config,
+    is_encrypted: bool,
+) -> ProtectionDeclaration {
+    let database = server.database();
     let folder =
-        server_folder_of(database.dir(), own).map(|path| path.to_string_lossy().into_owned());
-    let site = Site { folder, lineage: database.lineage(), is_cluster: running.cluster.is_some() };
+        server_folder_of(database.dir(), local).map(|path| path.to_string_lossy().into_owned());
+    let site = DeploymentSite {
+        folder,
+        lineage: database.lineage(),
+        is_cluster: server.cluster.is_some(),
+    };
     // This setting changes only at a start.
-    let mut config = own.clone();
-    config.auth.required = running.app.access.is_required();
-    Declaration::new(site, &config, is_encrypted)
+    let mut config = local.clone();
+    config.auth.required = server.app.access.is_required();
+    ProtectionDeclaration::new(site, &config, is_encrypted)
 }
 
 /// Records the `declarations` of nodes, if they have changed. `recorded` is the content of `record`, and gets the
@@ -276,8 +284,8 @@ fn declare(running: &Running, own: &Config, is_encrypted: bool) -> Declaration {
 fn adopt<'d>(
     database: &Arc<Database>,
     record: Option<&Document>,
-    recorded: &mut Required,
-    declarations: impl Iterator<Item = (u64, &'d Declaration)>,
+    recorded: &mut RequiredProtections,
+    declarations: impl Iterator<Item = (u64, &'d ProtectionDeclaration)>,
 ) -> Result<()> {
     let mut required = recorded.clone();
     let changes: Vec<_> =
@@ -285,10 +293,10 @@ fn adopt<'d>(
     if required == *recorded {
         return Ok(());
     }
-    let events = changes.iter().map(|change| Event {
+    let events = changes.iter().map(|change| AuditEvent {
         object: Some(&change.protection),
         detail: Some(&change.detail),
-        ..Event::new(None, change.operation, Outcome::Begun)
+        ..AuditEvent::new(None, change.operation, AuditOutcome::Begun)
     });
     let next = Document::from_serialize(&required)?;
     record_protections(database, record, &next, &events.collect::<Vec<_>>())?;
@@ -305,36 +313,36 @@ fn adopt<'d>(
 }
 
 /// Why the job of a protection has been failing, in any group that this node leads.
-fn failure_of(running: &Running, protection: Protection) -> Option<String> {
+fn job_failure(server: &ServerContext, protection: Protection) -> Option<String> {
     let now = Instant::now();
-    let replicas = running.replicas.load();
-    let further = replicas.values().map(|replica| replica.attesting());
-    let mut groups = [&*running.attesting].into_iter().chain(further);
+    let replicas = server.replicas.load();
+    let other_groups = replicas.values().map(|replica| replica.attestation());
+    let mut groups = [&*server.attestation_jobs].into_iter().chain(other_groups);
     match protection {
         Protection::Tokens | Protection::Encryption => None,
-        Protection::Witnesses => groups.find_map(|group| group.too_few_witnesses(now)),
-        Protection::Publishing => groups.find_map(|group| group.published.complaint(now)),
-        Protection::Timestamps => groups.find_map(|group| group.timestamping.complaint(now)),
+        Protection::Witnesses => groups.find_map(|group| group.witness_quorum_error(now)),
+        Protection::Publishing => groups.find_map(|group| group.publishing.alert_message(now)),
+        Protection::Timestamps => groups.find_map(|group| group.timestamping.alert_message(now)),
         Protection::Backups => {
-            let minutes_max = running.config.load().alerts.backup_minutes_max;
-            running.app.backups.state()?.shortfall(running.database().wall_us(), minutes_max)
+            let minutes_max = server.config.load().alerts.backup_minutes_max;
+            server.app.backups.state()?.protection_failure(server.database().wall_us(), minutes_max)
         }
     }
 }
 
 /// Compares the master key of `node` with that of the first node that has one. A backup has only one key.
-fn other_master_key(
+fn master_key_mismatch(
     node: u64,
-    own: Option<&str>,
-    others: &BTreeMap<u64, NodeProtections>,
+    local: Option<&str>,
+    peer_reports: &BTreeMap<u64, NodeProtections>,
 ) -> Option<String> {
-    let own = own?;
-    let (first, key) = others
+    let local = local?;
+    let (first, key) = peer_reports
         .range(..node)
         .find_map(|(first, report)| Some((first, report.master_key.as_deref()?)))?;
-    (key != own).then(|| {
+    (key != local).then(|| {
         format!(
-            "the master key is {own} here and {key} on node {first}, so they cannot continue each other's backups; append the \
+            "the master key is {local} here and {key} on node {first}, so they cannot continue each other's backups; append the \
              newer key to the key file of the other node, and run `blockdb key rotate --master` there"
         )
     })

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 
 use crate::config::Config;
-use crate::config::protection::{Protection, Values};
+use crate::config::protection::{Protection, ProtectionValues};
 
 /// The copy of the database that a server runs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Site {
+pub struct DeploymentSite {
     /// The folder of the server, if it is one like that of `init`.
     pub folder: Option<String>,
     /// A restore changes this number.
@@ -27,13 +27,13 @@ pub struct Site {
 /// The protections in the settings of one server. They have their names as text, because a later version can have
 /// more.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Declaration {
+pub struct ProtectionDeclaration {
     /// The copy of the database that the server runs.
-    pub site: Site,
+    pub site: DeploymentSite,
     /// The protections that are turned on, with their settings.
-    pub wanted: BTreeMap<String, Values>,
+    pub wanted: BTreeMap<String, ProtectionValues>,
     /// The tables that do not turn their protection on, such as one with only a schedule.
-    pub adjusted: BTreeMap<String, Values>,
+    pub adjusted: BTreeMap<String, ProtectionValues>,
     /// The protections that the operator has waived with `server.give_up`.
     pub given_up: BTreeSet<String>,
 }
@@ -42,57 +42,59 @@ pub struct Declaration {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Requirement {
     /// Empty if it has none, or if they may contain a secret.
-    pub settings: Values,
+    pub settings: ProtectionValues,
     /// Where they are from.
-    pub site: Site,
+    pub site: DeploymentSite,
 }
 
 /// The record in the system collection.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Required {
+pub struct RequiredProtections {
     pub protections: BTreeMap<String, Requirement>,
     /// Whether a server demands tokens also without the setting. Only `init` sets this, because other databases can
     /// have clients that use a second command line without tokens.
     pub enforces_tokens: bool,
     /// The last declaration of each node, by its number. A single server has 0.
-    nodes: BTreeMap<String, Declaration>,
+    nodes: BTreeMap<String, ProtectionDeclaration>,
 }
 
 /// A required protection that has changed or ended.
 #[derive(Debug, PartialEq)]
-pub struct Change {
+pub struct ProtectionChange {
     /// The operation in the audit log.
     pub operation: &'static str,
     pub protection: String,
     pub detail: String,
 }
 
-impl Declaration {
+impl ProtectionDeclaration {
     /// The declaration of a server with the settings `config`.
-    pub fn new(site: Site, config: &Config, is_encrypted: bool) -> Declaration {
-        let mut declared = Declaration { site, ..Declaration::default() };
+    pub fn new(site: DeploymentSite, config: &Config, is_encrypted: bool) -> ProtectionDeclaration {
+        let mut declaration = ProtectionDeclaration { site, ..ProtectionDeclaration::default() };
         for protection in Protection::ALL {
             let name = protection.as_str().to_owned();
             let values = match (protection, protection.section()) {
-                (_, Some(section)) => section.values_in(config),
-                (Protection::Tokens, None) => config.auth.required.then(Values::new),
-                (_, None) => is_encrypted.then(Values::new),
+                (_, Some(section)) => section.values_if_enabled(config),
+                (Protection::Tokens, None) => config.auth.required.then(ProtectionValues::new),
+                (_, None) => is_encrypted.then(ProtectionValues::new),
             };
             if config.server.give_up.contains(&protection) {
-                declared.given_up.insert(name);
+                declaration.given_up.insert(name);
             } else if let Some(values) = values {
                 let is_public = !values.values().any(may_be_secret);
-                declared.wanted.insert(name, if is_public { values } else { Values::new() });
+                declaration
+                    .wanted
+                    .insert(name, if is_public { values } else { ProtectionValues::new() });
             } else if let Some(values) =
-                protection.section().map(|section| section.changed_in(config))
+                protection.section().map(|section| section.non_default_values(config))
                 && !values.is_empty()
                 && !values.values().any(may_be_secret)
             {
-                declared.adjusted.insert(name, values);
+                declaration.adjusted.insert(name, values);
             }
         }
-        declared
+        declaration
     }
 }
 
@@ -110,7 +112,7 @@ fn may_be_secret(value: &Value) -> bool {
 impl Requirement {
     /// Whether the server at `site` may use the settings. A restored or copied database must not: it would show a
     /// second history to the witnesses, and write into the backup of its original.
-    pub fn is_for(&self, site: &Site) -> bool {
+    pub fn applies_to(&self, site: &DeploymentSite) -> bool {
         let is_same_cluster = self.site.is_cluster && site.is_cluster;
         let is_same_folder = site.folder.is_some() && self.site.folder == site.folder;
         self.site.lineage == site.lineage && (is_same_cluster || is_same_folder)
@@ -118,7 +120,7 @@ impl Requirement {
 
     /// The settings for the server in `folder`. A path within the folder of one server means the same path within that
     /// of another.
-    pub fn settings_for(&self, folder: Option<&str>) -> Values {
+    pub fn settings_for(&self, folder: Option<&str>) -> ProtectionValues {
         let mut settings = self.settings.clone();
         if let Some((from, to)) = self.site.folder.as_ref().zip(folder) {
             move_paths(&mut settings, Path::new(from), Path::new(to));
@@ -128,13 +130,13 @@ impl Requirement {
 }
 
 /// Replaces the folder `from` by `to` in all paths of `table`.
-pub fn move_paths(table: &mut Values, from: &Path, to: &Path) {
+pub fn move_paths(table: &mut ProtectionValues, from: &Path, to: &Path) {
     for (_, value) in table.iter_mut() {
         match value {
             Value::Table(inner) => move_paths(inner, from, to),
             Value::String(text) => {
-                if let Ok(within) = Path::new(text).strip_prefix(from) {
-                    *text = to.join(within).to_string_lossy().into_owned();
+                if let Ok(relative) = Path::new(text).strip_prefix(from) {
+                    *text = to.join(relative).to_string_lossy().into_owned();
                 }
             }
             _ => {}
@@ -142,19 +144,23 @@ pub fn move_paths(table: &mut Values, from: &Path, to: &Path) {
     }
 }
 
-impl Required {
+impl RequiredProtections {
     /// The requirement of `protection`, if there is one.
     pub fn get(&self, protection: Protection) -> Option<&Requirement> {
         self.protections.get(protection.as_str())
     }
 
     /// Applies what is new in the declaration of `node`. Returns the changes of protections that were required before.
-    pub fn adopt(&mut self, node: u64, declared: &Declaration) -> Vec<Change> {
-        let Declaration { site, wanted, given_up, .. } = declared;
+    pub fn adopt(
+        &mut self,
+        node: u64,
+        declaration: &ProtectionDeclaration,
+    ) -> Vec<ProtectionChange> {
+        let ProtectionDeclaration { site, wanted, given_up, .. } = declaration;
         if self.nodes.is_empty() && wanted.is_empty() {
             return Vec::new();
         }
-        let before = self.nodes.insert(node.to_string(), declared.clone());
+        let before = self.nodes.insert(node.to_string(), declaration.clone());
         let before = before.filter(|before| before.site == *site);
         let source = match node {
             0 => "the settings of the server".to_owned(),
@@ -166,7 +172,7 @@ impl Required {
             let is_new = before.as_ref().is_none_or(|before| !before.given_up.contains(name));
             if is_new && self.protections.remove(name).is_some() {
                 let detail = format!("by server.give_up in {source}");
-                changes.push(Change {
+                changes.push(ProtectionChange {
                     operation: "give_up_protection",
                     protection: name.clone(),
                     detail,
@@ -177,7 +183,9 @@ impl Required {
 
         for protection in Protection::ALL {
             let current = self.get(protection);
-            let Some(settings) = edited(protection, current, before.as_ref(), declared) else {
+            let Some(settings) =
+                settings_after_edit(protection, current, before.as_ref(), declaration)
+            else {
                 continue;
             };
             let name = protection.as_str().to_owned();
@@ -186,7 +194,7 @@ impl Required {
             {
                 let lines = settings.iter().map(|(name, value)| format!(", {name} = {value}"));
                 let detail = format!("by {source}{}", lines.collect::<String>());
-                changes.push(Change {
+                changes.push(ProtectionChange {
                     operation: "change_protection",
                     protection: name.clone(),
                     detail,
@@ -196,45 +204,48 @@ impl Required {
         }
 
         // A server that has become a node also passes on the settings that it has inherited.
-        for requirement in self.protections.values_mut().filter(|each| each.is_for(site)) {
+        for requirement in self.protections.values_mut().filter(|each| each.applies_to(site)) {
             requirement.site.is_cluster |= site.is_cluster;
         }
         changes
     }
 }
 
-/// The settings of a protection after the declaration of a node has changed from `before` to `now`. Returns `None` if
+/// The settings of a protection after the declaration of a node has changed from `before` to `after`. Returns `None` if
 /// the `current` ones stay.
-fn edited(
+fn settings_after_edit(
     protection: Protection,
     current: Option<&Requirement>,
-    before: Option<&Declaration>,
-    now: &Declaration,
-) -> Option<Values> {
+    before: Option<&ProtectionDeclaration>,
+    after: &ProtectionDeclaration,
+) -> Option<ProtectionValues> {
     let name = protection.as_str();
-    let wanted = now.wanted.get(name);
-    let shared =
-        current.filter(|it| it.site.is_cluster && now.site.is_cluster && it.is_for(&now.site));
+    let enabled = after.wanted.get(name);
+    let cluster_requirement = current
+        .filter(|it| it.site.is_cluster && after.site.is_cluster && it.applies_to(&after.site));
     let Some(before) = before else {
         // The file of a new node does not replace what its cluster has agreed on.
-        return wanted.filter(|_| shared.is_none()).cloned();
+        return enabled.filter(|_| cluster_requirement.is_none()).cloned();
     };
-    let was_wanted = before.wanted.get(name);
-    let old = was_wanted.or(before.adjusted.get(name)).cloned().unwrap_or_default();
-    let new = wanted.or(now.adjusted.get(name)).cloned().unwrap_or_default();
-    let is_deleted = was_wanted.is_some() && wanted.is_none();
-    if is_deleted || (was_wanted == wanted && old == new) {
+    let was_enabled = before.wanted.get(name);
+    let old = was_enabled.or(before.adjusted.get(name)).cloned().unwrap_or_default();
+    let new = enabled.or(after.adjusted.get(name)).cloned().unwrap_or_default();
+    let is_deleted = was_enabled.is_some() && enabled.is_none();
+    if is_deleted || (was_enabled == enabled && old == new) {
         return None;
     }
 
     // Another destination comes with all its settings. Any other edit changes only its own lines.
-    let shared = shared.filter(|shared| !shared.settings.is_empty());
-    let Some((shared, section)) = shared.zip(protection.section()) else { return wanted.cloned() };
-    let mut settings = shared.settings_for(now.site.folder.as_deref());
-    let switch = section.essential[0];
-    if wanted.is_some()
-        && new.get(switch) != old.get(switch)
-        && new.get(switch) != settings.get(switch)
+    let cluster_requirement =
+        cluster_requirement.filter(|cluster_requirement| !cluster_requirement.settings.is_empty());
+    let Some((cluster_requirement, section)) = cluster_requirement.zip(protection.section()) else {
+        return enabled.cloned();
+    };
+    let mut settings = cluster_requirement.settings_for(after.site.folder.as_deref());
+    let enabling_setting = section.cluster_wide[0];
+    if enabled.is_some()
+        && new.get(enabling_setting) != old.get(enabling_setting)
+        && new.get(enabling_setting) != settings.get(enabling_setting)
     {
         return Some(new);
     }

@@ -4,43 +4,43 @@
 //! waits for the storage. If a copy fails, the newest checkpoint is tried again in the next round. Only the leader of
 //! a cluster publishes.
 
-mod findings;
+mod status;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use blockdb::hosting::{CollectionId, Signed};
+use blockdb::hosting::{CollectionId, TreeHead};
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, Error, Result};
-use blockdb_storage::{Place, PlaceOptions, latest, publish, publish_copy};
+use blockdb_storage::{ObjectStorage, PlaceOptions, latest, publish, publish_copy};
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
-use super::attesting::Attesting;
-use super::driver::{Job, LOOK};
+use super::attestation::AttestationJobs;
+use super::driver::{AttestationJob, POLL_INTERVAL};
 use crate::config::{Config, PublishSettings};
-use crate::running::ms;
+use crate::context::ms;
 use crate::tasks::blocking;
-pub use findings::Findings;
+pub use status::PublishProgress;
 
 /// Checkpoints that are sent at the same time.
-const SENT_AT_ONCE: usize = 8;
+const CONCURRENT_UPLOADS_MAX: usize = 8;
 
 /// The last published checkpoint of each collection.
-type Sent = BTreeMap<CollectionId, Signed>;
+type PublishedHeads = BTreeMap<CollectionId, TreeHead>;
 
 /// The newest checkpoint of a collection, which may need to be published.
 struct NewestCheckpoint {
     /// The id of the collection.
     id: CollectionId,
     /// The size and the root of the checkpoint.
-    head: Signed,
+    head: TreeHead,
     /// The name of the collection.
     name: String,
 }
 
 /// Opens the object store in the settings; `None` if nothing is published. This sends no request.
-pub fn open(settings: &PublishSettings) -> Result<Option<Place>> {
+pub fn open(settings: &PublishSettings) -> Result<Option<ObjectStorage>> {
     if settings.place.is_empty() {
         return Ok(None);
     }
@@ -49,139 +49,154 @@ pub fn open(settings: &PublishSettings) -> Result<Option<Place>> {
         timeout: Some(ms(settings.timeout_ms)),
         ..settings.place_options()
     };
-    let place = Place::open(&settings.place, &options);
-    place.map(Some).map_err(|error| Error::invalid(format!("publish.place: {}", error.detail())))
+    let object_store = ObjectStorage::open(&settings.place, &options);
+    object_store
+        .map(Some)
+        .map_err(|error| Error::invalid(format!("publish.place: {}", error.detail())))
 }
 
 /// Publishes new checkpoints at each interval.
 #[derive(Debug)]
-pub struct Publishing {
-    place: Place,
+pub struct PublishingJob {
+    object_store: ObjectStorage,
     interval: Duration,
-    sent: Sent,
+    published: PublishedHeads,
     /// When the last round began.
-    began: Option<Instant>,
+    round_started_at: Option<Instant>,
 }
 
-impl Job for Publishing {
+impl AttestationJob for PublishingJob {
     type Settings = PublishSettings;
 
     fn settings(config: &Config) -> &PublishSettings {
         &config.publish
     }
 
-    fn start(group: &Attesting, settings: &PublishSettings) -> Option<Self> {
-        let place = open(settings).unwrap_or_else(|error| {
+    fn start(group: &AttestationJobs, settings: &PublishSettings) -> Option<Self> {
+        let object_store = open(settings).unwrap_or_else(|error| {
             tracing::error!(%error, "no checkpoint is published");
             None
         });
-        group.published.begin(place.as_ref().map(Place::to_string));
+        group.publishing.reset_destination(object_store.as_ref().map(ObjectStorage::to_string));
         let interval = ms(settings.interval_ms);
-        Some(Publishing { place: place?, interval, sent: Sent::new(), began: None })
+        Some(PublishingJob {
+            object_store: object_store?,
+            interval,
+            published: PublishedHeads::new(),
+            round_started_at: None,
+        })
     }
 
-    fn until_next_turn(&self) -> Duration {
-        LOOK.min(self.interval)
+    fn until_next_tick(&self) -> Duration {
+        POLL_INTERVAL.min(self.interval)
     }
 
-    async fn ask(&mut self, group: &Attesting) {
-        if self.began.is_none_or(|began| began.elapsed() >= self.interval) {
-            self.began = Some(Instant::now());
-            round(group, &self.place, &mut self.sent).await;
+    async fn tick_as_leader(&mut self, group: &AttestationJobs) {
+        if self.round_started_at.is_none_or(|began| began.elapsed() >= self.interval) {
+            self.round_started_at = Some(Instant::now());
+            run_round(group, &self.object_store, &mut self.published).await;
         }
     }
 
-    fn stand_by(&mut self, group: &Attesting) {
-        group.published.note_complete();
+    fn tick_as_follower(&mut self, group: &AttestationJobs) {
+        group.publishing.record_complete();
     }
 }
 
 /// Signs the logs with new blocks, and publishes the newest checkpoint of each collection that has a new one.
-async fn round(group: &Attesting, place: &Place, sent: &mut Sent) {
+async fn run_round(
+    group: &AttestationJobs,
+    object_store: &ObjectStorage,
+    published: &mut PublishedHeads,
+) {
     let db = &group.db;
     if let Err(error) = sign(db.clone()).await {
         // Checkpoints that were signed before are still copied.
         tracing::warn!(%error, "new blocks cannot be signed for publishing");
     }
-    let due = changed(db, sent);
+    let due = unpublished_checkpoints(db, published);
     if due.is_empty() {
-        return group.published.note_complete();
+        return group.publishing.record_complete();
     }
-    group.published.note_waiting(Instant::now());
-    let mut sending = stream::iter(due)
-        .map(|NewestCheckpoint { id, head: signed, name }| async move {
-            let outcome = send(db.clone(), place, &name, signed).await;
-            (id, signed, name, outcome)
+    group.publishing.record_waiting(Instant::now());
+    let mut uploads = stream::iter(due)
+        .map(|NewestCheckpoint { id, head, name }| async move {
+            let outcome = publish_checkpoint(db.clone(), object_store, &name, head).await;
+            (id, head, name, outcome)
         })
-        .buffer_unordered(SENT_AT_ONCE);
+        .buffer_unordered(CONCURRENT_UPLOADS_MAX);
     let mut is_complete = true;
-    while let Some((id, signed, name, outcome)) = sending.next().await {
+    while let Some((id, head, name, outcome)) = uploads.next().await {
         match outcome {
             Ok(true) => {
-                sent.insert(id, signed);
+                published.insert(id, head);
                 let clock = &group.db.database().host().clock;
-                group.published.note_stored(clock.wall_us());
-                group.published.note_copy(id, signed.size, clock.wall_us());
+                group.publishing.record_stored(clock.wall_us());
+                group.publishing.record_copy(id, head.size, clock.wall_us());
             }
             // It is being signed.
             Ok(false) => {}
             Err(error) => {
                 tracing::debug!(name, %error, "a checkpoint was not published");
-                group.published.note_failure(&name, &error);
+                group.publishing.record_failure(&name, &error);
                 is_complete = false;
             }
         }
     }
     if is_complete {
-        group.published.note_complete();
+        group.publishing.record_complete();
     }
 }
 
 async fn sign(db: Db) -> Result<()> {
-    blocking("signing the logs", move || db.database().sign_waiting()).await
+    blocking("signing the logs", move || db.database().sign_pending()).await
 }
 
-/// The collections whose newest checkpoint is not in `sent`. Forgets dropped collections.
-fn changed(db: &Db, sent: &mut Sent) -> Vec<NewestCheckpoint> {
+/// The collections whose newest checkpoint is not in `published`. Forgets dropped collections.
+fn unpublished_checkpoints(db: &Db, published: &mut PublishedHeads) -> Vec<NewestCheckpoint> {
     let live = db.database().collections().into_iter();
     let live = live.filter_map(|view| Some((view.id, view.signed?, view.descriptor.name.clone())));
-    let live: BTreeMap<_, _> = live.map(|(id, signed, name)| (id, (signed, name))).collect();
-    sent.retain(|id, _| live.contains_key(id));
-    let all =
-        live.into_iter().map(|(id, (signed, name))| NewestCheckpoint { id, head: signed, name });
-    all.filter(|newest| sent.get(&newest.id) != Some(&newest.head)).collect()
+    let live: BTreeMap<_, _> = live.map(|(id, head, name)| (id, (head, name))).collect();
+    published.retain(|id, _| live.contains_key(id));
+    let all = live.into_iter().map(|(id, (head, name))| NewestCheckpoint { id, head, name });
+    all.filter(|newest| published.get(&newest.id) != Some(&newest.head)).collect()
 }
 
 /// Publishes the checkpoint `signed` or a newer one. Returns false if none of them can be read yet.
-async fn send(db: Db, place: &Place, name: &str, signed: Signed) -> Result<bool> {
+async fn publish_checkpoint(
+    db: Db,
+    object_store: &ObjectStorage,
+    name: &str,
+    head: TreeHead,
+) -> Result<bool> {
     let collection = db.collection(name);
     let read = blocking("reading a checkpoint", move || collection.last_checkpoint()).await;
     let Some(note) = read? else { return Ok(false) };
     let checkpoint = Checkpoint::parse_text(Note::parse(&note)?.text())?;
-    if checkpoint.size < signed.size {
+    if checkpoint.size < head.size {
         return Ok(false);
     }
-    if let Some(last) = latest(place, &checkpoint.origin).await?
-        && let Some(how) = contradiction(db, name, &last).await?
+    if let Some(last) = latest(object_store, &checkpoint.origin).await?
+        && let Some(difference) = detect_fork(db, name, &last).await?
     {
         // Auditors with a web address read only `latest`, so it must remain. Others get the evidence of both
         // histories.
-        publish_copy(place, &note).await?;
+        publish_copy(object_store, &note).await?;
         let detail = format!(
-            "{place}: the newest published checkpoint of {} has {} leaves, and {how}; it is kept; run `blockdb verify \
-             --against {place}`",
+            "{object_store}: the newest published checkpoint of {} has {} leaves, and {difference}; it is kept; run `blockdb verify \
+             --against {object_store}`",
             last.origin, last.size
         );
         return Err(Error::new(Code::IntegrityViolation, detail));
     }
-    publish(place, &note).await?;
+    publish(object_store, &note).await?;
     Ok(true)
 }
 
 /// How the log of the collection `name` differs from a checkpoint that was published; `None` if it contains it.
-async fn contradiction(db: Db, name: &str, published: &Checkpoint) -> Result<Option<String>> {
+async fn detect_fork(db: Db, name: &str, published: &Checkpoint) -> Result<Option<String>> {
     let name = name.to_owned();
     let published = published.clone();
-    let compare = move || db.database().contradiction(&name, &published);
+    let compare = move || db.database().find_contradiction(&name, &published);
     blocking("comparing a checkpoint", compare).await
 }

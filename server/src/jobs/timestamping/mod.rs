@@ -9,7 +9,7 @@
 //! Nothing waits for the authority. If it does not respond, it is asked again after a pause. Only the leader of a
 //! cluster asks.
 
-mod findings;
+mod status;
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -20,34 +20,34 @@ use blockdb::hosting::system::Host;
 use blockdb::proof::timestamp::{is_timestamp, timestamp_line};
 use blockdb::proof::{Checkpoint, Note};
 use blockdb::{Code, Db, Error, Result, Timestamp};
-use blockdb_audit::timestamp::{Authority, Request};
-use blockdb_storage::https::{Sender, Uri, parse_url};
+use blockdb_audit::timestamp::{Authority, TimestampRequest};
+use blockdb_storage::https::{PostClient, Uri, parse_url};
 use tokio::time::Instant;
 
-use super::attesting::Attesting;
+use super::attestation::AttestationJobs;
 use super::cosigning;
-use super::driver::Job;
+use super::driver::AttestationJob;
 use crate::config::{Config, TimestampSettings, read_file};
-use crate::running::ms;
+use crate::context::ms;
 use crate::tasks::blocking;
-pub use findings::Findings;
+pub use status::TimestampProgress;
 
 /// A new time stamp whose time differs more from the clock of this machine raises the alert.
-const CLOCKS_APART_S_MAX: u64 = 600;
+const CLOCK_SKEW_S_MAX: u64 = 600;
 /// Limit for a response. A token with its certificates has some kilobytes.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// The configured authority.
 #[derive(Debug)]
-struct Asked {
+struct AuthorityClient {
     url: Uri,
     /// The name of its signature lines.
     name: String,
     authority: Authority,
-    sender: Sender,
+    sender: PostClient,
 }
 
-impl Asked {
+impl AuthorityClient {
     /// Reads the certificate of the authority that the settings name.
     fn new(settings: &TimestampSettings) -> Result<Self> {
         let url = url_of(settings)?;
@@ -56,19 +56,25 @@ impl Asked {
             Error::invalid(format!("timestamp.certificate: {}", error.detail()))
         })?;
         let name = url.host().unwrap_or_default().to_owned();
-        Ok(Asked { url, name, authority, sender: Sender::new(ms(settings.timeout_ms))? })
+        Ok(AuthorityClient {
+            url,
+            name,
+            authority,
+            sender: PostClient::new(ms(settings.timeout_ms))?,
+        })
     }
 
     /// Requests a time stamp for the text of a checkpoint.
-    async fn stamp(&self, text: &str) -> Result<Vec<u8>> {
-        let request = Request::new(text, Host::real().random.array())?;
+    async fn request_stamp(&self, text: &str) -> Result<Vec<u8>> {
+        let request = TimestampRequest::new(text, Host::real().random.array())?;
         let body = request.encode()?.into();
-        let kind = "application/timestamp-query";
-        let answer = self.sender.exchange(&self.url, kind, body, ANSWER_BYTES_MAX).await;
-        let failed = |why: String| Error::new(Code::Unavailable, format!("{}: {why}", self.name));
-        match answer.map_err(failed)? {
-            (200, answer) => request.read(&answer, &self.authority),
-            (status, _) => Err(failed(format!("status {status}"))),
+        let media_type = "application/timestamp-query";
+        let response = self.sender.post(&self.url, media_type, body, RESPONSE_BYTES_MAX).await;
+        let unavailable =
+            |reason: String| Error::new(Code::Unavailable, format!("{}: {reason}", self.name));
+        match response.map_err(unavailable)? {
+            (200, response) => request.verify_response(&response, &self.authority),
+            (status, _) => Err(unavailable(format!("status {status}"))),
         }
     }
 }
@@ -92,7 +98,7 @@ fn url_of(settings: &TimestampSettings) -> Result<Uri> {
 
 /// What the leader remembers of a collection.
 #[derive(Clone, Copy, Debug, Default)]
-struct Known {
+struct LastStamp {
     /// A checkpoint of this size needs no time stamp.
     size: u64,
     /// When this server has received its last time stamp.
@@ -101,86 +107,87 @@ struct Known {
 
 /// Requests time stamps for new checkpoints.
 #[derive(Debug)]
-pub struct Timestamping {
+pub struct TimestampingJob {
     settings: TimestampSettings,
     /// `None` while the file with the certificate has to be read.
-    asked: Option<Asked>,
-    known: HashMap<CollectionId, Known>,
+    client: Option<AuthorityClient>,
+    last_stamps: HashMap<CollectionId, LastStamp>,
 }
 
-impl Job for Timestamping {
+impl AttestationJob for TimestampingJob {
     type Settings = TimestampSettings;
 
     fn settings(config: &Config) -> &TimestampSettings {
         &config.timestamp
     }
 
-    fn start(group: &Attesting, settings: &TimestampSettings) -> Option<Self> {
-        group.timestamping.reset(Findings::default());
+    fn start(group: &AttestationJobs, settings: &TimestampSettings) -> Option<Self> {
+        group.timestamping.reset(TimestampProgress::default());
         let settings = Some(settings.clone()).filter(|settings| !settings.url.is_empty())?;
-        Some(Timestamping { settings, asked: None, known: HashMap::new() })
+        Some(TimestampingJob { settings, client: None, last_stamps: HashMap::new() })
     }
 
-    fn prepare(&mut self, group: &Attesting) -> bool {
+    fn prepare(&mut self, group: &AttestationJobs) -> bool {
         if group.timestamping.is_paused(Instant::now()) {
             return false;
         }
         // Followers read the certificate too, so that an operator sees a wrong file before this node leads.
-        if self.asked.is_none() {
-            let opened = Asked::new(&self.settings);
-            group.timestamping.note_settings(opened.as_ref().err());
-            self.asked = opened.ok();
+        if self.client.is_none() {
+            let opened = AuthorityClient::new(&self.settings);
+            group.timestamping.record_settings_error(opened.as_ref().err());
+            self.client = opened.ok();
         }
-        self.asked.is_some()
+        self.client.is_some()
     }
 
-    async fn ask(&mut self, group: &Attesting) {
-        let Some(asked) = &self.asked else { return };
+    async fn tick_as_leader(&mut self, group: &AttestationJobs) {
+        let Some(client) = &self.client else { return };
         let interval = Duration::from_secs(u64::from(self.settings.interval_s));
         group.timestamping.begin_round(Instant::now(), interval);
-        let done = round(group, asked, interval, &mut self.known).await;
-        group.timestamping.end_round(&done, Instant::now());
-        if done.is_err() {
+        let result = run_round(group, client, interval, &mut self.last_stamps).await;
+        group.timestamping.end_round(&result, Instant::now());
+        if result.is_err() {
             // The operator may replace the file with the certificate meanwhile.
-            self.asked = None;
+            self.client = None;
         }
     }
 
-    fn stand_by(&mut self, group: &Attesting) {
-        self.known.clear();
-        group.timestamping.reset(Findings::default());
+    fn tick_as_follower(&mut self, group: &AttestationJobs) {
+        self.last_stamps.clear();
+        group.timestamping.reset(TimestampProgress::default());
     }
 }
 
 /// Gets a time stamp for each collection that needs one. Ends at the first failure.
-async fn round(
-    group: &Attesting,
-    asked: &Asked,
+async fn run_round(
+    group: &AttestationJobs,
+    client: &AuthorityClient,
     interval: Duration,
-    known: &mut HashMap<CollectionId, Known>,
+    last_stamps: &mut HashMap<CollectionId, LastStamp>,
 ) -> Result<()> {
     // The order differs in each round, so a damaged collection does not stop all others.
     let due: HashMap<CollectionId, (String, u64)> = {
         let views = group.db.database().collections();
         let live: HashSet<CollectionId> = views.iter().map(|view| view.id).collect();
-        known.retain(|id, _| live.contains(id));
+        last_stamps.retain(|id, _| live.contains(id));
         let signed = views.iter().filter_map(|view| {
             let id = &view.id;
             let size = view.signed?.size;
-            let is_settled = |known: &Known| {
-                known.size == size || known.stamped_at.is_some_and(|at| at.elapsed() < interval)
+            let is_up_to_date = |last_stamps: &LastStamp| {
+                last_stamps.size == size
+                    || last_stamps.stamped_at.is_some_and(|at| at.elapsed() < interval)
             };
-            let is_due = !known.get(id).is_some_and(is_settled);
+            let is_due = !last_stamps.get(id).is_some_and(is_up_to_date);
             is_due.then(|| (*id, (view.descriptor.name.clone(), size)))
         });
         signed.collect()
     };
     for (id, (name, size)) in due {
-        match stamp_newest(group, asked, &name, !known.contains_key(&id)).await {
+        match stamp_newest(group, client, &name, !last_stamps.contains_key(&id)).await {
             Ok(Some(size)) => {
-                known.insert(id, Known { size, stamped_at: Some(Instant::now()) });
+                last_stamps.insert(id, LastStamp { size, stamped_at: Some(Instant::now()) });
             }
-            Ok(None) => known.entry(id).or_default().size = size,
+            Ok(None) => last_stamps.entry(id).or_default().size = size,
             // It was dropped, or has moved to another group.
             Err(error) if matches!(error.code(), Code::CollectionNotFound | Code::NotLeader) => {}
             Err(error) => {
@@ -195,17 +202,17 @@ async fn round(
 /// Gets a time stamp for the newest checkpoint of a collection, and keeps it. Returns its size, or `None` if it needs
 /// none.
 async fn stamp_newest(
-    group: &Attesting,
-    asked: &Asked,
+    group: &AttestationJobs,
+    client: &AuthorityClient,
     name: &str,
     is_first: bool,
 ) -> Result<Option<u64>> {
     let db = group.db.clone();
     let collection = name.to_owned();
-    let authority = is_first.then(|| asked.authority.clone());
+    let authority = is_first.then(|| client.authority.clone());
     let newest = blocking("keeping a time stamp", move || {
         if let Some(authority) = authority {
-            keep_stored(&db, &collection, &authority)?;
+            migrate_legacy_stamp(&db, &collection, &authority)?;
         }
         match db.database().timestamps().is_due(&collection)? {
             true => db.collection(&collection).last_checkpoint(),
@@ -216,17 +223,21 @@ async fn stamp_newest(
         return Ok(None);
     };
     let size = Checkpoint::parse_text(note.text())?.size;
-    let token = asked.stamp(note.text()).await?;
-    let time = asked.authority.verify(&token, note.text())?;
+    let token = client.request_stamp(note.text()).await?;
+    let time = client.authority.verify(&token, note.text())?;
     let now_us = group.db.database().wall_us();
-    group.timestamping.note_time(difference(&asked.name, time, Timestamp::from_micros(now_us)));
+    group.timestamping.record_clock_skew(clock_skew_message(
+        &client.name,
+        time,
+        Timestamp::from_micros(now_us),
+    ));
 
-    let line = timestamp_line(&asked.name, token)?;
+    let line = timestamp_line(&client.name, token)?;
     let db = group.db.clone();
     let name = name.to_owned();
     let (_, witnesses_min) = cosigning::settings::read(&group.config.load().witness)?;
     blocking("keeping a time stamp", move || {
-        db.database().timestamps().keep(&name, note.text(), &line)?;
+        db.database().timestamps().store(&name, note.text(), &line)?;
         // So the checkpoint itself contains it too.
         note.put(line)?;
         store(&db.collection(&name), &note.to_string(), &[], witnesses_min).map(|_| Some(size))
@@ -236,21 +247,21 @@ async fn stamp_newest(
 
 /// Keeps the time stamp that an earlier build has stored next to the cosignatures. Clients can write there too, so a
 /// token that the authority has not signed is left out.
-fn keep_stored(db: &Db, name: &str, authority: &Authority) -> Result<()> {
+fn migrate_legacy_stamp(db: &Db, name: &str, authority: &Authority) -> Result<()> {
     let Some(stored) = db.database().prover().last_cosigned(name)? else { return Ok(()) };
     let note = Note::parse(&stored.text)?;
     let mut lines = note.signatures().iter().filter(|line| is_timestamp(line));
     match lines.find(|line| authority.verify(&line.signature, note.text()).is_ok()) {
-        Some(line) => db.database().timestamps().keep(name, note.text(), line),
+        Some(line) => db.database().timestamps().store(name, note.text(), line),
         None => Ok(()),
     }
 }
 
 /// A message for operators if the time of a new token is far from the own clock. The token is kept, because either
 /// clock can be wrong.
-fn difference(authority: &str, time: Timestamp, now: Timestamp) -> Option<String> {
+fn clock_skew_message(authority: &str, time: Timestamp, now: Timestamp) -> Option<String> {
     let seconds = time.micros().abs_diff(now.micros()) / 1_000_000;
-    (seconds > CLOCKS_APART_S_MAX).then(|| {
+    (seconds > CLOCK_SKEW_S_MAX).then(|| {
         format!(
             "the last time stamp of {authority} is dated {time}, but it was {now} by the clock of this machine; correct \
              this clock, or use another authority"

@@ -11,7 +11,7 @@ use axum::http::request::Parts;
 use axum::http::uri::{Authority, Scheme, Uri};
 use axum::http::{HeaderName, HeaderValue, Request, Response, Version};
 use blockdb::api::catalogue::{self, Operation};
-use blockdb::api::remote::pool::{Placed, Pool, Use, connection_window_bytes};
+use blockdb::api::remote::pool::{PermitBody, Pool, TrafficClass, connection_window_bytes};
 use blockdb::api::remote::reads::{LEADER, SEEN};
 use blockdb::hosting::node::members;
 use blockdb::{Code, Error, Result};
@@ -23,36 +23,36 @@ use hyper_util::rt::TokioExecutor;
 use rustls::ClientConfig;
 use tokio::time::{Duration, sleep};
 
-use super::origin;
-use super::reading::{self, Wish};
-use super::{Cluster, Leader};
-use crate::node::groups::{self, Again, Groups};
+use super::client_address;
+use super::follower_reads::{self, ReadConsistency};
+use super::{ClusterNode, LeaderLocation};
+use crate::node::groups::{self, GroupManager, RerouteReason};
 use crate::requests::forwarded::Forwarded;
-use crate::requests::front::{Endpoint, Outcome, Protocol, refuse};
+use crate::requests::middleware::{Endpoint, Protocol, RequestOutcome, error_response};
 use crate::requests::problem::body_incomplete;
-use crate::requests::{agreed, console};
+use crate::requests::{console, last_write};
 
 /// Bodies up to this size are buffered, so that they can be sent again to a new leader.
-const HELD_BYTES_MAX: u64 = 1 << 20;
+const BUFFERED_BODY_BYTES_MAX: u64 = 1 << 20;
 /// The requests of operators. They contain no data.
-const OPERATIONS: &str = "/blockdb.cluster.v1.Cluster/";
+const ADMIN_PATH_PREFIX: &str = "/blockdb.cluster.v1.Cluster/";
 /// The request to remove a node.
-const REMOVE: &str = "/blockdb.cluster.v1.Cluster/Remove";
+const REMOVE_NODE_PATH: &str = "/blockdb.cluster.v1.Cluster/Remove";
 const LEADER_HEADER: HeaderName = HeaderName::from_static(LEADER);
 const SEEN_HEADER: HeaderName = HeaderName::from_static(SEEN);
 /// Data of one response that a node reads ahead of its client.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const ATTEMPTS_MAX: usize = 250;
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// A pool of connections to leaders.
 #[derive(Debug)]
-pub struct Forwarding(Pool<Client<HttpsConnector<HttpConnector>, Body>>);
+pub struct ForwardingPool(Pool<Client<HttpsConnector<HttpConnector>, Body>>);
 
-impl Forwarding {
+impl ForwardingPool {
     /// A pool that uses `tls` for leaders that demand it.
     pub fn new(tls: Arc<ClientConfig>) -> Self {
-        Forwarding(Pool::new(move || Forwarding::connection(&tls)))
+        ForwardingPool(Pool::new(move || ForwardingPool::connection(&tls)))
     }
 
     /// A client that sends all requests to one leader over one connection.
@@ -79,24 +79,34 @@ impl Forwarding {
 }
 
 /// How a request uses its connection to the leader.
-fn use_of(parts: &Parts, is_short: bool) -> Use {
-    let has = |name: HeaderName, kind: &str| {
-        parts.headers.get(name).and_then(|value| value.to_str().ok()?.find(kind)).is_some()
+fn connection_use(parts: &Parts, is_small_body: bool) -> TrafficClass {
+    let header_contains = |name: HeaderName, media_type: &str| {
+        parts.headers.get(name).and_then(|value| value.to_str().ok()?.find(media_type)).is_some()
     };
-    match Use::of(parts.uri.path()) {
+    match TrafficClass::of(parts.uri.path()) {
         // The body of a gRPC request has no length.
-        Use::Call if !is_short && !has(CONTENT_TYPE, "application/grpc") => Use::Upload,
-        Use::Call if has(ACCEPT, "event-stream") || has(ACCEPT, "ndjson") => Use::Stream,
-        Use::Call if matches!(parts.uri.path().rsplit('.').next(), Some("sse" | "ndjson")) => {
-            Use::Stream
+        TrafficClass::Call
+            if !is_small_body && !header_contains(CONTENT_TYPE, "application/grpc") =>
+        {
+            TrafficClass::Upload
         }
-        used => used,
+        TrafficClass::Call
+            if header_contains(ACCEPT, "event-stream") || header_contains(ACCEPT, "ndjson") =>
+        {
+            TrafficClass::Stream
+        }
+        TrafficClass::Call
+            if matches!(parts.uri.path().rsplit('.').next(), Some("sse" | "ndjson")) =>
+        {
+            TrafficClass::Stream
+        }
+        usage => usage,
     }
 }
 
 /// Whether a request is answered by the node that receives it.
-fn is_own(path: &str) -> bool {
-    let own = [
+fn is_served_locally(path: &str) -> bool {
+    let local_prefixes = [
         "/health/",
         "/metrics",
         "/openapi.json",
@@ -105,17 +115,19 @@ fn is_own(path: &str) -> bool {
         "/blockdb.cluster.v1.Cluster/Drain",
     ];
     let is_page = path == "/" || console::is_page(path);
-    is_page || own.iter().any(|prefix| path.starts_with(prefix)) || is_of_node(path)
+    is_page
+        || local_prefixes.iter().any(|prefix| path.starts_with(prefix))
+        || is_node_operation(path)
 }
 
 /// Whether a path belongs to an operation on the files or the machine of one node.
-fn is_of_node(path: &str) -> bool {
-    static OF_NODE: LazyLock<Vec<Operation>> = LazyLock::new(|| {
+fn is_node_operation(path: &str) -> bool {
+    static NODE_OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(|| {
         catalogue::OPERATIONS.iter().filter(|it| it.is_of_node).copied().collect()
     });
     let route = path.strip_prefix("/v1");
     let method = path.strip_prefix("/blockdb.v1.BlockDB/");
-    OF_NODE.iter().any(|operation| {
+    NODE_OPERATIONS.iter().any(|operation| {
         let http = operation.http.and_then(|http| http.split_once(' ')).map(|(_, route)| route);
         (route.is_some() && route == http) || (method.is_some() && method == operation.grpc)
     })
@@ -124,72 +136,75 @@ fn is_of_node(path: &str) -> bool {
 /// Answers `request` with `handler` if this node may do so, and forwards it to the leader otherwise. A header of the
 /// response states the newest log entry whose effects it may show.
 pub async fn serve<F: Future<Output = Response<Body>>>(
-    cluster: &Cluster,
-    groups: &Groups,
+    cluster: &ClusterNode,
+    groups: &GroupManager,
     protocol: Protocol,
     has_tokens: bool,
     mut request: Request<Body>,
-    answer: impl Fn(Request<Body>) -> F,
+    handler: impl Fn(Request<Body>) -> F,
 ) -> Response<Body> {
-    origin::read(cluster.identity, &mut request);
-    if is_own(request.uri().path()) {
-        return answer(request).await;
+    client_address::verify_and_extract(cluster.identity, &mut request);
+    if is_served_locally(request.uri().path()) {
+        return handler(request).await;
     }
-    if let Some(ended) = cluster.contact.ended() {
-        return refuse(protocol, &ended);
+    if let Some(retired_error) = cluster.contact.retirement() {
+        return error_response(protocol, &retired_error);
     }
-    if groups.exist() {
+    if groups.has_groups() {
         // The future is large, and most clusters have one group.
-        return Box::pin(groups::serve(groups, protocol, request, answer)).await;
+        return Box::pin(groups::serve(groups, protocol, request, handler)).await;
     }
-    let mut response = match Wish::of(&request, has_tokens) {
-        Ok(Some(wish)) => reading::serve(cluster, protocol, wish, request, answer).await,
-        Ok(None) => by_root(cluster, protocol, request, answer).await,
-        Err(error) => refuse(protocol, &error),
+    let mut response = match ReadConsistency::from_request(&request, has_tokens) {
+        Ok(Some(consistency)) => {
+            follower_reads::serve(cluster, protocol, consistency, request, handler).await
+        }
+        Ok(None) => serve_on_root_leader(cluster, protocol, request, handler).await,
+        Err(error) => error_response(protocol, &error),
     };
     response.headers_mut().entry(SEEN_HEADER).or_insert_with(|| cluster.applied().into());
     response
 }
 
 /// Like [`serve_on_leader`] for group 0, whose leader also answers operators.
-pub async fn by_root<F: Future<Output = Response<Body>>>(
-    cluster: &Cluster,
+pub async fn serve_on_root_leader<F: Future<Output = Response<Body>>>(
+    cluster: &ClusterNode,
     protocol: Protocol,
     request: Request<Body>,
-    answer: impl Fn(Request<Body>) -> F,
+    handler: impl Fn(Request<Body>) -> F,
 ) -> Response<Body> {
-    match request.uri().path() == REMOVE {
-        true => removal(cluster, protocol, request, answer).await,
-        false => by_leader(cluster, protocol, request, answer).await,
+    match request.uri().path() == REMOVE_NODE_PATH {
+        true => serve_node_removal(cluster, protocol, request, handler).await,
+        false => serve_on_leader(cluster, protocol, request, handler).await,
     }
 }
 
 /// Answers `request` with `handler` if this node leads, and forwards it otherwise.
-pub async fn by_leader<F: Future<Output = Response<Body>>>(
-    cluster: &Cluster,
+pub async fn serve_on_leader<F: Future<Output = Response<Body>>>(
+    cluster: &ClusterNode,
     protocol: Protocol,
     request: Request<Body>,
-    answer: impl Fn(Request<Body>) -> F,
+    handler: impl Fn(Request<Body>) -> F,
 ) -> Response<Body> {
     let was_forwarded = request.extensions().get::<Forwarded>().is_some();
     match cluster.leader().await {
-        Err(error) => refuse(protocol, &error),
-        Ok(Leader::Own(permit)) => {
+        Err(error) => error_response(protocol, &error),
+        Ok(LeaderLocation::Local(permit)) => {
             // A client may have read newer data from another node. The response must not be older.
-            if let Err(error) = cluster.rounds.catch_up().await {
-                return refuse(protocol, &error);
+            if let Err(error) = cluster.read_index.catch_up().await {
+                return error_response(protocol, &error);
             }
             // The operator may have asked this node to transfer the leadership.
-            let is_operation = request.uri().path().starts_with(OPERATIONS);
-            let (response, written) = agreed::during(answer(request)).await;
+            let is_admin_request = request.uri().path().starts_with(ADMIN_PATH_PREFIX);
+            let (response, write_permit) = last_write::track_writes(handler(request)).await;
             // A failure contains no data. After a write without a majority, it reports an unknown outcome.
-            let has_failed = Outcome::of(protocol, &response) == Outcome::Failed;
+            let has_failed =
+                RequestOutcome::from_response(protocol, &response) == RequestOutcome::Failed;
             // Other nodes have agreed to a write, so this one was the leader during the call.
-            if has_failed || is_operation || written == Some(permit) {
+            if has_failed || is_admin_request || write_permit == Some(permit) {
                 return response;
             }
             // A deposed leader does not know that another node leads, and would return old data.
-            match cluster.confirm(permit).await {
+            match cluster.confirm_leadership(permit).await {
                 Ok(()) => response,
                 Err(error) => {
                     // Not `not_leader`, which promises that nothing was written.
@@ -197,86 +212,87 @@ pub async fn by_leader<F: Future<Output = Response<Body>>>(
                         "the leader may have changed; the request may have been carried out: {}",
                         error.detail()
                     );
-                    refuse(protocol, &Error::new(Code::Unavailable, detail))
+                    error_response(protocol, &Error::new(Code::Unavailable, detail))
                 }
             }
         }
-        Ok(Leader::Other(_)) if was_forwarded => {
-            Again::Leader.refuse(protocol, &Error::new(Code::NotLeader, "another node leads now"))
-        }
-        Ok(Leader::Other(address)) => match forward(cluster, address, request).await {
+        Ok(LeaderLocation::Remote(_)) if was_forwarded => RerouteReason::NotLeader
+            .refuse(protocol, &Error::new(Code::NotLeader, "another node leads now")),
+        Ok(LeaderLocation::Remote(address)) => match forward(cluster, address, request).await {
             Ok(response) => response,
-            Err(error) if error.code() == Code::NotLeader => Again::Leader.refuse(protocol, &error),
-            Err(error) => refuse(protocol, &error),
+            Err(error) if error.code() == Code::NotLeader => {
+                RerouteReason::NotLeader.refuse(protocol, &error)
+            }
+            Err(error) => error_response(protocol, &error),
         },
     }
 }
 
 /// Answers a request to remove a node. If this node leads and is the one to remove, it hands over the leadership and
 /// refuses the request. Then the request is forwarded to the new leader.
-async fn removal<F: Future<Output = Response<Body>>>(
-    cluster: &Cluster,
+async fn serve_node_removal<F: Future<Output = Response<Body>>>(
+    cluster: &ClusterNode,
     protocol: Protocol,
     request: Request<Body>,
-    answer: impl Fn(Request<Body>) -> F,
+    handler: impl Fn(Request<Body>) -> F,
 ) -> Response<Body> {
-    let copy = match buffered(request, HELD_BYTES_MAX as usize).await {
+    let copy = match buffer_body(request, BUFFERED_BODY_BYTES_MAX as usize).await {
         Ok(copy) => copy,
-        Err(error) => return refuse(protocol, &error),
+        Err(error) => return error_response(protocol, &error),
     };
     let request = || copy.clone().map(Body::from);
-    let has_led = cluster.database.leads();
-    let response = by_leader(cluster, protocol, request(), answer).await;
-    let has_failed = Outcome::of(protocol, &response) == Outcome::Failed;
+    let was_leader = cluster.database.is_leader();
+    let response = serve_on_leader(cluster, protocol, request(), handler).await;
+    let has_failed = RequestOutcome::from_response(protocol, &response) == RequestOutcome::Failed;
     let leader = members::leader(&cluster.node).filter(|(node, _)| *node != cluster.identity.node);
     match leader {
-        Some((_, leader)) if has_led && has_failed => {
+        Some((_, leader)) if was_leader && has_failed => {
             let sent = forward(cluster, leader.client_address().to_owned(), request()).await;
-            sent.unwrap_or_else(|error| refuse(protocol, &error))
+            sent.unwrap_or_else(|error| error_response(protocol, &error))
         }
         _ => response,
     }
 }
 
 /// Reads the body of a request, so that the request can be cloned.
-pub async fn buffered(request: Request<Body>, bytes_max: usize) -> Result<Request<Bytes>> {
+pub async fn buffer_body(request: Request<Body>, bytes_max: usize) -> Result<Request<Bytes>> {
     let (parts, body) = request.into_parts();
     Ok(Request::from_parts(parts, to_bytes(body, bytes_max).await.map_err(body_incomplete)?))
 }
 
 /// Converts the headers of a request for a new HTTP/2 connection. Also returns whether its body is short enough to be
 /// kept.
-fn prepare(cluster: &Cluster, parts: &mut Parts, body: &Body) -> bool {
+fn prepare_headers(cluster: &ClusterNode, parts: &mut Parts, body: &Body) -> bool {
     for name in [CONNECTION, UPGRADE, TRANSFER_ENCODING, HOST, TE] {
         parts.headers.remove(name);
     }
-    let kind = parts.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
-    if kind.starts_with(b"application/grpc") {
+    let media_type = parts.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+    if media_type.starts_with(b"application/grpc") {
         parts.headers.insert(TE, HeaderValue::from_static("trailers"));
     }
-    origin::sign(cluster.identity, parts);
+    client_address::sign(cluster.identity, parts);
     parts.version = Version::HTTP_2;
     // A body without a length is a stream.
     let length =
         parts.headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-    body.is_end_stream() || length.is_some_and(|bytes: u64| bytes <= HELD_BYTES_MAX)
+    body.is_end_stream() || length.is_some_and(|bytes: u64| bytes <= BUFFERED_BODY_BYTES_MAX)
 }
 
 /// Sends a prepared request to the node at `address`. Fails with `not_leader` if the request did not arrive, or if
 /// repeating it is harmless.
 async fn send(
-    cluster: &Cluster,
+    cluster: &ClusterNode,
     address: &str,
     mut parts: Parts,
     body: Body,
-    is_short: bool,
+    is_small_body: bool,
 ) -> Result<Response<Body>> {
     let can_repeat = Endpoint::can_forward_again(&parts.method, parts.uri.path());
     parts.uri = uri_at(&parts.uri, address, cluster.tls.clients.load().is_some())?;
-    let forwarding = cluster.forwarding();
-    let (client, place) = forwarding.1.0.take(use_of(&parts, is_short))?;
+    let forwarding = cluster.forwarding_pool();
+    let (client, permit) = forwarding.1.0.take(connection_use(&parts, is_small_body))?;
     match client.request(Request::from_parts(parts, body)).await {
-        Ok(response) => Ok(response.map(|body| Body::new(Placed::new(body, place)))),
+        Ok(response) => Ok(response.map(|body| Body::new(PermitBody::new(body, permit)))),
         Err(error) if error.is_connect() || can_repeat => {
             Err(Error::new(Code::NotLeader, format!("the node at {address} cannot be reached")))
         }
@@ -290,36 +306,37 @@ async fn send(
 
 /// Sends a request to the node at `address`. Fails with `not_leader` if it can be sent to another one instead.
 pub async fn forward_once(
-    cluster: &Cluster,
+    cluster: &ClusterNode,
     address: &str,
     request: Request<Body>,
 ) -> Result<Response<Body>> {
     let (mut parts, body) = request.into_parts();
-    let is_short = prepare(cluster, &mut parts, &body);
-    send(cluster, address, parts, body, is_short).await
+    let is_small_body = prepare_headers(cluster, &mut parts, &body);
+    send(cluster, address, parts, body, is_small_body).await
 }
 
 async fn forward(
-    cluster: &Cluster,
+    cluster: &ClusterNode,
     mut address: String,
     request: Request<Body>,
 ) -> Result<Response<Body>> {
     let (mut parts, body) = request.into_parts();
-    let is_short = prepare(cluster, &mut parts, &body);
-    let (held, mut whole): (Option<Bytes>, Option<Body>) = match is_short {
-        true => {
-            (Some(to_bytes(body, HELD_BYTES_MAX as usize).await.map_err(body_incomplete)?), None)
-        }
+    let is_small_body = prepare_headers(cluster, &mut parts, &body);
+    let (buffered_body, mut streamed_body): (Option<Bytes>, Option<Body>) = match is_small_body {
+        true => (
+            Some(to_bytes(body, BUFFERED_BODY_BYTES_MAX as usize).await.map_err(body_incomplete)?),
+            None,
+        ),
         false => (None, Some(body)),
     };
     // Send the request until a leader accepts it.
     for _ in 0..ATTEMPTS_MAX {
-        let body = match (&held, whole.take()) {
+        let body = match (&buffered_body, streamed_body.take()) {
             (Some(bytes), _) => Body::from(bytes.clone()),
             (None, Some(body)) => body,
             (None, None) => break,
         };
-        match send(cluster, &address, parts.clone(), body, is_short).await {
+        match send(cluster, &address, parts.clone(), body, is_small_body).await {
             Ok(mut response) => {
                 // Clients that know this address go there directly from now on.
                 let leader = HeaderValue::try_from(&address);
@@ -330,10 +347,10 @@ async fn forward(
             Err(error) => return Err(error),
         }
         // Until the election is over, the old leader's address is returned.
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
         match cluster.leader().await? {
-            Leader::Other(next) => address = next,
-            Leader::Own(_) => address = cluster.own_address()?,
+            LeaderLocation::Remote(next) => address = next,
+            LeaderLocation::Local(_) => address = cluster.client_address()?,
         }
     }
     let detail = format!(
@@ -341,31 +358,32 @@ async fn forward(
     );
     // With further groups, the caller has kept the message of a gRPC call, and can send it again.
     let status = cluster.database.status();
-    let has_groups = status.is_part || status.has_groups;
+    let has_groups = status.is_secondary_group || status.has_groups;
     Err(Error::new(if has_groups { Code::NotLeader } else { Code::Unavailable }, detail))
 }
 
 /// The same resource at another node. All nodes of a cluster use TLS for clients, or none does.
 fn uri_at(uri: &Uri, address: &str, is_encrypted: bool) -> Result<Uri> {
-    let wrong = |error: String| Error::new(Code::Internal, format!("{address:?}: {error}"));
+    let address_error = |error: String| Error::new(Code::Internal, format!("{address:?}: {error}"));
     let mut parts = uri.clone().into_parts();
     parts.scheme = Some(if is_encrypted { Scheme::HTTPS } else { Scheme::HTTP });
-    let authority: Authority = address.parse().map_err(|error| wrong(format!("{error}")))?;
+    let authority: Authority =
+        address.parse().map_err(|error| address_error(format!("{error}")))?;
     parts.authority = Some(authority);
-    Uri::from_parts(parts).map_err(|error| wrong(error.to_string()))
+    Uri::from_parts(parts).map_err(|error| address_error(error.to_string()))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::is_own;
+    use super::is_served_locally;
 
     #[test]
     fn a_node_answers_requests_about_its_own_files_and_leaves_others_to_the_leader() {
         for path in ["/v1/backup", "/v1/encrypt", "/blockdb.v1.BlockDB/PerformOnNode", "/metrics"] {
-            assert!(is_own(path), "{path}");
+            assert!(is_served_locally(path), "{path}");
         }
         for path in ["/v1/erase-subject", "/blockdb.v1.BlockDB/Perform", "/v1/collections/backup"] {
-            assert!(!is_own(path), "{path}");
+            assert!(!is_served_locally(path), "{path}");
         }
     }
 }

@@ -6,25 +6,25 @@
 //!                              └──── no ───▶ the leader's port, and its response back
 //! ```
 
-mod admin;
-mod asking;
-mod changes;
-mod comparing;
-mod conditions;
-mod contact;
+mod admin_client;
+mod admin_service;
+mod client_address;
+mod divergence_check;
+mod follower_reads;
 mod forward;
-mod joiners;
-mod joining;
-mod leading;
-mod light;
-mod listening;
-mod origin;
+mod join;
+mod joining_nodes;
+mod leader_client;
+mod leader_contact;
+mod light_nodes;
+mod membership_monitor;
+mod node_health;
+mod peer_listener;
 mod raft_thread;
-mod reading;
-mod signing;
-mod standing;
-mod starting;
-mod upgrading;
+mod rolling_upgrade;
+mod shutdown_signing;
+mod startup;
+mod status_log;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,10 +32,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use blockdb::hosting::node::groups::{Lead, RaftLead};
-use blockdb::hosting::node::members::{self, Identity, NodeRecord, WITHOUT_MAJORITY};
-use blockdb::hosting::node::peers::{NodeCertificate, Notes, Wanted};
-use blockdb::hosting::node::raft::{Node, Permit, RaftLog, Rounds, TypeConfig};
+use blockdb::hosting::node::groups::{OpenRaftGroup, RaftGroup};
+use blockdb::hosting::node::members::{self, NO_QUORUM_ADVICE, NodeRecord, ReplicaIdentity};
+use blockdb::hosting::node::peers::{NodeCertificate, PeerServiceState, RestartRequest};
+use blockdb::hosting::node::raft::{RaftLog, RaftNode, ReadIndex, TypeConfig, WritePermit};
 use blockdb::hosting::{Database, EffortStats};
 use blockdb::{Code, Error, Result};
 pub use blockdb_proto::cluster::{
@@ -48,111 +48,112 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::jobs::protections::NodeProtections;
-use crate::node::groups::Answering;
+use crate::node::groups::GroupCallService;
 use crate::tasks::spawn_blocking;
-use crate::transport::tls::Tls;
-use comparing::Differing;
-use conditions::{Condition, Conditions};
-pub use contact::Contact;
-use joiners::Joiners;
-use leading::Way;
-use standing::Standing;
-use starting::Common;
+use crate::transport::tls::TlsConfigs;
+use divergence_check::DivergedNodes;
+use joining_nodes::JoiningNodes;
+use leader_client::LeaderLink;
+pub use leader_contact::LeaderContact;
+use membership_monitor::MembershipMonitor;
+use node_health::{NodeHealth, PeerHealthMap};
+use startup::NodeResources;
 
-pub use admin::{Admin, status_to_json};
-pub use asking::{
-    Order, Others, Question, ask, ask_as, full_status, order, recover_group, running_cluster,
+pub use admin_client::{
+    GroupAdminRequest, NodeAdminRequest, QuorumProbe, full_status, probe_quorum, recover_group,
+    send_group_request, send_node_request, send_node_request_as,
 };
-pub use forward::Forwarding;
-pub(crate) use forward::{by_leader, by_root, forward_once, serve};
-pub(crate) use joining::try_copy;
-pub use joining::{copy, join};
-pub use listening::{check_address, check_announced};
-pub(crate) use reading::{Wish, serve as read};
+pub use admin_service::{ClusterAdminService, status_to_json};
+pub(crate) use follower_reads::{ReadConsistency, serve as read};
+pub use forward::ForwardingPool;
+pub(crate) use forward::{forward_once, serve, serve_on_leader, serve_on_root_leader};
+pub(crate) use join::try_copy;
+pub use join::{copy, join};
+pub use peer_listener::{check_address, check_advertised_address};
 
 /// Default address on which nodes listen for each other.
 pub const PEER_ADDRESS_DEFAULT: &str = "127.0.0.1:7421";
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time limit for transferring the leadership when the node stops.
-const TRANSFER_WITHIN: Duration = Duration::from_secs(1);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a request waits for the election of a leader.
-const LEADER_WITHIN: Duration = Duration::from_secs(8);
+const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The node that answers a request.
-pub enum Leader {
+pub enum LeaderLocation {
     /// This node. The permit names the epoch in which it leads.
-    Own(Permit),
+    Local(WritePermit),
     /// Another node, with its address for clients.
-    Other(String),
+    Remote(String),
 }
 
 /// A running node in one group.
 #[derive(blockdb_derive::ThreadSafe)]
-pub struct Cluster {
+pub struct ClusterNode {
     /// The cluster, and the id of this replica in its group.
-    identity: Identity,
+    identity: ReplicaIdentity,
     /// The handle of the local Raft node.
-    node: Node<TypeConfig>,
+    node: RaftNode<TypeConfig>,
     /// The Raft log of the group. `stop` closes it after the shutdown of Raft.
     log: RaftLog,
     /// This node's replica, which is the state machine of the group.
     database: Arc<Database>,
     /// Confirms the leadership for reads of all nodes.
-    rounds: Arc<Rounds>,
+    read_index: Arc<ReadIndex>,
     /// The thread of Raft, the services and the connections that all groups of this node share.
-    common: Common,
+    resources: NodeResources,
     /// The problems of further groups, while this node leads group 0.
-    problems_of_groups: ArcSwap<Vec<String>>,
+    group_problems: ArcSwap<Vec<String>>,
     /// What the cluster does about silent nodes, while this node leads group 0.
-    problems_of_healing: ArcSwap<Vec<String>>,
+    healing_problems: ArcSwap<Vec<String>>,
     /// The state that is shared with the `PeerService`, such as the problems that this node reports
     /// to others.
-    notes: Arc<Notes>,
+    peer_state: Arc<PeerServiceState>,
     /// The newest entry that the leader has reported, and the ReadIndex requests that concurrent
     /// reads share.
-    latest: reading::Latest,
+    read_index_cache: follower_reads::ReadIndexCache,
     /// Receives the requests to copy all data and restart. `ClusterNode::restart_request` holds the lock while
     /// it waits for one.
-    wanted: Mutex<mpsc::Receiver<Wanted>>,
+    restart_request: Mutex<mpsc::Receiver<RestartRequest>>,
     /// The current certificates, for connections to other nodes.
-    tls: Arc<Tls>,
+    tls: Arc<TlsConfigs>,
     /// The nodes whose ledgers differed from those of this node at the last comparison. Only the
     /// task `divergence_check::compare_ledgers_loop` writes it.
-    differing: Differing,
+    diverged_nodes: DivergedNodes,
     /// The clocks, versions and problems that the other nodes have reported. The same task replaces
     /// them after each round.
-    conditions: Conditions,
+    peer_health: PeerHealthMap,
     /// When this node last reached a leader with a majority, and whether its membership has ended.
-    contact: Contact,
+    contact: LeaderContact,
     /// Checks with the other nodes that this one is still a member.
-    standing: Standing,
+    membership_monitor: MembershipMonitor,
     /// Tracks the nodes that are joining, so that they raise no alert.
-    joiners: Joiners,
+    joining_nodes: JoiningNodes,
     /// Sends this node's own requests to the current leader.
-    way: Way,
+    leader_client: LeaderLink,
     /// Background tasks. They are stopped when the set is dropped.
     tasks: Mutex<JoinSet<()>>,
 }
 
-impl std::fmt::Debug for Cluster {
+impl std::fmt::Debug for ClusterNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Cluster").field("node", &self.identity.node).finish_non_exhaustive()
     }
 }
 
-fn forwarding_with(tls: Arc<ClientConfig>) -> (Arc<ClientConfig>, Forwarding) {
-    let forwarding = Forwarding::new(tls.clone());
+fn new_forwarding_pool(tls: Arc<ClientConfig>) -> (Arc<ClientConfig>, ForwardingPool) {
+    let forwarding = ForwardingPool::new(tls.clone());
     (tls, forwarding)
 }
 
-impl Cluster {
+impl ClusterNode {
     /// The cluster and number of this node.
-    pub fn identity(&self) -> Identity {
+    pub fn identity(&self) -> ReplicaIdentity {
         self.identity
     }
 
     /// The Raft node.
-    pub fn node(&self) -> &Node<TypeConfig> {
+    pub fn node(&self) -> &RaftNode<TypeConfig> {
         &self.node
     }
 
@@ -161,7 +162,7 @@ impl Cluster {
         let mut status =
             self.with_problems(members::status(&self.node, self.identity, &BTreeSet::new()));
         // As with other problems, only the leader lists those of other nodes.
-        for (node, causes) in self.shortfalls() {
+        for (node, causes) in self.missing_protections() {
             if node == status.node || status.leader == status.node {
                 let problem = |cause| format!("node {node} lacks a required protection: {cause}");
                 status.problems.extend(causes.iter().map(problem));
@@ -172,122 +173,123 @@ impl Cluster {
 
     /// What each node that responds has last reported about its protections, by its number.
     pub(crate) fn protections(&self) -> BTreeMap<u64, NodeProtections> {
-        let own = self.notes.protections();
-        let conditions = self.conditions.load();
-        let others = conditions.iter().map(|(node, condition)| (*node, &condition.protections));
+        let local_report = self.peer_state.protections();
+        let health_by_node = self.peer_health.load();
+        let others = health_by_node.iter().map(|(node, health)| (*node, &health.protections));
         // The report of an earlier version is empty.
         let parse =
             |(node, report): (u64, &String)| Some((node, serde_json::from_str(report).ok()?));
-        others.chain([(self.identity.node, &own)]).filter_map(parse).collect()
+        others.chain([(self.identity.node, &local_report)]).filter_map(parse).collect()
     }
 
     /// The required protections that do not work on each node.
-    pub(crate) fn shortfalls(&self) -> BTreeMap<u64, Vec<String>> {
+    pub(crate) fn missing_protections(&self) -> BTreeMap<u64, Vec<String>> {
         self.protections().into_iter().map(|(node, report)| (node, report.shortfalls)).collect()
     }
 
     /// [`ClusterNode::status`] without the problems that a node causes while it joins, and without protections, which
     /// have their own alert.
-    pub fn lasting_status(&self) -> StatusResponse {
-        self.with_problems(self.joiners.status(&self.node, self.identity))
+    pub fn status_for_alerts(&self) -> StatusResponse {
+        self.with_problems(self.joining_nodes.status(&self.node, self.identity))
     }
 
     /// Adds the problems that Raft does not know.
     fn with_problems(&self, mut status: StatusResponse) -> StatusResponse {
-        if let Some(ended) = self.contact.ended() {
+        if let Some(retired_error) = self.contact.retirement() {
             status.nodes.retain(|node| node.node != self.identity.node);
-            status.problems = vec![ended.detail().to_owned()];
+            status.problems = vec![retired_error.detail().to_owned()];
             return status;
         }
         self.describe_light_nodes(&mut status);
-        status.problems.extend(upgrading::problems(&self.database, &status));
-        status.problems.extend(self.differing.problems());
-        status.problems.extend(self.standing.problems());
-        status.problems.extend(self.problems_of_healing.load().iter().cloned());
-        status.problems.extend(self.problems_of_groups.load().iter().cloned());
-        let lost = self.contact.lost();
-        if !lost.is_zero() {
+        status.problems.extend(rolling_upgrade::problems(&self.database, &status));
+        status.problems.extend(self.diverged_nodes.problems());
+        status.problems.extend(self.membership_monitor.problems());
+        status.problems.extend(self.healing_problems.load().iter().cloned());
+        status.problems.extend(self.group_problems.load().iter().cloned());
+        let lost_for = self.contact.lost_for();
+        if !lost_for.is_zero() {
             status.problems.push(format!(
-                "this node has had no contact with a leader for {} s: {WITHOUT_MAJORITY}",
-                lost.as_secs()
+                "this node has had no contact with a leader for {} s: {NO_QUORUM_ADVICE}",
+                lost_for.as_secs()
             ));
         }
         // Only the leader lists the problems of other nodes. `cluster status` always asks the leader, too.
-        let mut conditions = match status.leader == self.identity.node {
-            true => BTreeMap::clone(&self.conditions.load()),
+        let mut health_by_node = match status.leader == self.identity.node {
+            true => BTreeMap::clone(&self.peer_health.load()),
             false => BTreeMap::new(),
         };
-        let own = Condition::own(self.is_drained(), self.notes.problems());
-        conditions.insert(self.identity.node, own);
-        status.problems.extend(conditions::problems(&conditions, status.leader));
+        let local_health = NodeHealth::local(self.is_drained(), self.peer_state.problems());
+        health_by_node.insert(self.identity.node, local_health);
+        status.problems.extend(node_health::problems(&health_by_node, status.leader));
         status
     }
 
     /// How many changes of the term were planned by a leader. Only differences count. A learner does not know which
     /// ones were planned, so all count.
-    pub fn planned_terms(&self) -> u64 {
+    pub fn planned_term_changes(&self) -> u64 {
         let is_voter = members::voters(&self.node).contains(&self.identity.node);
-        if is_voter { self.notes.transfers() } else { self.status().term }
+        if is_voter { self.peer_state.transfers() } else { self.status().term }
     }
 
     /// The state that is shared with the peer service, which reports it to other nodes.
-    pub fn notes(&self) -> &Notes {
-        &self.notes
+    pub fn peer_state(&self) -> &PeerServiceState {
+        &self.peer_state
     }
 
     /// The error that stopped this node, if it has failed.
     pub fn failure(&self) -> Option<Error> {
-        members::failure(&self.node)
+        members::fatal_error(&self.node)
     }
 
     /// The state of this node's contact with its cluster.
-    pub fn contact(&self) -> &Contact {
+    pub fn contact(&self) -> &LeaderContact {
         &self.contact
     }
 
     /// How often the other nodes confirmed writes of this one, and how long that took.
-    pub fn agreements(&self) -> EffortStats {
-        self.database.agreements()
+    pub fn replication_stats(&self) -> EffortStats {
+        self.database.consensus_stats()
     }
 
     /// The address at which clients reach this node.
-    pub fn own_address(&self) -> Result<String> {
-        members::own(&self.database).map(|(_, own)| own.client_address().to_owned())
+    pub fn client_address(&self) -> Result<String> {
+        members::local_member(&self.database)
+            .map(|(_, addresses)| addresses.client_address().to_owned())
     }
 
     /// The connections to the leader, with the newest certificates.
-    fn forwarding(&self) -> Arc<(Arc<ClientConfig>, Forwarding)> {
-        let used = self.common.forwarding.load_full();
-        let newest = self.tls.forwarding.load_full();
-        if Arc::ptr_eq(&used.0, &newest) {
-            return used;
+    fn forwarding_pool(&self) -> Arc<(Arc<ClientConfig>, ForwardingPool)> {
+        let cached = self.resources.forwarding.load_full();
+        let newest_tls = self.tls.forwarding.load_full();
+        if Arc::ptr_eq(&cached.0, &newest_tls) {
+            return cached;
         }
-        let forwarding = Arc::new(forwarding_with(newest));
-        self.common.forwarding.store(forwarding.clone());
+        let forwarding = Arc::new(new_forwarding_pool(newest_tls));
+        self.resources.forwarding.store(forwarding.clone());
         forwarding
     }
 
     /// Prepares this node for maintenance: it hands over the leadership, and does not take it again until it restarts.
     pub async fn drain(&self) -> Result<()> {
-        self.hand_over().await?;
-        self.common.is_drained.store(true, Ordering::Relaxed);
+        self.step_down().await?;
+        self.resources.is_drained.store(true, Ordering::Relaxed);
         tracing::warn!("this node is drained: it does not lead again until it restarts");
         Ok(())
     }
 
     /// Hands over the leadership of this group, and takes no part in its elections any more.
-    pub(crate) async fn hand_over(&self) -> Result<()> {
+    pub(crate) async fn step_down(&self) -> Result<()> {
         members::drain(&self.node).await
     }
 
     /// Whether this node was prepared for maintenance.
     pub(crate) fn is_drained(&self) -> bool {
-        self.common.is_drained.load(Ordering::Relaxed)
+        self.resources.is_drained.load(Ordering::Relaxed)
     }
 
     /// The certificate with which this node connects to others.
     pub(crate) fn certificate(&self) -> Option<Arc<NodeCertificate>> {
-        self.tls.node.load_full()
+        self.tls.node_certificate.load_full()
     }
 
     /// The nodes of the cluster with their records.
@@ -296,67 +298,70 @@ impl Cluster {
     }
 
     /// The nodes whose clocks differ from those of most nodes.
-    pub(crate) fn wrong_clocks(&self) -> BTreeSet<u64> {
-        let mut conditions = BTreeMap::clone(&self.conditions.load());
-        conditions.insert(self.identity.node, Condition::own(false, Vec::new()));
-        conditions::wrong_clocks(&conditions).map(|(node, _)| node).collect()
+    pub(crate) fn nodes_with_clock_skew(&self) -> BTreeSet<u64> {
+        let mut health_by_node = BTreeMap::clone(&self.peer_health.load());
+        health_by_node.insert(self.identity.node, NodeHealth::local(false, Vec::new()));
+        node_health::skewed_clocks(&health_by_node).map(|(node, _)| node).collect()
     }
 
     /// The service that handles the calls between groups.
-    pub(crate) fn answering(&self) -> &Answering {
-        &self.common.answering
+    pub(crate) fn group_call_service(&self) -> &GroupCallService {
+        &self.resources.group_call_service
     }
 
     /// The Raft group of this replica. `root` is the same node in group 0.
-    pub(crate) fn lead(&self, root: &Cluster) -> Arc<dyn Lead> {
+    pub(crate) fn raft_group(&self, root: &ClusterNode) -> Arc<dyn RaftGroup> {
         let node = self.node.clone();
-        let rounds = self.rounds.clone();
-        let waiting = self.common.raft.clone();
-        Arc::new(RaftLead { node, rounds, root: root.node.clone(), waiting })
+        let read_index = self.read_index.clone();
+        let runtime = self.resources.raft.clone();
+        Arc::new(OpenRaftGroup { node, read_index, root: root.node.clone(), runtime })
     }
 
     /// This replica for the recovery of its group. `root` is the replica of group 0 on the same node.
-    pub(crate) fn started(&self, root: &Cluster) -> blockdb::hosting::node::groups::StartedReplica {
+    pub(crate) fn as_started_replica(
+        &self,
+        root: &ClusterNode,
+    ) -> blockdb::hosting::node::groups::StartedReplica {
         let database = self.database.clone();
         let log = self.log.clone();
         blockdb::hosting::node::groups::StartedReplica {
             id: self.identity.node,
             database,
             log,
-            lead: self.lead(root),
+            raft: self.raft_group(root),
         }
     }
 
     /// Records that the thread of Raft runs several groups.
     pub(crate) fn share_raft_thread(&self) {
-        self.common.raft.share();
+        self.resources.raft.mark_shared();
     }
 
     /// A message about each node whose ledgers of this group differ from those of this node.
-    pub(crate) fn differences(&self) -> Vec<String> {
-        self.differing.problems()
+    pub(crate) fn divergence_problems(&self) -> Vec<String> {
+        self.diverged_nodes.problems()
     }
 
     /// Replaces the problems of further groups in the status.
-    pub(crate) fn set_problems_of_groups(&self, problems: Vec<String>) {
-        self.problems_of_groups.store(Arc::new(problems));
+    pub(crate) fn set_group_problems(&self, problems: Vec<String>) {
+        self.group_problems.store(Arc::new(problems));
     }
 
     /// Replaces the problems of healing in the status.
-    pub(crate) fn set_problems_of_healing(&self, problems: Vec<String>) {
-        self.problems_of_healing.store(Arc::new(problems));
+    pub(crate) fn set_healing_problems(&self, problems: Vec<String>) {
+        self.healing_problems.store(Arc::new(problems));
     }
 
     /// The leader. Waits for an election; `unavailable` if none succeeds in time.
-    pub async fn leader(&self) -> Result<Leader> {
-        let deadline = Instant::now() + LEADER_WITHIN;
+    pub async fn leader(&self) -> Result<LeaderLocation> {
+        let deadline = Instant::now() + LEADER_WAIT_TIMEOUT;
         loop {
-            if let Ok(permit) = self.database.permit() {
-                return Ok(Leader::Own(permit));
+            if let Ok(permit) = self.database.write_permit() {
+                return Ok(LeaderLocation::Local(permit));
             }
             match members::leader(&self.node) {
-                Some((number, member)) if number != self.identity.node => {
-                    return Ok(Leader::Other(member.client_address().to_owned()));
+                Some((node_id, member)) if node_id != self.identity.node => {
+                    return Ok(LeaderLocation::Remote(member.client_address().to_owned()));
                 }
                 _ if Instant::now() > deadline => {
                     let detail = match self.log.group() {
@@ -368,35 +373,35 @@ impl Cluster {
                     };
                     return Err(Error::new(Code::Unavailable, detail));
                 }
-                _ => sleep(LOOK).await,
+                _ => sleep(POLL_INTERVAL).await,
             }
         }
     }
 
     /// Confirms that this node has led since it gave `permit`, so that data read between then and this call was the
     /// newest. Concurrent calls share one request to the other nodes.
-    pub async fn confirm(&self, permit: Permit) -> Result<()> {
-        self.rounds.confirm(permit).await
+    pub async fn confirm_leadership(&self, permit: WritePermit) -> Result<()> {
+        self.read_index.confirm(permit).await
     }
 
     /// Waits for a request of another node that needs a restart.
-    pub async fn wanted(&self) -> Wanted {
-        match self.wanted.lock().await.recv().await {
-            Some(wanted) => wanted,
+    pub async fn restart_request(&self) -> RestartRequest {
+        match self.restart_request.lock().await.recv().await {
+            Some(request) => request,
             None => std::future::pending().await,
         }
     }
 
     /// Transfers the leadership if this node has it, closes the connections of other nodes, and stops taking part.
     pub async fn stop(&self) {
-        if self.database.leads() && self.status().nodes.len() > 1 {
+        if self.database.is_leader() && self.status().nodes.len() > 1 {
             // All nodes may be stopping at the same time. Then no node can take the leadership.
-            match timeout(TRANSFER_WITHIN, members::transfer(&self.node, 0)).await {
+            match timeout(TRANSFER_TIMEOUT, members::transfer_leadership(&self.node, 0)).await {
                 Ok(Ok(())) => tracing::info!("another node leads now"),
                 _ => tracing::warn!("the lead was not transferred; the other nodes elect a leader"),
             }
         }
-        self.common.services.remove(self.log.group());
+        self.resources.services.remove(self.log.group());
         self.tasks.lock().await.shutdown().await;
         if self.node.shutdown().await.is_err() {
             tracing::warn!("the Raft tasks ended early");

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use blockdb::hosting::node::raft::Waiting;
+use blockdb::hosting::node::raft::RaftRuntime;
 use blockdb::{Code, Error, Result};
 use futures_util::FutureExt;
 use tokio::runtime::{Builder, Handle};
@@ -20,13 +20,13 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::beat;
 use crate::tasks::blocking;
+use crate::tick;
 
 /// After a longer sync, the disk counts as slow. This is a fraction of the shortest time until an election.
-const SYNC_MAX: Duration = Duration::from_millis(20);
+const INLINE_SYNC_TIME_MAX: Duration = Duration::from_millis(20);
 /// Number of syncs on another thread until the disk is tried again.
-const SYNCS_OF_SLOW_DISK: u32 = 1000;
+const OFFLOADED_SYNCS: u32 = 1000;
 
 /// A runtime with one thread, which ends when all clones of this value are dropped.
 #[derive(Clone, Debug)]
@@ -34,9 +34,9 @@ pub struct RaftThread {
     /// Starts tasks on the thread of Raft, from any thread.
     handle: Handle,
     /// Sends nothing. The thread ends when this is dropped.
-    _in_use: Arc<oneshot::Sender<()>>,
+    _keep_alive: Arc<oneshot::Sender<()>>,
     /// Number of syncs that another thread still has to make, because the disk was slow.
-    syncs_elsewhere: Arc<AtomicU32>,
+    syncs_to_offload: Arc<AtomicU32>,
     /// Whether the thread runs several groups. A sync of one would delay the others.
     is_shared: Arc<AtomicBool>,
 }
@@ -44,42 +44,42 @@ pub struct RaftThread {
 impl RaftThread {
     /// Starts the thread.
     pub fn start() -> Result<RaftThread> {
-        let failed = |error: std::io::Error| {
+        let start_error = |error: std::io::Error| {
             let detail = format!("cannot start the thread of the cluster: {error}");
             Error::new(Code::Unavailable, detail)
         };
-        let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
+        let runtime = Builder::new_current_thread().enable_all().build().map_err(start_error)?;
         let handle = runtime.handle().clone();
-        let (in_use, unused) = oneshot::channel::<()>();
+        let (keep_alive, all_dropped) = oneshot::channel::<()>();
         let thread = std::thread::Builder::new().name("blockdb-raft".to_owned());
         thread
             .spawn(move || {
                 // The only possible result is that the sender was dropped.
-                let _ = runtime.block_on(unused);
+                let _ = runtime.block_on(all_dropped);
                 // Do not wait for threads that are blocked by a disk that does not respond.
                 runtime.shutdown_background();
             })
-            .map_err(failed)?;
+            .map_err(start_error)?;
         Ok(RaftThread {
             handle,
-            _in_use: Arc::new(in_use),
-            syncs_elsewhere: Arc::default(),
+            _keep_alive: Arc::new(keep_alive),
+            syncs_to_offload: Arc::default(),
             is_shared: Arc::default(),
         })
     }
 
     /// Lets other threads make all syncs from now on.
-    pub fn share(&self) {
+    pub fn mark_shared(&self) {
         self.is_shared.store(true, Ordering::Relaxed);
     }
 
     /// Runs `task` to its end. The connections that it opens and the tasks that it starts belong to this thread.
     pub async fn run<T: Send + 'static>(
         &self,
-        act: impl AsyncFnOnce() -> Result<T> + Send + 'static,
+        task: impl AsyncFnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let handle = self.handle.clone();
-        blocking("starting the cluster", move || handle.block_on(act())).await
+        blocking("starting the cluster", move || handle.block_on(task())).await
     }
 
     /// Runs `future` on this thread until it ends or `tasks` is dropped.
@@ -92,39 +92,39 @@ impl RaftThread {
     }
 }
 
-impl Waiting for RaftThread {
+impl RaftRuntime for RaftThread {
     fn wait<F: Future<Output: Send> + Send>(&self, future: F) -> F::Output {
         // Requests should write on other threads than those of the connections. If one does not, a panic here would
         // stop the node.
         tokio::task::block_in_place(|| self.handle.wait(future))
     }
 
-    fn run_later(&self, future: impl Future<Output = ()> + Send + 'static) {
-        self.handle.run_later(future);
+    fn spawn_task(&self, future: impl Future<Output = ()> + Send + 'static) {
+        self.handle.spawn_task(future);
     }
 
-    fn block_later(&self, act: impl FnOnce() + Send + 'static) {
-        self.handle.block_later(act);
+    fn spawn_blocking_task(&self, task: impl FnOnce() + Send + 'static) {
+        self.handle.spawn_blocking_task(task);
     }
 
-    fn until_next(&self, interval: Duration) -> Duration {
-        beat::until_next(interval)
+    fn until_next_tick(&self, interval: Duration) -> Duration {
+        tick::until_next(interval)
     }
 
     fn sync_follower(&self, sync: impl FnOnce() + Send + 'static) {
         if self.is_shared.load(Ordering::Relaxed) {
-            return self.block_later(sync);
+            return self.spawn_blocking_task(sync);
         }
         // No other thread changes the counter.
-        let elsewhere = self.syncs_elsewhere.load(Ordering::Relaxed);
-        if elsewhere > 0 {
-            self.syncs_elsewhere.store(elsewhere - 1, Ordering::Relaxed);
-            return self.block_later(sync);
+        let remaining = self.syncs_to_offload.load(Ordering::Relaxed);
+        if remaining > 0 {
+            self.syncs_to_offload.store(remaining - 1, Ordering::Relaxed);
+            return self.spawn_blocking_task(sync);
         }
-        let begun = Instant::now();
+        let started_at = Instant::now();
         sync();
-        if begun.elapsed() > SYNC_MAX {
-            self.syncs_elsewhere.store(SYNCS_OF_SLOW_DISK, Ordering::Relaxed);
+        if started_at.elapsed() > INLINE_SYNC_TIME_MAX {
+            self.syncs_to_offload.store(OFFLOADED_SYNCS, Ordering::Relaxed);
         }
     }
 }

@@ -12,19 +12,19 @@
 //! the nodes.
 
 mod admin;
-mod chores;
-mod links;
-mod recovering;
-mod replica;
+mod background;
+mod recovery;
+mod replica_runner;
 mod routing;
-mod subject;
+mod target;
+mod transport;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use blockdb::hosting::node::groups::Hub;
+use blockdb::hosting::node::groups::GroupRouter;
 use blockdb::hosting::system::Mutex;
 use blockdb::{Code, Db, Result};
 use tokio::sync::{Notify, watch};
@@ -33,150 +33,155 @@ use tokio::time::Instant;
 
 use crate::app::App;
 use crate::config::Config;
-use crate::jobs::attesting::Attesting;
-use crate::node::cluster::Cluster;
-use crate::running::Running;
+use crate::context::ServerContext;
+use crate::jobs::attestation::AttestationJobs;
+use crate::node::cluster::ClusterNode;
 use crate::tasks::blocking;
-use links::Network;
+use transport::GrpcGroupTransport;
 
-pub use links::Answering;
-pub use routing::{Again, serve};
+pub use routing::{RerouteReason, serve};
+pub use transport::GroupCallService;
 
 /// A running replica of a group other than 0.
 #[derive(Debug)]
-pub struct Replica {
+pub struct RunningReplica {
     /// The Raft node of the replica, with its background tasks.
-    cluster: Arc<Cluster>,
+    cluster: Arc<ClusterNode>,
     /// Serves the requests of clients for the collections of this group.
     app: App,
     /// Has the logs of this group attested by outsiders, such as witnesses.
-    attesting: Arc<Attesting>,
+    attestation: Arc<AttestationJobs>,
 }
 
-impl Replica {
+impl RunningReplica {
     /// How outsiders attest the logs of its group.
-    pub(crate) fn attesting(&self) -> &Attesting {
-        &self.attesting
+    pub(crate) fn attestation(&self) -> &AttestationJobs {
+        &self.attestation
     }
 
     /// The witnesses that have cosigned another history of a log of this group.
     pub(crate) fn other_histories(&self) -> Vec<String> {
-        self.attesting.other_histories()
+        self.attestation.fork_reports()
     }
 }
 
 /// The running replicas of a node by group, without that of group 0. Clones share them.
-pub type Replicas = Arc<ArcSwap<ByGroup>>;
-type ByGroup = BTreeMap<u32, Arc<Replica>>;
+pub type RunningReplicas = Arc<ArcSwap<ReplicasByGroup>>;
+type ReplicasByGroup = BTreeMap<u32, Arc<RunningReplica>>;
 
-impl Replica {
+impl RunningReplica {
     /// The node in its group.
-    pub fn cluster(&self) -> &Arc<Cluster> {
+    pub fn cluster(&self) -> &Arc<ClusterNode> {
         &self.cluster
     }
 }
 
 /// Returns `root`, which is group 0, and the databases of the further `replicas`.
-pub fn databases(root: &Db, replicas: &Replicas) -> Vec<Db> {
+pub fn databases(root: &Db, replicas: &RunningReplicas) -> Vec<Db> {
     let replicas = replicas.load();
     std::iter::once(root).chain(replicas.values().map(|replica| &replica.app.db)).cloned().collect()
 }
 
 /// The groups of a running node.
 #[derive(Debug, blockdb_derive::ThreadSafe)]
-pub struct Groups {
+pub struct GroupManager {
     /// The engine's side of the groups, which sends each call to the leader of its group.
-    hub: Arc<Hub>,
+    router: Arc<GroupRouter>,
     /// This node in group 0.
-    root: Arc<Cluster>,
+    root: Arc<ClusterNode>,
     /// Answers requests for group 0.
     app: App,
     /// Answers requests for the whole database.
-    whole: App,
+    cluster_app: App,
     /// The configuration in force. It is only read here.
     config: Arc<ArcSwap<Config>>,
-    /// Shared with `Running`, whose metrics and health checks read it without a lock.
-    replicas: Replicas,
+    /// Shared with `ServerContext`, whose metrics and health checks read it without a lock.
+    replicas: RunningReplicas,
     /// Why replicas do not run, by group.
     failures: Mutex<BTreeMap<u32, String>>,
     /// Why moves do not advance, by collection.
-    obstacles: Mutex<BTreeMap<String, String>>,
+    move_stall_reasons: Mutex<BTreeMap<String, String>>,
     /// When this node last had all changes of tokens.
-    tokens_at: Mutex<Option<Instant>>,
+    tokens_synced_at: Mutex<Option<Instant>>,
     /// Wakes the tasks that carry out what an operator has asked for.
-    ordered: Notify,
+    admin_requested: Notify,
     /// Set by `stop`, so that the background tasks end.
     is_stopping: watch::Sender<bool>,
     /// The background tasks. `stop` holds the lock until all of them have ended.
     tasks: tokio::sync::Mutex<JoinSet<()>>,
 }
 
-impl Groups {
+impl GroupManager {
     /// Starts the replicas that the directory lists for the node `root`, now and later. `running` serves its group 0.
-    pub fn start(root: Arc<Cluster>, running: &Running) -> Result<Arc<Groups>> {
+    pub fn start(root: Arc<ClusterNode>, running: &ServerContext) -> Result<Arc<GroupManager>> {
         let app = &running.app;
         let config = running.config.clone();
-        let slot = Arc::<OnceLock<Weak<Groups>>>::default();
-        let links = Arc::new(Network::new(root.clone(), slot.clone()));
-        let hub = Hub::new(root.identity().node, app.engine.clone(), root.lead(&root), links);
-        let groups = Arc::new(Groups {
-            whole: app.of_whole(&hub, root.contact().clone())?,
+        let slot = Arc::<OnceLock<Weak<GroupManager>>>::default();
+        let transport = Arc::new(GrpcGroupTransport::new(root.clone(), slot.clone()));
+        let router = GroupRouter::new(
+            root.identity().node,
+            app.engine.clone(),
+            root.raft_group(&root),
+            transport,
+        );
+        let groups = Arc::new(GroupManager {
+            cluster_app: app.for_all_groups(&router, root.contact().clone())?,
             app: app.clone(),
-            hub,
+            router,
             root,
             config,
             replicas: running.replicas.clone(),
             failures: Mutex::default(),
-            obstacles: Mutex::default(),
-            tokens_at: Mutex::default(),
-            ordered: Notify::new(),
+            move_stall_reasons: Mutex::default(),
+            tokens_synced_at: Mutex::default(),
+            admin_requested: Notify::new(),
             is_stopping: watch::Sender::new(false),
             tasks: tokio::sync::Mutex::default(),
         });
         slot.get_or_init(|| Arc::downgrade(&groups));
-        groups.root.answering().connect(&groups.hub, app.shares.clone());
+        groups.root.group_call_service().connect(&groups.router, app.permit_pools.clone());
         groups
             .tasks
             .try_lock()
             .expect("no other task knows the groups yet")
-            .spawn(chores::run(groups.clone()));
+            .spawn(background::run(groups.clone()));
         Ok(groups)
     }
 
     /// Whether the cluster has further groups, as far as this node knows.
-    pub fn exist(&self) -> bool {
+    pub fn has_groups(&self) -> bool {
         self.app.engine.status().has_groups
     }
 
     /// The collections of all groups, if the cluster has further groups.
-    pub fn whole_database(&self) -> Option<Db> {
-        self.exist().then(|| self.whole.db.clone())
+    pub fn cluster_db(&self) -> Option<Db> {
+        self.has_groups().then(|| self.cluster_app.db.clone())
     }
 
     /// Hands over the leadership of all further groups. The node must be drained already.
     pub async fn drain(&self) -> Result<()> {
         let replicas = self.replicas.load_full();
         let drained = futures_util::future::join_all(
-            replicas.values().map(|replica| replica.cluster.hand_over()),
+            replicas.values().map(|replica| replica.cluster.step_down()),
         )
         .await;
-        let failed = replicas
+        let first_error = replicas
             .keys()
             .zip(drained)
             .find_map(|(group, drained)| Some(drained.err()?.note(format!("in group {group}"))));
-        failed.map_or(Ok(()), Err)
+        first_error.map_or(Ok(()), Err)
     }
 
     /// Tells the cluster not to replace this node while it is stopped.
     pub async fn announce_maintenance(&self) -> Result<()> {
-        let announced = self.blocking(|hub| hub.announce_maintenance()).await;
-        announced.map_err(|error| error.note("the node is drained, but the cluster may replace it"))
+        let result = self.run_blocking(|router| router.announce_maintenance()).await;
+        result.map_err(|error| error.note("the node is drained, but the cluster may replace it"))
     }
 
     /// Creates a further administrator, and logs where its token is. Waits until the cluster has a leader.
     pub async fn create_administrator(self: Arc<Self>) {
         loop {
-            match self.blocking(|hub| hub.create_administrator()).await {
+            match self.run_blocking(|router| router.create_administrator()).await {
                 Ok(path) => {
                     let path = path.display();
                     return tracing::warn!(%path, "created an administrator; this file contains its token");
@@ -190,56 +195,56 @@ impl Groups {
     }
 
     /// For how long a node may be silent before it is replaced. `None` if only operators do this.
-    fn patience(&self) -> Option<Duration> {
+    fn replace_after(&self) -> Option<Duration> {
         let seconds = self.config.load().cluster.replace_after_s;
         (seconds > 0).then(|| Duration::from_secs(seconds.into()))
     }
 
     /// Ends all calls that wait for locks or for other nodes.
     pub fn end_waits(&self) {
-        self.hub.stop();
+        self.router.stop();
     }
 
     /// Stops and closes all replicas except that of group 0.
     pub async fn stop(&self) {
-        self.hub.stop();
+        self.router.stop();
         self.is_stopping.send_replace(true);
         let mut tasks = self.tasks.lock().await;
         while tasks.join_next().await.is_some() {}
     }
 
     /// Waits until the node stops.
-    async fn stopping(&self) {
+    async fn wait_for_stop(&self) {
         // The sender belongs to this value, so it cannot be dropped meanwhile.
         let _ = self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
     }
 
     /// Runs `task` on a thread that may block.
-    async fn blocking<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
-        act: impl FnOnce(&Arc<Hub>) -> Result<T> + Send + 'static,
+        task: impl FnOnce(&Arc<GroupRouter>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let hub = self.hub.clone();
-        blocking("a task of the groups", move || act(&hub)).await
+        let router = self.router.clone();
+        blocking("a task of the groups", move || task(&router)).await
     }
 
     /// What is wrong with the replicas of this node.
-    fn own_problems(&self) -> Vec<String> {
+    fn local_problems(&self) -> Vec<String> {
         let failures = self.failures.lock().clone().into_iter();
         let mut problems: Vec<String> = failures
             .map(|(group, failure)| format!("its replica of group {group} does not run: {failure}"))
             .collect();
-        problems.extend(self.hub.undecided());
-        problems.extend(self.hub.times_ahead());
+        problems.extend(self.router.in_doubt_problems());
+        problems.extend(self.router.clock_ahead_problems());
         for (group, replica) in self.replicas.load().iter() {
-            let unpublished = replica.attesting.published.complaint(Instant::now());
-            let own = replica
-                .attesting
-                .complaints()
+            let unpublished = replica.attestation.publishing.alert_message(Instant::now());
+            let replica_problems = replica
+                .attestation
+                .alert_messages()
                 .into_iter()
                 .chain(unpublished)
-                .chain(replica.cluster.differences());
-            problems.extend(own.map(|problem| format!("in group {group}, {problem}")));
+                .chain(replica.cluster.divergence_problems());
+            problems.extend(replica_problems.map(|problem| format!("in group {group}, {problem}")));
         }
         problems
     }

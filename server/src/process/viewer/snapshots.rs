@@ -18,59 +18,59 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_FACTOR: u32 = 4;
 
 /// The newest state of the folder.
-pub struct Snapshots(watch::Sender<App>);
+pub struct FolderSnapshots(watch::Sender<App>);
 
-impl Snapshots {
+impl FolderSnapshots {
     /// Begins with `db`. All snapshots have the limits of `app`.
-    pub fn new(app: &App, db: Db) -> Snapshots {
-        Snapshots(watch::Sender::new(app.of_snapshot(db)))
+    pub fn new(app: &App, db: Db) -> FolderSnapshots {
+        FolderSnapshots(watch::Sender::new(app.for_snapshot(db)))
     }
 
     /// The newest snapshot, and a future that ends when another one has more records.
     pub fn current(&self) -> (App, impl Future<Output = ()> + Send + use<>) {
-        let mut seen = self.0.subscribe();
-        let app = seen.borrow_and_update().clone();
+        let mut receiver = self.0.subscribe();
+        let app = receiver.borrow_and_update().clone();
         // An error means that the process is ending.
-        (app, async move { drop(seen.changed().await) })
+        (app, async move { drop(receiver.changed().await) })
     }
 
     /// Replaces the snapshot whenever the folder may have changed, until the future is dropped.
-    pub async fn follow(self: Arc<Self>) {
+    pub async fn refresh_loop(self: Arc<Self>) {
         let mut version = None;
-        let mut failure = None;
+        let mut failure_count = None;
         loop {
-            let begun = Instant::now();
-            let own = self.clone();
-            let before = version.take();
-            match spawn_blocking(move || own.renew(before)).await {
-                Ok(Ok(now)) => (version, failure) = (now, None),
+            let started_at = Instant::now();
+            let snapshots = self.clone();
+            let last_version = version.take();
+            match spawn_blocking(move || snapshots.refresh(last_version)).await {
+                Ok(Ok(new_version)) => (version, failure_count) = (new_version, None),
                 Ok(Err(error)) => {
                     // A writer can replace a file while it is read, so only a repeated failure is reported.
-                    let count = failure.map_or(1, |count: u32| count.saturating_add(1));
+                    let count = failure_count.map_or(1, |count: u32| count.saturating_add(1));
                     if count == 3 {
                         tracing::warn!(%error, "the folder cannot be read again; the console shows an earlier state");
                     }
-                    failure = Some(count);
+                    failure_count = Some(count);
                 }
                 Err(error) => return tracing::error!(%error, "the console shows no newer records"),
             }
-            sleep(PAUSE_MIN.max(begun.elapsed() * PAUSE_FACTOR)).await;
+            sleep(PAUSE_MIN.max(started_at.elapsed() * PAUSE_FACTOR)).await;
         }
     }
 
-    /// Opens the folder again, unless no process writes and its version is still `before`. Returns the version.
-    fn renew(&self, before: Option<FolderVersion>) -> Result<Option<FolderVersion>> {
+    /// Opens the folder again, unless no process writes and its version is still `last_version`. Returns the version.
+    fn refresh(&self, last_version: Option<FolderVersion>) -> Result<Option<FolderVersion>> {
         let old = self.0.borrow().clone();
-        let (has_changed, now) = old.engine.has_changed(before)?;
+        let (has_changed, new_version) = old.engine.has_changed(last_version)?;
         if has_changed {
-            let new = old.of_snapshot(old.db.refreshed()?);
+            let new = old.for_snapshot(old.db.refreshed()?);
             // Also without new records, the writer may have deleted tables that the old snapshot needs.
             self.0.send_if_modified(|current| {
-                let has_news = current.engine.sizes() != new.engine.sizes();
+                let has_new_records = current.engine.leaf_counts() != new.engine.leaf_counts();
                 *current = new;
-                has_news
+                has_new_records
             });
         }
-        Ok(now)
+        Ok(new_version)
     }
 }

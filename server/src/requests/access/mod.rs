@@ -1,5 +1,5 @@
 //! Authenticates requests. An admitted request has a [`Caller`] in its extensions. Without a token the server answers
-//! only `/health/live` and whether it is ready. The engine that [`App::of`](crate::App::of) gives to the handler
+//! only `/health/live` and whether it is ready. The engine that [`App::for_request`](crate::App::for_request) gives to the handler
 //! checks the rights of the caller.
 //!
 //! ```text
@@ -8,10 +8,10 @@
 //!                 └ limits of the tenant, logins and refusals in the audit log
 //! ```
 
-mod limits;
+mod jwt;
 mod logins;
 mod nodes;
-mod web_token;
+mod rate_limits;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,103 +21,108 @@ use axum::body::Body;
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, Request};
 use blockdb::api::catalogue::{ADMINISTRATION, Administration};
-use blockdb::hosting::access::{self, AuditLog, Guard, Pattern, Permission, Principal, Registry};
+use blockdb::hosting::access::{
+    self, AccessGuard, AccessRegistry, AuditLog, Pattern, Permission, Principal,
+};
 use blockdb::{Code, Db, Error, Result};
 use tokio::time::sleep;
 
-pub use limits::{Counts, FeedPlace, Limits};
-use logins::Logins;
-use web_token::WebTokens;
+use jwt::JwtAuthenticator;
+use logins::LoginSessions;
+pub use rate_limits::{FeedPermit, TenantCounts, TenantLimiter};
 
 use crate::config::AuthSettings;
 use crate::requests::console;
 use crate::requests::forwarded::{Forwardable, Forwarded, Proxied};
 use crate::tasks::spawn_blocking;
-use crate::transport::connections::From;
+use crate::transport::connections::ClientAddress;
 
 /// How often a node of a cluster checks whether it leads, to create the first administrator.
-const LOOK: Duration = Duration::from_millis(500);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// An authenticated client, in the extensions of its requests.
 #[derive(Clone, Debug)]
 pub struct Caller {
     /// Its rights.
-    pub guard: Arc<Guard>,
+    pub guard: Arc<AccessGuard>,
 }
 
 impl Caller {
     /// Whether a read that needs `permission` records nothing in the audit log.
-    pub fn uses_quietly(&self, permission: Permission, name: &str) -> bool {
-        let is_audited = self.guard.audited_reads.iter().any(|on| on.covers(name));
+    pub fn is_unaudited(&self, permission: Permission, name: &str) -> bool {
+        let is_audited = self.guard.audited_reads.iter().any(|pattern| pattern.covers(name));
         self.guard.principal.may(permission, name) && !is_audited
     }
 }
 
 /// The settings that can change at run time.
 #[derive(Debug, Default)]
-struct Rules {
+struct LiveSettings {
     /// Verifies JSON Web Tokens. `None` if they are not configured.
-    web_tokens: Option<WebTokens>,
+    jwt: Option<JwtAuthenticator>,
     /// The collections whose reads are recorded in the audit log.
     audited_reads: Arc<[Pattern]>,
 }
 
 /// Authenticates requests.
 #[derive(Debug)]
-pub struct Access {
+pub struct Authenticator {
     /// Whether tokens were required at the start. Use the method `is_required`, which also
     /// considers the cluster.
     is_required: bool,
     /// Whether each client could open the files of the database itself.
-    pub(crate) has_files: bool,
+    pub(crate) clients_have_file_access: bool,
     /// The database without access checks, in which the first administrator is created.
     db: Db,
-    /// The tokens, roles and tenants. Each `Guard` shares it, so that it notices a revocation.
-    registry: Arc<Registry>,
-    /// Records logins and refusals, and is passed to each `Guard`.
+    /// The tokens, roles and tenants. Each `AccessGuard` shares it, so that it notices a revocation.
+    registry: Arc<AccessRegistry>,
+    /// Records logins and refusals, and is passed to each `AccessGuard`.
     audit: Arc<AuditLog>,
     /// `reconfigure` replaces them as a whole, and requests load them without a lock.
-    rules: ArcSwap<Rules>,
+    settings: ArcSwap<LiveSettings>,
     /// Limits of tenants.
-    pub limits: Arc<Limits>,
+    pub limits: Arc<TenantLimiter>,
     /// The recent clients, so that a login is recorded once and not with each request.
-    logins: Logins,
+    logins: LoginSessions,
 }
 
 /// Who may use a path.
-enum Door {
+enum PathPolicy {
     /// Open without a token.
-    Open,
+    Public,
     /// Open to all users. The engine checks the rest.
-    User,
+    Authenticated,
     /// An operation of administrators that the engine does not see.
     Administration(&'static Administration),
 }
 
-impl Door {
-    fn of(path: &str) -> Door {
+impl PathPolicy {
+    fn for_path(path: &str) -> PathPolicy {
         let is_health = ["/health/live", "/health/ready"].contains(&path);
         if is_health || console::is_page(path) || path.starts_with("/grpc.health.v1.Health/") {
-            return Door::Open;
+            return PathPolicy::Public;
         }
-        let is_at = |one: &&Administration| {
-            let route = one.http.split_once(' ').map(|(_, route)| route);
-            let is_seen = path.starts_with("/v1/") || path.starts_with("/blockdb.v1.");
-            !is_seen && (one.grpc == path || route == Some(path))
+        let matches_path = |operation: &&Administration| {
+            let route = operation.http.split_once(' ').map(|(_, route)| route);
+            let is_checked_by_engine = path.starts_with("/v1/") || path.starts_with("/blockdb.v1.");
+            !is_checked_by_engine && (operation.grpc == path || route == Some(path))
         };
-        ADMINISTRATION.iter().find(is_at).map_or(Door::User, Door::Administration)
+        ADMINISTRATION
+            .iter()
+            .find(matches_path)
+            .map_or(PathPolicy::Authenticated, PathPolicy::Administration)
     }
 }
 
 /// The address of the client, for the audit log. For a request that a proxy or another node has forwarded, this
 /// contains both addresses.
-fn from_of(request: &Request<Body>) -> Option<String> {
-    let own = request.extensions().get::<From>()?.0.ip().to_string();
+fn client_address_of(request: &Request<Body>) -> Option<String> {
+    let peer = request.extensions().get::<ClientAddress>()?.0.ip().to_string();
     let by_proxy = || request.extensions().get().map(|Proxied(client)| Forwarded(Some(*client)));
     Some(match request.extensions().get::<Forwarded>().copied().or_else(by_proxy) {
-        Some(Forwarded(Some(client))) => format!("{client}, forwarded by {own}"),
-        Some(Forwarded(None)) => format!("forwarded by {own}"),
-        None => own,
+        Some(Forwarded(Some(client))) => format!("{client}, forwarded by {peer}"),
+        Some(Forwarded(None)) => format!("forwarded by {peer}"),
+        None => peer,
     })
 }
 
@@ -125,14 +130,14 @@ fn unauthenticated(detail: impl Into<String>) -> Error {
     Error::new(Code::Unauthenticated, detail)
 }
 
-fn panicked() -> Error {
+fn audit_panic_error() -> Error {
     Error::new(Code::Internal, "recording an event of the audit log panicked")
 }
 
 /// The token of a request. `None` if it has no `Authorization` header.
 fn token_of(headers: &HeaderMap) -> Result<Option<&str>> {
-    let mut given = headers.get_all(AUTHORIZATION).iter();
-    let (Some(value), rest) = (given.next(), given.next()) else { return Ok(None) };
+    let mut values = headers.get_all(AUTHORIZATION).iter();
+    let (Some(value), rest) = (values.next(), values.next()) else { return Ok(None) };
     let token = value.to_str().ok().and_then(|text| text.split_once(' '));
     match token {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") && rest.is_none() => {
@@ -142,36 +147,39 @@ fn token_of(headers: &HeaderMap) -> Result<Option<&str>> {
     }
 }
 
-impl Access {
+impl Authenticator {
     /// Controls access to `db` as `settings` state.
-    pub fn new(db: &Db, settings: &AuthSettings) -> Result<Access> {
-        let access = Access {
+    pub fn new(db: &Db, settings: &AuthSettings) -> Result<Authenticator> {
+        let access = Authenticator {
             is_required: settings.required,
-            has_files: false,
+            clients_have_file_access: false,
             db: db.clone(),
-            registry: Arc::new(Registry::new(db.database())),
+            registry: Arc::new(AccessRegistry::new(db.database())),
             audit: Arc::new(AuditLog::new(db.database())),
-            rules: ArcSwap::default(),
+            settings: ArcSwap::default(),
             limits: Arc::default(),
-            logins: Logins::default(),
+            logins: LoginSessions::default(),
         };
         access.reconfigure(settings)?;
         Ok(access)
     }
 
     /// For the other processes that use the folder of `db`. The permissions of its files decide who can connect.
-    pub(crate) fn of_guests(db: &Db) -> Result<Access> {
-        Ok(Access { has_files: true, ..Access::new(db, &AuthSettings::default())? })
+    pub(crate) fn for_local_clients(db: &Db) -> Result<Authenticator> {
+        Ok(Authenticator {
+            clients_have_file_access: true,
+            ..Authenticator::new(db, &AuthSettings::default())?
+        })
     }
 
     /// Applies changed settings, except `auth.required`, which needs a restart.
     pub fn reconfigure(&self, settings: &AuthSettings) -> Result<()> {
         let audited = settings.audited_reads.iter().map(|text| Pattern::parse(text));
-        let rules = Rules {
-            web_tokens: WebTokens::new(settings)?,
+        let rules = LiveSettings {
+            jwt: JwtAuthenticator::new(settings)?,
             audited_reads: audited.collect::<Result<Vec<_>>>()?.into(),
         };
-        self.rules.store(Arc::new(rules));
+        self.settings.store(Arc::new(rules));
         Ok(())
     }
 
@@ -183,15 +191,15 @@ impl Access {
     }
 
     /// The tokens, roles and tenants.
-    pub fn registry(&self) -> &Registry {
+    pub fn registry(&self) -> &AccessRegistry {
         &self.registry
     }
 
     /// Creates the first administrator if there is none, and logs where its token is. On a node of a cluster this
     /// waits until the node leads or another one has created it.
     pub async fn ensure_administrator(self: Arc<Self>) {
-        while self.db.database().is_replica() && !self.db.database().leads() {
-            sleep(LOOK).await;
+        while self.db.database().is_replica() && !self.db.database().is_leader() {
+            sleep(LEADER_POLL_INTERVAL).await;
         }
         let access = self.clone();
         let create = move || access::ensure_administrator(access.db.database());
@@ -209,21 +217,21 @@ impl Access {
     }
 
     /// Records how often refusals were repeated. A failure to record them is logged.
-    pub async fn note_repeated(self: Arc<Self>, ends: bool) {
+    pub async fn audit_repeated_refusals(self: Arc<Self>, is_shutdown: bool) {
         if !self.is_required() {
             return;
         }
-        let noted = spawn_blocking(move || self.audit.note_repeated(ends)).await;
-        if let Err(error) = noted.unwrap_or_else(|_| Err(panicked())) {
+        let result = spawn_blocking(move || self.audit.flush_repeats(is_shutdown)).await;
+        if let Err(error) = result.unwrap_or_else(|_| Err(audit_panic_error())) {
             tracing::error!(%error, "repeated refusals were not recorded");
         }
     }
 
     fn authenticate(&self, token: &str) -> Result<Arc<Principal>> {
-        let rules = self.rules.load();
-        match &rules.web_tokens {
-            Some(web_tokens) if !access::is_token(token) => {
-                web_tokens.authenticate(token, &*self.registry.table()?).map(Arc::new)
+        let rules = self.settings.load();
+        match &rules.jwt {
+            Some(jwt) if !access::is_token(token) => {
+                jwt.authenticate(token, &*self.registry.table()?).map(Arc::new)
             }
             _ => self.registry.authenticate(token),
         }
@@ -234,44 +242,44 @@ impl Access {
         if !self.is_required() {
             return Ok(());
         }
-        let door = Door::of(request.uri().path());
-        let from = from_of(request);
-        let is_judged_again = request.extensions().get::<Forwardable>().is_some();
-        let given = token_of(request.headers()).map(|token| token.map(str::to_owned));
-        let token = given.as_ref().ok().cloned().flatten();
-        let found = given.and_then(|token| match token {
+        let policy = PathPolicy::for_path(request.uri().path());
+        let client_address = client_address_of(request);
+        let is_forwardable = request.extensions().get::<Forwardable>().is_some();
+        let presented = token_of(request.headers()).map(|token| token.map(str::to_owned));
+        let token = presented.as_ref().ok().cloned().flatten();
+        let authenticated = presented.and_then(|token| match token {
             Some(token) => self.authenticate(&token),
             None => Err(unauthenticated(
                 "this server needs a token: set BLOCKDB_TOKEN, or send the header \
                  `Authorization: Bearer TOKEN`",
             )),
         });
-        let principal = match found {
+        let principal = match authenticated {
             Ok(principal) => principal,
-            Err(_) if matches!(door, Door::Open) => return Ok(()),
+            Err(_) if matches!(policy, PathPolicy::Public) => return Ok(()),
             // The leader gets the request next, and records the refusal.
-            Err(error) if is_judged_again => return Err(error),
-            Err(error) => return Err(self.refuse_login(token, from, error).await),
+            Err(error) if is_forwardable => return Err(error),
+            Err(error) => return Err(self.refuse_login(token, client_address, error).await),
         };
-        self.audit.check_user(&principal.name)?;
+        self.audit.check_not_throttled(&principal.name)?;
         if let Some(tenant) = &principal.tenant {
             self.limits.take_requests(tenant, 1)?;
         }
-        self.note_login(&principal, from.clone(), is_judged_again).await?;
-        let guard = self.guard(principal, from, is_judged_again);
-        if let Door::Administration(Administration { name, needs, .. }) = door
-            && !guard.principal.has(*needs, None)
+        self.audit_login(&principal, client_address.clone(), is_forwardable).await?;
+        let guard = self.new_guard(principal, client_address, is_forwardable);
+        if let PathPolicy::Administration(Administration { name, needs, .. }) = policy
+            && !guard.principal.satisfies(*needs, None)
         {
             let guard = guard.clone();
             let check = move || guard.check(name, *needs, None);
-            spawn_blocking(check).await.map_err(|_| panicked())??;
+            spawn_blocking(check).await.map_err(|_| audit_panic_error())??;
         }
         request.extensions_mut().insert(Caller { guard });
         Ok(())
     }
 
     /// Whether a request has a token that this node accepts, or needs none. Records nothing.
-    pub fn knows(&self, headers: &HeaderMap) -> bool {
+    pub fn accepts_token(&self, headers: &HeaderMap) -> bool {
         let is_valid = |token: &str| self.authenticate(token).is_ok();
         !self.is_required() || token_of(headers).is_ok_and(|token| token.is_some_and(is_valid))
     }
@@ -283,23 +291,23 @@ impl Access {
     }
 
     /// Whether the sender of an admitted request is known, or the server does not authenticate.
-    pub fn has_admitted(&self, request: &Request<Body>) -> bool {
+    pub fn is_authenticated(&self, request: &Request<Body>) -> bool {
         request.extensions().get::<Caller>().is_some() || !self.is_required()
     }
 
-    fn guard(
+    fn new_guard(
         &self,
         principal: Arc<Principal>,
-        from: Option<String>,
-        is_judged_again: bool,
-    ) -> Arc<Guard> {
-        Arc::new(Guard {
+        client_address: Option<String>,
+        is_forwardable: bool,
+    ) -> Arc<AccessGuard> {
+        Arc::new(AccessGuard {
             principal,
             registry: self.registry.clone(),
-            from: from.map(Arc::from),
+            client_address: client_address.map(Arc::from),
             audit: self.audit.clone(),
-            audited_reads: self.rules.load().audited_reads.clone(),
-            is_judged_again,
+            audited_reads: self.settings.load().audited_reads.clone(),
+            is_rechecked_by_leader: is_forwardable,
         })
     }
 }

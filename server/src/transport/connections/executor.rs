@@ -14,7 +14,7 @@ use hyper_util::rt::TokioExecutor;
 /// A task that still wakes itself after this many polls in a row really yields.
 const POLLS_MAX: usize = 2;
 
-/// The bits of [`Wakeups::state`].
+/// The bits of [`InnerWaker::state`].
 const POLLING: u8 = 1;
 const WOKEN: u8 = 2;
 
@@ -24,19 +24,19 @@ pub struct StreamExecutor;
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for StreamExecutor {
     fn execute(&self, future: F) {
-        TokioExecutor::new().execute(Repolled::new(future));
+        TokioExecutor::new().execute(RepollingFuture::new(future));
     }
 }
 
 /// A future that is polled again if it is woken during a poll.
-struct Repolled<F> {
+struct RepollingFuture<F> {
     future: Pin<Box<F>>,
-    wakeups: Arc<Wakeups>,
+    waker: Arc<InnerWaker>,
 }
 
 /// The waker of the inner future.
 #[derive(Default)]
-struct Wakeups {
+struct InnerWaker {
     /// The polling task sets `POLLING`, and any waker sets `WOKEN`. A wake-up during a poll is not
     /// passed to `task`.
     state: AtomicU8,
@@ -44,7 +44,7 @@ struct Wakeups {
     task: AtomicWaker,
 }
 
-impl Wake for Wakeups {
+impl Wake for InnerWaker {
     fn wake(self: Arc<Self>) {
         if self.state.fetch_or(WOKEN, Ordering::AcqRel) & POLLING == 0 {
             self.task.wake();
@@ -52,22 +52,22 @@ impl Wake for Wakeups {
     }
 }
 
-impl<F> Repolled<F> {
+impl<F> RepollingFuture<F> {
     fn new(future: F) -> Self {
-        Repolled { future: Box::pin(future), wakeups: Arc::default() }
+        RepollingFuture { future: Box::pin(future), waker: Arc::default() }
     }
 }
 
-impl<F: Future> Future for Repolled<F> {
+impl<F: Future> Future for RepollingFuture<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        self.wakeups.task.register(cx.waker());
-        let waker = Waker::from(self.wakeups.clone());
+        self.waker.task.register(cx.waker());
+        let waker = Waker::from(self.waker.clone());
         for _ in 0..POLLS_MAX {
-            self.wakeups.state.swap(POLLING, Ordering::AcqRel);
+            self.waker.state.swap(POLLING, Ordering::AcqRel);
             let polled = self.future.as_mut().poll(&mut Context::from_waker(&waker));
-            let was_woken = self.wakeups.state.swap(0, Ordering::AcqRel) & WOKEN != 0;
+            let was_woken = self.waker.state.swap(0, Ordering::AcqRel) & WOKEN != 0;
             if polled.is_ready() || !was_woken {
                 return polled;
             }
@@ -97,7 +97,7 @@ mod tests {
         for (self_wakeups, expected_polls, passed_on) in [(0, 1, 0), (1, 2, 0), (9, 2, 1)] {
             let task = Arc::new(CountedWakeups::default());
             let mut wakers = Vec::new();
-            let mut future = Repolled::new(poll_fn(|cx| {
+            let mut future = RepollingFuture::new(poll_fn(|cx| {
                 if wakers.len() < self_wakeups {
                     cx.waker().wake_by_ref();
                 }

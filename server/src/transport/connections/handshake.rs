@@ -5,53 +5,53 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Once;
 
-use blockdb::hosting::guests::Proof;
+use blockdb::hosting::guests::ChallengeResponse;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::running::{Phase, Running, ms};
+use crate::context::{ServerContext, ServerPhase, ms};
 use crate::transport::socket::{LocalStream, Socket};
-use crate::transport::tls::Peer;
+use crate::transport::tls::TlsPeer;
 
 /// The first byte of a TLS connection: a record that contains a handshake (RFC 8446 section 5.1).
 const HANDSHAKE_RECORD: u8 = 22;
 /// How much the server still reads from a client that does not use TLS.
-const UNREAD_BYTES_MAX: u64 = 1 << 20;
-const NOT_ENCRYPTED: &str = "this port uses TLS: begin the address with https://\n";
+const DRAINED_BYTES_MAX: u64 = 1 << 20;
+const TLS_REQUIRED_TEXT: &str = "this port uses TLS: begin the address with https://\n";
 
 /// The stream to serve, and its client if it uses TLS; `None` if the client did not finish the handshake.
-pub async fn shake(
+pub async fn perform(
     socket: Socket,
     address: SocketAddr,
-    running: &Running,
-) -> Option<(Socket, Option<Peer>)> {
-    let patience = ms(running.config.load().limits.header_read_ms);
+    server: &ServerContext,
+) -> Option<(Socket, Option<TlsPeer>)> {
+    let time_limit = ms(server.config.load().limits.header_read_ms);
     let stream = match socket {
         Socket::Plain(stream) => stream,
         Socket::Local(stream) => {
             return tokio::select! {
-                () = running.reached(Phase::Ending) => None,
-                greeted = timeout(patience, greet(stream, running)) => {
-                    greeted.ok().flatten().map(|stream| (Socket::Local(stream), None))
+                () = server.wait_for_phase(ServerPhase::Draining) => None,
+                authenticated = timeout(time_limit, authenticate_local_client(stream, server)) => {
+                    authenticated.ok().flatten().map(|stream| (Socket::Local(stream), None))
                 }
             };
         }
         encrypted @ Socket::Encrypted(_) => return Some((encrypted, None)),
     };
-    let Some(port) = running.tls.clients.load_full() else {
+    let Some(acceptor) = server.tls.clients.load_full() else {
         return Some((Socket::Plain(stream), None));
     };
-    let ending = running.reached(Phase::Ending);
-    let shaken = async {
+    let shutdown = server.wait_for_phase(ServerPhase::Draining);
+    let handshake = async {
         let mut first = [0];
         let is_plain = stream.peek(&mut first).await.is_ok_and(|count| count > 0)
             && first[0] != HANDSHAKE_RECORD;
         if is_plain {
-            refuse(stream).await;
+            refuse_plaintext(stream).await;
             return None;
         }
-        match port.accept(stream).await {
+        match acceptor.accept(stream).await {
             Ok((stream, peer)) => Some((Socket::Encrypted(stream), Some(peer))),
             Err(error) => {
                 tracing::debug!(%address, %error, "a TLS handshake failed");
@@ -61,11 +61,11 @@ pub async fn shake(
         }
     };
     let socket = tokio::select! {
-        () = ending => return None,
-        socket = timeout(patience, shaken) => socket.ok().flatten(),
+        () = shutdown => return None,
+        socket = timeout(time_limit, handshake) => socket.ok().flatten(),
     };
     if socket.is_none() {
-        running.metrics.connection_lost("tls_handshake");
+        server.metrics.record_lost_connection("tls_handshake");
     }
     socket
 }
@@ -83,15 +83,18 @@ fn warn_of_old_tls(address: SocketAddr, error: &io::Error) {
 }
 
 /// Reads the proof of another process, and welcomes it if the proof is valid.
-async fn greet(mut stream: LocalStream, running: &Running) -> Option<LocalStream> {
-    let database = running.database();
-    let mut proof = Proof::default();
+async fn authenticate_local_client(
+    mut stream: LocalStream,
+    server: &ServerContext,
+) -> Option<LocalStream> {
+    let database = server.database();
+    let mut proof = ChallengeResponse::default();
     let challenge = database.challenge();
     // The other process may have ended.
     stream.write_all(&challenge).await.ok()?;
     stream.read_exact(&mut proof).await.ok()?;
     // If the keys of the database cannot be read, nobody may enter.
-    let Some(welcome) = database.welcome(&challenge, &proof).unwrap_or_default() else {
+    let Some(welcome) = database.authenticate_client(&challenge, &proof).unwrap_or_default() else {
         tracing::warn!("a process without the keys of the database was refused");
         return None;
     };
@@ -100,15 +103,15 @@ async fn greet(mut stream: LocalStream, running: &Running) -> Option<LocalStream
 }
 
 /// Answers a client that does not use TLS. Clients of HTTP/1 show this text.
-async fn refuse(mut stream: TcpStream) {
-    let length = NOT_ENCRYPTED.len();
-    let answer = format!(
+async fn refuse_plaintext(mut stream: TcpStream) {
+    let length = TLS_REQUIRED_TEXT.len();
+    let response = format!(
         "HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: {length}\r\n\
-         connection: close\r\n\r\n{NOT_ENCRYPTED}"
+         connection: close\r\n\r\n{TLS_REQUIRED_TEXT}"
     );
     // The client may have disconnected.
-    let _ = stream.write_all(answer.as_bytes()).await;
+    let _ = stream.write_all(response.as_bytes()).await;
     let _ = stream.shutdown().await;
     // Closing a socket with unread data resets the connection, and the client could lose the response.
-    let _ = copy(&mut stream.take(UNREAD_BYTES_MAX), &mut sink()).await;
+    let _ = copy(&mut stream.take(DRAINED_BYTES_MAX), &mut sink()).await;
 }

@@ -7,7 +7,7 @@
 
 mod activity;
 mod executor;
-mod places;
+mod limiter;
 mod reset;
 
 mod handshake;
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
 use blockdb::Error;
-use blockdb::api::remote::Gathered;
+use blockdb::api::remote::CoalescingStream;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Response, Version};
@@ -33,125 +33,131 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::config::Limits;
-use crate::running::{Phase, Running, ms};
+use crate::context::{ServerContext, ServerPhase, ms};
 use crate::tasks::spawn;
-use crate::transport::socket::{Listener, Socket};
-use crate::transport::tls::Judged;
+use crate::transport::socket::{ServerListener, Socket};
+use crate::transport::tls::CertificateVerdict;
 
-use activity::Overdue;
-pub use activity::{Activity, Busy};
+use activity::CloseReason;
+pub use activity::{ConnectionActivity, InFlightRequest};
 use executor::StreamExecutor;
-use places::{Place, Places};
-use reset::Resetting;
+use limiter::{ConnectionLimiter, ConnectionPermit};
+use reset::ResettableSocket;
 
 /// Pause after a failed accept, for example because the process has no free file descriptors.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long a connection beyond a limit stays open, so that its client can get the reason.
-const REFUSAL: Duration = Duration::from_secs(1);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of such connections. Further ones are closed at once.
 const REFUSALS_MAX: usize = 128;
 /// The log reports refused connections at most once in this time.
-const WARN_AGAIN: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Bytes of a response that are buffered for each HTTP/2 stream while the client does not read.
-const UNREAD_BYTES_MAX: usize = 64 << 10;
+const SEND_BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// The address of the client, in the extensions of its requests.
 #[derive(Clone, Copy, Debug)]
-pub struct From(pub SocketAddr);
+pub struct ClientAddress(pub SocketAddr);
 
 /// Why a connection is refused, in the extensions of its requests.
 #[derive(Clone, Debug)]
-pub struct Refused(pub Arc<Error>);
+pub struct ConnectionRefusal(pub Arc<Error>);
 
 /// Handles the requests of all connections.
-pub trait Handler: Send + Sync + 'static {
+pub trait RequestHandler: Send + Sync + 'static {
     /// The body of its responses.
     type Body: HttpBody<Data = Bytes, Error = axum::Error> + Send + 'static;
 
     /// The server whose limits apply to the connections.
-    fn running(&self) -> &Arc<Running>;
+    fn context(&self) -> &Arc<ServerContext>;
 
-    /// Handles one request. Its connection counts as busy until `busy` is dropped.
-    fn answer(
+    /// Handles one request. Its connection counts as busy until `in_flight` is dropped.
+    fn handle(
         &self,
         request: Request<Body>,
-        busy: Busy,
+        in_flight: InFlightRequest,
     ) -> impl Future<Output = Response<Self::Body>> + Send;
 }
 
 /// Accepts connections until the server ends, then waits until all are closed.
-pub async fn accept(listener: Listener, handler: Arc<impl Handler>) {
-    let running = handler.running().clone();
-    let places = Arc::new(Places::default());
-    let (open, mut all_closed) = mpsc::channel::<()>(1);
+pub async fn accept(listener: ServerListener, handler: Arc<impl RequestHandler>) {
+    let server = handler.context().clone();
+    let limiter = Arc::new(ConnectionLimiter::default());
+    let (open_guard, mut all_closed) = mpsc::channel::<()>(1);
     let refusals = Arc::new(Semaphore::new(REFUSALS_MAX));
-    let mut warned = None::<Instant>;
-    let ending = running.reached(Phase::Ending);
-    tokio::pin!(ending);
+    let mut warned_at = None::<Instant>;
+    let draining = server.wait_for_phase(ServerPhase::Draining);
+    tokio::pin!(draining);
     loop {
         let accepted = tokio::select! {
-            () = &mut ending => break,
+            () = &mut draining => break,
             accepted = listener.accept() => accepted,
         };
         let (socket, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "a connection could not be accepted");
-                sleep(ACCEPT_AGAIN).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
-        match places.take(address.ip(), &running.config.load().limits) {
+        match limiter.try_acquire(address.ip(), &server.config.load().limits) {
             Ok(place) => {
                 let handler = handler.clone();
-                let open = open.clone();
+                let open_guard = open_guard.clone();
                 spawn(async move {
                     serve(socket, address, place, handler).await;
-                    drop(open);
+                    drop(open_guard);
                 });
             }
-            Err(full) => {
-                running.metrics.connection_lost(full.as_str());
-                let error = full.error(address.ip(), &running.config.load().limits);
-                if warned.is_none_or(|at| at.elapsed() >= WARN_AGAIN) {
+            Err(exceeded) => {
+                server.metrics.record_lost_connection(exceeded.as_str());
+                let error = exceeded.error(address.ip(), &server.config.load().limits);
+                if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
                     tracing::warn!(client = %address, reason = error.detail(), "connections are refused");
-                    warned = Some(Instant::now());
+                    warned_at = Some(Instant::now());
                 }
                 if let Ok(permit) = refusals.clone().try_acquire_owned() {
                     let handler = handler.clone();
-                    let open = open.clone();
+                    let open_guard = open_guard.clone();
                     spawn(async move {
                         // A client that sends no request in time is disconnected without a response.
-                        let _ = timeout(REFUSAL, refuse(socket, address, error, handler)).await;
-                        drop((permit, open));
+                        let _ =
+                            timeout(REFUSAL_TIMEOUT, refuse(socket, address, error, handler)).await;
+                        drop((permit, open_guard));
                     });
                 }
             }
         }
     }
-    drop((listener, open));
+    drop((listener, open_guard));
     // Nothing is sent on this channel. It closes when the last connection has dropped its sender.
     let _ = all_closed.recv().await;
 }
 
 /// Serves a connection beyond a limit: each request gets `error`.
-async fn refuse(socket: Socket, address: SocketAddr, error: Error, handler: Arc<impl Handler>) {
-    let running = handler.running().clone();
-    let Some((socket, _)) = handshake::shake(socket, address, &running).await else { return };
-    let activity = Arc::new(Activity::default());
-    let refused = Refused(Arc::new(error));
-    let wire = TokioIo::new(Gathered::new(socket, activity.clone()));
-    let counting = activity.clone();
-    let answering = service_fn(move |request: Request<Incoming>| {
+async fn refuse(
+    socket: Socket,
+    address: SocketAddr,
+    error: Error,
+    handler: Arc<impl RequestHandler>,
+) {
+    let server = handler.context().clone();
+    let Some((socket, _)) = handshake::perform(socket, address, &server).await else { return };
+    let activity = Arc::new(ConnectionActivity::default());
+    let refused = ConnectionRefusal(Arc::new(error));
+    let io = TokioIo::new(CoalescingStream::new(socket, activity.clone()));
+    let request_activity = activity.clone();
+    let service = service_fn(move |request: Request<Incoming>| {
         let handler = handler.clone();
-        let busy = counting.begin();
+        let in_flight = request_activity.begin_request();
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(refused.clone());
-        async move { Ok::<_, Infallible>(handler.answer(request, busy).await) }
+        async move { Ok::<_, Infallible>(handler.handle(request, in_flight).await) }
     });
-    let mut builder = builder(&running.config.load().limits);
+    let mut builder = builder(&server.config.load().limits);
     builder.http1().keep_alive(false);
-    let connection = builder.serve_connection(wire, answering);
+    let connection = builder.serve_connection(io, service);
     tokio::pin!(connection);
     if let Err(error) = poll_fn(|cx| activity.poll(connection.as_mut(), cx)).await {
         tracing::debug!(%address, error, "a refused connection failed");
@@ -159,25 +165,30 @@ async fn refuse(socket: Socket, address: SocketAddr, error: Error, handler: Arc<
 }
 
 /// Serves one connection to its end.
-async fn serve(socket: Socket, address: SocketAddr, place: Place, handler: Arc<impl Handler>) {
+async fn serve(
+    socket: Socket,
+    address: SocketAddr,
+    permit: ConnectionPermit,
+    handler: Arc<impl RequestHandler>,
+) {
     // Complete the handshake, and connect the socket to the handler of the requests.
-    let running = handler.running().clone();
-    let shaken = handshake::shake(socket, address, &running).await;
-    let Some((socket, mut peer)) = shaken else { return };
-    running.metrics.connections.inc();
-    let activity = Arc::new(Activity::default());
+    let server = handler.context().clone();
+    let established = handshake::perform(socket, address, &server).await;
+    let Some((socket, mut peer)) = established else { return };
+    server.metrics.connections.inc();
+    let activity = Arc::new(ConnectionActivity::default());
     let needs_reset = Arc::new(AtomicBool::new(false));
-    let socket = Resetting::new(socket, needs_reset.clone());
-    let answering = {
+    let socket = ResettableSocket::new(socket, needs_reset.clone());
+    let service = {
         let activity = activity.clone();
         service_fn(move |request: Request<Incoming>| {
             let handler = handler.clone();
-            let busy = activity.begin();
+            let in_flight = activity.begin_request();
             let mut request = request.map(Body::new);
-            request.extensions_mut().insert(From(address));
+            request.extensions_mut().insert(ClientAddress(address));
             let needs_reset = (request.version() == Version::HTTP_10).then(|| needs_reset.clone());
             async move {
-                let response = handler.answer(request, busy).await;
+                let response = handler.handle(request, in_flight).await;
                 if let Some(needs_reset) = needs_reset {
                     needs_reset
                         .store(response.body().size_hint().exact().is_none(), Ordering::Relaxed);
@@ -186,70 +197,72 @@ async fn serve(socket: Socket, address: SocketAddr, place: Place, handler: Arc<i
             }
         })
     };
-    let builder = builder(&running.config.load().limits);
-    let wire = TokioIo::new(Gathered::new(socket, activity.clone()));
-    let connection = builder.serve_connection(wire, answering);
+    let builder = builder(&server.config.load().limits);
+    let io = TokioIo::new(CoalescingStream::new(socket, activity.clone()));
+    let connection = builder.serve_connection(io, service);
     tokio::pin!(connection);
-    let ending = running.reached(Phase::Ending);
-    let over = running.reached(Phase::Over);
-    tokio::pin!(ending, over);
+    let draining = server.wait_for_phase(ServerPhase::Draining);
+    let closing = server.wait_for_phase(ServerPhase::Closing);
+    tokio::pin!(draining, closing);
     // Serve requests until the connection, a timeout or the server ends it.
-    let mut look = interval(look_every(&running.config.load().limits));
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut told: bool = false;
-    let mut overdue: Option<Overdue> = None;
-    let mut parts = None;
+    let mut check_timer = interval(timeout_check_interval(&server.config.load().limits));
+    check_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut is_shutting_down: bool = false;
+    let mut close_reason: Option<CloseReason> = None;
+    let mut progress = None;
     loop {
         tokio::select! {
-            ended = poll_fn(|cx| activity.poll(connection.as_mut(), cx)) => {
-                if let Err(error) = ended {
+            result = poll_fn(|cx| activity.poll(connection.as_mut(), cx)) => {
+                if let Err(error) = result {
                     tracing::debug!(%address, error, "a connection failed");
                 }
                 break;
             }
-            () = &mut over => break,
-            () = &mut ending, if !told => {
+            () = &mut closing => break,
+            () = &mut draining, if !is_shutting_down => {
                 connection.as_mut().graceful_shutdown();
-                told = true;
+                is_shutting_down = true;
             }
-            _ = look.tick() => {
+            _ = check_timer.tick() => {
                 // A server that stops does not wait for a client that has accepted nothing since the last tick.
-                if running.phase() >= Phase::Ending {
-                    let parts_before = std::mem::replace(&mut parts, activity.parts_before_client());
-                    if parts.is_some() && parts == parts_before {
+                if server.phase() >= ServerPhase::Draining {
+                    let last_progress = std::mem::replace(&mut progress, activity.progress_if_waiting());
+                    if progress.is_some() && progress == last_progress {
                         break;
                     }
                 }
                 // The first timeout starts a graceful shutdown, which notifies HTTP/2 clients. The next tick closes
                 // the connection.
-                if overdue.is_some() {
+                if close_reason.is_some() {
                     break;
                 }
-                overdue = activity.overdue(&running.config.load().limits);
-                let judged = peer.as_mut().map(|peer| peer.judge(running.tls.clients.load_full()));
-                if let Some(Judged::Refused(error)) = &judged {
+                close_reason = activity.exceeded_timeout(&server.config.load().limits);
+                let verdict = peer.as_mut().map(|peer| peer.recheck(server.tls.clients.load_full()));
+                if let Some(CertificateVerdict::Refused(error)) = &verdict {
                     tracing::warn!(%address, %error, "the certificate of a client is not accepted any more");
-                    overdue = Some(Overdue::Certificate);
+                    close_reason = Some(CloseReason::Certificate);
                 }
-                if overdue.is_some() || judged == Some(Judged::Replaced) {
+                if close_reason.is_some() || verdict == Some(CertificateVerdict::AuthorityReplaced) {
                     connection.as_mut().graceful_shutdown();
-                    told = true;
+                    is_shutting_down = true;
                 }
             }
         }
     }
     // Count a connection that has exceeded a limit, unless it was only idle. Then release its
     // permit.
-    if let Some(overdue) = overdue.filter(|overdue| *overdue != Overdue::Idle) {
-        running.metrics.connection_lost(overdue.as_str());
-        tracing::debug!(%address, reason = overdue.as_str(), "closed a connection after a timeout");
+    if let Some(close_reason) =
+        close_reason.filter(|close_reason| *close_reason != CloseReason::Idle)
+    {
+        server.metrics.record_lost_connection(close_reason.as_str());
+        tracing::debug!(%address, reason = close_reason.as_str(), "closed a connection after a timeout");
     }
-    running.metrics.connections.dec();
-    drop(place);
+    server.metrics.connections.dec();
+    drop(permit);
 }
 
 /// How often timeouts are checked: four times within the shortest one, but at intervals between 10 ms and 1 s.
-fn look_every(limits: &Limits) -> Duration {
+fn timeout_check_interval(limits: &Limits) -> Duration {
     let shortest = ms(limits.header_read_ms.min(limits.idle_ms));
     (shortest / 4).clamp(Duration::from_millis(10), Duration::from_secs(1))
 }
@@ -261,14 +274,14 @@ fn builder(limits: &Limits) -> Builder<StreamExecutor> {
         .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(ms(limits.idle_ms))
-        // hyper refuses buffers smaller than 8 KiB. `requests::front` enforces the exact limit.
+        // hyper refuses buffers smaller than 8 KiB. `requests::middleware` enforces the exact limit.
         .max_buf_size((header_bytes_max as usize).max(8 << 10));
     builder
         .http2()
         .timer(TokioTimer::new())
         .max_concurrent_streams(limits.streams_max)
         .max_header_list_size(header_bytes_max)
-        .max_send_buf_size(UNREAD_BYTES_MAX)
+        .max_send_buf_size(SEND_BUFFER_BYTES_MAX)
         .keep_alive_interval(ms(limits.idle_ms))
         .keep_alive_timeout(ms(limits.header_read_ms));
     builder

@@ -3,7 +3,7 @@
 //! HTTP/1.0 has no last chunk, so a response of unknown length ends with its connection. Before the first byte of such
 //! a response, the socket gets a linger time of zero. The kernel then resets the connection when it is closed, also if
 //! the process is killed. hyper shuts a connection down only after a complete response, and that restores the normal
-//! end. With TLS, a reset is not enough: see `http/length.rs`.
+//! end. With TLS, a reset is not enough: see `http/content_length.rs`.
 
 use std::io;
 use std::pin::Pin;
@@ -16,30 +16,30 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::transport::socket::Socket;
 
 /// A socket that can end with a reset unless it is shut down.
-pub struct Resetting {
-    /// Its linger time is changed before the first write after `is_needed` was set.
+pub struct ResettableSocket {
+    /// Its linger time is changed before the first write after `needs_reset` was set.
     socket: Socket,
     /// Set before a response that ends with the connection.
-    is_needed: Arc<AtomicBool>,
+    needs_reset: Arc<AtomicBool>,
     /// Whether the linger time is zero.
-    resets: bool,
+    is_reset_armed: bool,
 }
 
-impl Resetting {
-    pub fn new(socket: Socket, is_needed: Arc<AtomicBool>) -> Self {
-        Resetting { socket, is_needed, resets: false }
+impl ResettableSocket {
+    pub fn new(socket: Socket, needs_reset: Arc<AtomicBool>) -> Self {
+        ResettableSocket { socket, needs_reset, is_reset_armed: false }
     }
 
-    fn for_writing(&mut self) -> io::Result<Pin<&mut Socket>> {
-        if !self.resets && self.is_needed.load(Ordering::Relaxed) {
+    fn prepare_write(&mut self) -> io::Result<Pin<&mut Socket>> {
+        if !self.is_reset_armed && self.needs_reset.load(Ordering::Relaxed) {
             self.socket.reset_on_close(true)?;
-            self.resets = true;
+            self.is_reset_armed = true;
         }
         Ok(Pin::new(&mut self.socket))
     }
 }
 
-impl AsyncRead for Resetting {
+impl AsyncRead for ResettableSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -49,21 +49,21 @@ impl AsyncRead for Resetting {
     }
 }
 
-impl AsyncWrite for Resetting {
+impl AsyncWrite for ResettableSocket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.for_writing()?.poll_write(cx, bytes)
+        self.prepare_write()?.poll_write(cx, bytes)
     }
 
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        pieces: &[io::IoSlice<'_>],
+        slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.for_writing()?.poll_write_vectored(cx, pieces)
+        self.prepare_write()?.poll_write_vectored(cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -75,7 +75,7 @@ impl AsyncWrite for Resetting {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.resets {
+        if self.is_reset_armed {
             // TLS can still have a part of the response in its buffer.
             ready!(Pin::new(&mut self.socket).poll_flush(cx))?;
             self.socket.reset_on_close(false)?;

@@ -4,18 +4,18 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Waker};
 
-use blockdb::api::remote::{Gathered, Observer};
+use blockdb::api::remote::{CoalescingStream, Observer};
 use tokio::io::{AsyncWriteExt, sink};
 
-use super::Activity;
+use super::ConnectionActivity;
 
 #[test]
 fn the_last_response_is_sent_without_waiting_for_other_tasks() {
     for has_request in [false, true] {
-        let activity = Arc::new(Activity::default());
+        let activity = Arc::new(ConnectionActivity::default());
         activity.note_read(b"PRI * HTTP/2.0\r\n");
-        let _busy = has_request.then(|| activity.begin());
-        let mut stream = Gathered::new(sink(), activity.clone());
+        let _busy = has_request.then(|| activity.begin_request());
+        let mut stream = CoalescingStream::new(sink(), activity.clone());
         let mut connection = pin!(async move {
             stream.write_all(b"response").await?;
             stream.flush().await

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::hosting::node::peers::NODE_NAME;
+use blockdb::hosting::node::peers::NODE_DNS_NAME;
 use blockdb::{Error, Result, Timestamp};
 use jiff::tz::Offset;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
@@ -20,7 +20,7 @@ use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::{CertificateDer, DnsName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 
-use super::{certificates, provider, unusable, x509};
+use super::{certificates, crypto_provider, unusable_error, x509};
 
 /// Validity of the CA certificate: ten years.
 pub const AUTHORITY_DAYS: u32 = 3650;
@@ -28,11 +28,11 @@ pub const AUTHORITY_DAYS: u32 = 3650;
 /// all.
 pub const CERTIFICATE_DAYS: u32 = 824;
 /// The names of the machine itself.
-const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 const DAY_US: i64 = 24 * 3600 * 1_000_000;
 
 /// Signs certificates.
-pub struct Authority {
+pub struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
     /// The certificates of an intermediate CA, in PEM. They follow each new one, for clients that trust only the root.
@@ -40,7 +40,7 @@ pub struct Authority {
 }
 
 /// A certificate and its private key.
-pub struct Identity {
+pub struct CertificateAndKey {
     /// The certificate, in PEM.
     pub certificate: String,
     /// The private key, in PEM.
@@ -49,7 +49,7 @@ pub struct Identity {
 
 /// The owner of a certificate.
 #[derive(Clone, Copy, Debug)]
-pub enum Holder<'a> {
+pub enum CertificateSubject<'a> {
     /// A server that clients reach under these host names or IP addresses.
     Server(&'a [String]),
     /// A node of a cluster, for its connections from and to other nodes.
@@ -58,25 +58,29 @@ pub enum Holder<'a> {
     Client,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Creates an authority that is valid for [`AUTHORITY_DAYS`] from `now`. Returns it with its certificate and key.
-    pub fn generate(now: Timestamp) -> Result<(Authority, Identity)> {
+    pub fn generate(now: Timestamp) -> Result<(CertificateAuthority, CertificateAndKey)> {
         let mut params = params("BlockDB private authority", Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         set_validity(&mut params, now, AUTHORITY_DAYS)?;
-        let key = KeyPair::generate().map_err(failed)?;
-        let certificate = params.self_signed(&key).map_err(failed)?.pem();
-        let identity = Identity { certificate, key: key.serialize_pem() };
-        Ok((Authority::load("the new CA", &identity, now)?, identity))
+        let key = KeyPair::generate().map_err(creation_error)?;
+        let certificate = params.self_signed(&key).map_err(creation_error)?.pem();
+        let identity = CertificateAndKey { certificate, key: key.serialize_pem() };
+        Ok((CertificateAuthority::load("the new CA", &identity, now)?, identity))
     }
 
     /// An existing authority, which another program may have created. Among several certificates, the last one for the
     /// key is its own. `path` is their file, for errors.
-    pub fn load(path: &str, identity: &Identity, now: Timestamp) -> Result<Authority> {
+    pub fn load(
+        path: &str,
+        identity: &CertificateAndKey,
+        now: Timestamp,
+    ) -> Result<CertificateAuthority> {
         let key = KeyPair::from_pem(&identity.key).map_err(|error| {
             let advice = "it must be RSA, P-256, P-384 or Ed25519, without a password, as `openssl pkey -in FILE` prints it";
-            unusable(&format!("the key of {path}"), format!("{error}; {advice}"))
+            unusable_error(&format!("the key of {path}"), format!("{error}; {advice}"))
         })?;
         for certificate in certificates(path, identity.certificate.as_bytes())?.into_iter().rev() {
             let fields = x509::parse(path, &certificate)?.tbs_certificate;
@@ -85,23 +89,32 @@ impl Authority {
                 let issuer = issuer::read(path, &fields, key, now)?;
                 let is_root = fields.subject == fields.issuer;
                 let chain = if is_root { String::new() } else { identity.certificate.clone() };
-                return Ok(Authority { issuer, certificate, chain });
+                return Ok(CertificateAuthority { issuer, certificate, chain });
             }
         }
-        Err(unusable(path, "the key next to it belongs to another CA"))
+        Err(unusable_error(path, "the key next to it belongs to another CA"))
     }
 
     /// Whether a client that trusts the certificates in `pem` trusts this authority. `path` is their file, for errors.
-    pub fn is_in(&self, path: &str, pem: &str) -> Result<bool> {
+    pub fn is_trusted_by(&self, path: &str, pem: &str) -> Result<bool> {
         Ok(certificates(path, pem.as_bytes())?.contains(&self.certificate))
     }
 
     /// Creates a key, and signs a certificate for it that is valid for `days` from `now`.
-    pub fn sign(&self, holder: Holder<'_>, now: Timestamp, days: u32) -> Result<Identity> {
-        let (kind, hosts, usages) = match holder {
-            Holder::Server(hosts) => ("server", hosts.to_vec(), vec![ServerAuth]),
-            Holder::Node => ("node", vec![NODE_NAME.to_owned()], vec![ServerAuth, ClientAuth]),
-            Holder::Client => ("client", vec!["client.blockdb".to_owned()], vec![ClientAuth]),
+    pub fn sign(
+        &self,
+        subject: CertificateSubject<'_>,
+        now: Timestamp,
+        days: u32,
+    ) -> Result<CertificateAndKey> {
+        let (kind, hosts, usages) = match subject {
+            CertificateSubject::Server(hosts) => ("server", hosts.to_vec(), vec![ServerAuth]),
+            CertificateSubject::Node => {
+                ("node", vec![NODE_DNS_NAME.to_owned()], vec![ServerAuth, ClientAuth])
+            }
+            CertificateSubject::Client => {
+                ("client", vec!["client.blockdb".to_owned()], vec![ClientAuth])
+            }
         };
         check_hosts(&hosts)?;
         let mut params = params(&format!("BlockDB {kind}"), hosts)?;
@@ -109,33 +122,35 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages;
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate().map_err(failed)?;
-        let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?.pem() + &self.chain;
-        self.verify(&certificate, holder, now)?;
-        Ok(Identity { certificate, key: key.serialize_pem() })
+        let key = KeyPair::generate().map_err(creation_error)?;
+        let certificate =
+            params.signed_by(&key, &self.issuer).map_err(creation_error)?.pem() + &self.chain;
+        self.verify(&certificate, subject, now)?;
+        Ok(CertificateAndKey { certificate, key: key.serialize_pem() })
     }
 
     /// Checks a new certificate as the other side of a connection will. The authority may be limited to certain names,
     /// for example.
-    fn verify(&self, pem: &str, holder: Holder<'_>, now: Timestamp) -> Result<()> {
-        let refused = |error: rustls::Error| {
-            failed(format!("clients that trust the CA would refuse it: {error}"))
-.note(format!("a CA with name constraints must also permit localhost, client.blockdb and {NODE_NAME}"))
+    fn verify(&self, pem: &str, subject: CertificateSubject<'_>, now: Timestamp) -> Result<()> {
+        let rejection_error = |error: rustls::Error| {
+            creation_error(format!("clients that trust the CA would refuse it: {error}"))
+.note(format!("a CA with name constraints must also permit localhost, client.blockdb and {NODE_DNS_NAME}"))
         };
         let certificate = certificates("the new certificate", pem.as_bytes())?.remove(0);
         let now = UnixTime::since_unix_epoch(since_epoch(now));
         let mut roots = RootCertStore::empty();
-        roots.add(self.certificate.clone()).map_err(failed)?;
-        if matches!(holder, Holder::Server(_) | Holder::Node) {
-            let parsed = ParsedCertificate::try_from(&certificate).map_err(refused)?;
-            let algorithms = provider().signature_verification_algorithms.all;
+        roots.add(self.certificate.clone()).map_err(creation_error)?;
+        if matches!(subject, CertificateSubject::Server(_) | CertificateSubject::Node) {
+            let parsed = ParsedCertificate::try_from(&certificate).map_err(rejection_error)?;
+            let algorithms = crypto_provider().signature_verification_algorithms.all;
             verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], now, algorithms)
-                .map_err(refused)?;
+                .map_err(rejection_error)?;
         }
-        if matches!(holder, Holder::Client | Holder::Node) {
-            let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
-            let verifier = builder.build().map_err(failed)?;
-            verifier.verify_client_cert(&certificate, &[], now).map_err(refused)?;
+        if matches!(subject, CertificateSubject::Client | CertificateSubject::Node) {
+            let builder =
+                WebPkiClientVerifier::builder_with_provider(Arc::new(roots), crypto_provider());
+            let verifier = builder.build().map_err(creation_error)?;
+            verifier.verify_client_cert(&certificate, &[], now).map_err(rejection_error)?;
         }
         Ok(())
     }
@@ -157,16 +172,16 @@ pub fn check_hosts(hosts: &[String]) -> Result<()> {
 
 /// The names for a server's certificate: `hosts`, and those of the machine itself.
 pub fn with_local_names(hosts: &[String]) -> Vec<String> {
-    let missing = LOCAL.into_iter().filter(|name| !hosts.iter().any(|host| host == name));
+    let missing = LOCAL_NAMES.into_iter().filter(|name| !hosts.iter().any(|host| host == name));
     hosts.iter().cloned().chain(missing.map(str::to_owned)).collect()
 }
 
-fn failed(error: impl std::fmt::Display) -> Error {
+fn creation_error(error: impl std::fmt::Display) -> Error {
     Error::invalid(format!("the certificate cannot be created: {error}"))
 }
 
 fn params(name: &str, hosts: Vec<String>) -> Result<CertificateParams> {
-    let mut params = CertificateParams::new(hosts).map_err(failed)?;
+    let mut params = CertificateParams::new(hosts).map_err(creation_error)?;
     params.distinguished_name.push(DnType::OrganizationName, "BlockDB");
     params.distinguished_name.push(DnType::CommonName, name);
     Ok(params)
@@ -180,7 +195,7 @@ fn since_epoch(time: Timestamp) -> Duration {
 fn set_validity(params: &mut CertificateParams, now: Timestamp, days: u32) -> Result<()> {
     let midnight = |days: i64| {
         let time_us = now.micros().saturating_add(days.saturating_mul(DAY_US));
-        let time = jiff::Timestamp::from_microsecond(time_us).map_err(failed)?;
+        let time = jiff::Timestamp::from_microsecond(time_us).map_err(creation_error)?;
         let date = Offset::UTC.to_datetime(time).date();
         let month = date.month().unsigned_abs();
         let day = date.day().unsigned_abs();

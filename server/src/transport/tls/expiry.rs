@@ -8,7 +8,7 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, Error, RootCertStore};
 
-use super::provider;
+use super::crypto_provider;
 
 const DAY_S: u64 = 24 * 3600;
 /// 1 January 10000. No certificate is valid by then.
@@ -16,41 +16,45 @@ const FAR_FUTURE_S: u64 = 253_402_300_800;
 
 /// A certificate in use, and when it expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Expiry {
+pub struct CertificateExpiry {
     /// The setting that names its file.
     setting: &'static str,
     /// Seconds since the epoch.
     at_s: u64,
 }
 
-impl Expiry {
+impl CertificateExpiry {
     /// Reads the expiry of `certificate`. The verifier reports it in its error if the certificate is checked for a
     /// time in the far future.
-    pub fn of(setting: &'static str, certificate: &CertificateDer<'static>) -> Option<Expiry> {
+    pub fn read(
+        setting: &'static str,
+        certificate: &CertificateDer<'static>,
+    ) -> Option<CertificateExpiry> {
         let mut roots = RootCertStore::empty();
         roots.add(certificate.clone()).ok()?;
-        let builder = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider());
+        let builder =
+            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crypto_provider());
         let far_future = UnixTime::since_unix_epoch(Duration::from_secs(FAR_FUTURE_S));
         let name = ServerName::try_from("localhost").ok()?;
-        let judged =
+        let verification =
             builder.build().ok()?.verify_server_cert(certificate, &[], &name, &[], far_future);
-        match judged {
+        match verification {
             Err(Error::InvalidCertificate(CertificateError::ExpiredContext {
                 not_after, ..
-            })) => Some(Expiry { setting, at_s: not_after.as_secs() }),
+            })) => Some(CertificateExpiry { setting, at_s: not_after.as_secs() }),
             _ => None,
         }
     }
 
     /// A message for operators if fewer than `days` are left at `now_s`.
     pub fn warning(&self, now_s: u64, days: u32) -> Option<String> {
-        let Expiry { setting, at_s } = self;
-        let left_s = at_s.saturating_sub(now_s);
-        let is_due = left_s < u64::from(days) * DAY_S;
-        is_due.then(|| match left_s / DAY_S {
+        let CertificateExpiry { setting, at_s } = self;
+        let remaining_s = at_s.saturating_sub(now_s);
+        let is_due = remaining_s < u64::from(days) * DAY_S;
+        is_due.then(|| match remaining_s / DAY_S {
             _ if now_s >= *at_s => format!("{setting} has expired, and connections fail: renew it"),
             0 => format!("{setting} expires within a day: renew it"),
-            left => format!("{setting} expires in {left} days: renew it"),
+            remaining_days => format!("{setting} expires in {remaining_days} days: renew it"),
         })
     }
 }

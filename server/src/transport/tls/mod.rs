@@ -11,9 +11,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use blockdb::hosting::node::peers::{NODE_NAME, NodeCertificate};
+use blockdb::hosting::node::peers::{NODE_DNS_NAME, NodeCertificate};
 use blockdb::{Error, Result};
-use blockdb_storage::https::provider;
+use blockdb_storage::https::crypto_provider;
 use rustls::client::verify_server_name;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -22,33 +22,33 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::config::{TlsSettings, read_file};
-use expiry::Expiry;
-pub use port::{Judged, Peer, Port};
+use expiry::CertificateExpiry;
+pub use port::{CertificateVerdict, TlsPeer, TlsPort};
 pub use x509::names_of;
 
 /// HTTP/2 first: gRPC needs it.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// The TLS configurations in force. `renew` replaces each of them atomically, and readers take no lock.
-pub struct Tls {
+pub struct TlsConfigs {
     /// For clients; `None` if they connect unencrypted.
-    pub clients: ArcSwapOption<Port>,
+    pub clients: ArcSwapOption<TlsPort>,
     /// For other nodes of the cluster; `None` if they connect unencrypted.
-    pub nodes: ArcSwapOption<Port>,
+    pub nodes: ArcSwapOption<TlsPort>,
     /// The identity of this node.
-    pub node: Arc<ArcSwapOption<NodeCertificate>>,
+    pub node_certificate: Arc<ArcSwapOption<NodeCertificate>>,
     /// For requests that are forwarded to the leader.
     pub forwarding: ArcSwap<ClientConfig>,
     /// The files as they were read last.
-    read: ArcSwap<Files>,
-    /// When the certificates in use expire, for the alert. `take_over` replaces them with the
+    loaded_files: ArcSwap<PemFiles>,
+    /// When the certificates in use expire, for the alert. `reload_files` replaces them with the
     /// configurations.
-    expiries: ArcSwap<Vec<Expiry>>,
+    expiries: ArcSwap<Vec<CertificateExpiry>>,
     /// Why the newest files are not in use.
     failure: ArcSwapOption<String>,
 }
 
-impl fmt::Debug for Tls {
+impl fmt::Debug for TlsConfigs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tls")
             .field("clients", &self.clients.load().is_some())
@@ -58,7 +58,7 @@ impl fmt::Debug for Tls {
 
 /// The content of all files, each empty if it is not configured.
 #[derive(Clone, Default, PartialEq, Eq)]
-struct Files {
+struct PemFiles {
     /// The certificate chain for the port of the clients, in PEM.
     certificate: Vec<u8>,
     /// The private key of `certificate`.
@@ -74,17 +74,17 @@ struct Files {
     demands_certificates: bool,
 }
 
-impl Files {
-    fn read(settings: &TlsSettings) -> Result<Files> {
+impl PemFiles {
+    fn read(settings: &TlsSettings) -> Result<PemFiles> {
         let read = |name: &str, path: &str| match path.is_empty() {
             true => Ok(Vec::new()),
             // An empty file would turn TLS off.
             false => match blockdb::hosting::text::decode_pem(&read_file(name, path)?) {
-                bytes if bytes.is_empty() => Err(unusable(name, "the file is empty")),
+                bytes if bytes.is_empty() => Err(unusable_error(name, "the file is empty")),
                 bytes => Ok(bytes),
             },
         };
-        Ok(Files {
+        Ok(PemFiles {
             certificate: read("tls.certificate", &settings.certificate)?,
             key: read("tls.key", &settings.key)?,
             authority: read("tls.authority", &settings.authority)?,
@@ -95,94 +95,95 @@ impl Files {
     }
 }
 
-fn unusable(name: &str, cause: impl fmt::Display) -> Error {
+fn unusable_error(name: &str, cause: impl fmt::Display) -> Error {
     Error::invalid(format!("{name} cannot be used: {cause}"))
 }
 
 fn certificates(name: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let found = found.map_err(|error| unusable(name, error))?;
-    match found.is_empty() {
-        true => Err(unusable(name, "it contains no certificate in PEM")),
-        false => Ok(found),
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let parsed = parsed.map_err(|error| unusable_error(name, error))?;
+    match parsed.is_empty() {
+        true => Err(unusable_error(name, "it contains no certificate in PEM")),
+        false => Ok(parsed),
     }
 }
 
 fn key(name: &str, pem: &[u8]) -> Result<PrivateKeyDer<'static>> {
-    PrivateKeyDer::from_pem_slice(pem).map_err(|error| unusable(name, error))
+    PrivateKeyDer::from_pem_slice(pem).map_err(|error| unusable_error(name, error))
 }
 
 fn roots(name: &str, pem: &[u8]) -> Result<RootCertStore> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(name, pem)? {
-        roots.add(certificate).map_err(|error| unusable(name, error))?;
+        roots.add(certificate).map_err(|error| unusable_error(name, error))?;
     }
     Ok(roots)
 }
 
-fn server(
+fn server_config(
     names: [&str; 2],
     identity: [&[u8]; 2],
     authority: &[u8],
     demands_certificates: bool,
-) -> Result<Arc<Port>> {
-    let builder = ServerConfig::builder_with_provider(provider())
+) -> Result<Arc<TlsPort>> {
+    let builder = ServerConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])
-        .map_err(|error| unusable("TLS 1.3", error))?;
+        .map_err(|error| unusable_error("TLS 1.3", error))?;
     let verifier = match demands_certificates {
         false => WebPkiClientVerifier::no_client_auth(),
         true => {
             let roots = Arc::new(roots("tls.authority", authority)?);
-            let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider()).build();
-            verifier.map_err(|error| unusable("tls.authority", error))?
+            let verifier =
+                WebPkiClientVerifier::builder_with_provider(roots, crypto_provider()).build();
+            verifier.map_err(|error| unusable_error("tls.authority", error))?
         }
     };
     let builder = builder.with_client_cert_verifier(verifier.clone());
     let certificates = certificates(names[0], identity[0])?;
     let mut config = builder
         .with_single_cert(certificates, key(names[1], identity[1])?)
-        .map_err(|error| unusable(names[0], error))?;
+        .map_err(|error| unusable_error(names[0], error))?;
     config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     // Each connection needs a full handshake. A resumed session would accept a certificate that has expired since.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
-    Ok(Arc::new(Port::new(config, verifier, authority)))
+    Ok(Arc::new(TlsPort::new(config, verifier, authority)))
 }
 
-fn forwarding(files: &Files) -> Result<Arc<ClientConfig>> {
+fn forwarding_config(files: &PemFiles) -> Result<Arc<ClientConfig>> {
     let mut roots = match files.authority.is_empty() {
         true => RootCertStore::empty(),
         false => roots("tls.authority", &files.authority)?,
     };
     if !files.node_certificate.is_empty() {
         // The certificates for clients may be from a public authority.
-        let found = rustls_native_certs::load_native_certs();
-        for error in found.errors {
+        let native = rustls_native_certs::load_native_certs();
+        for error in native.errors {
             tracing::warn!(%error, "some certificate authorities of this machine cannot be read");
         }
-        roots.add_parsable_certificates(found.certs);
+        roots.add_parsable_certificates(native.certs);
     }
-    let builder = ClientConfig::builder_with_provider(provider())
+    let builder = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])
-        .map_err(|error| unusable("TLS 1.3", error))?
+        .map_err(|error| unusable_error("TLS 1.3", error))?
         .with_root_certificates(roots);
     if files.node_certificate.is_empty() {
         return Ok(Arc::new(builder.with_no_client_auth()));
     }
     let certificates = certificates("tls.node_certificate", &files.node_certificate)?;
     let config = builder.with_client_auth_cert(certificates, key("tls.node_key", &files.node_key)?);
-    Ok(Arc::new(config.map_err(|error| unusable("tls.node_certificate", error))?))
+    Ok(Arc::new(config.map_err(|error| unusable_error("tls.node_certificate", error))?))
 }
 
-impl Tls {
+impl TlsConfigs {
     /// Reads the files that `settings` name.
-    pub fn new(settings: &TlsSettings) -> Result<Tls> {
-        let tls = Tls {
+    pub fn new(settings: &TlsSettings) -> Result<TlsConfigs> {
+        let tls = TlsConfigs {
             clients: ArcSwapOption::default(),
             nodes: ArcSwapOption::default(),
-            node: Arc::default(),
-            forwarding: ArcSwap::new(forwarding(&Files::default())?),
-            read: ArcSwap::default(),
+            node_certificate: Arc::default(),
+            forwarding: ArcSwap::new(forwarding_config(&PemFiles::default())?),
+            loaded_files: ArcSwap::default(),
             expiries: ArcSwap::default(),
             failure: ArcSwapOption::default(),
         };
@@ -192,7 +193,7 @@ impl Tls {
 
     /// Reads the files again. Returns whether they have changed. After an error the earlier ones stay in use.
     pub fn renew(&self, settings: &TlsSettings) -> Result<bool> {
-        let renewed = self.take_over(settings);
+        let renewed = self.reload_files(settings);
         self.failure.store(renewed.as_ref().err().map(|error| Arc::new(error.to_string())));
         renewed
     }
@@ -206,20 +207,20 @@ impl Tls {
     /// in seconds since the epoch.
     pub fn warning(&self, now_s: u64, days: u32) -> Option<String> {
         let failure =
-            self.failure().map(|why| format!("the earlier certificates stay in use: {why}"));
+            self.failure().map(|reason| format!("the earlier certificates stay in use: {reason}"));
         let expiries = self.expiries.load();
         failure.or_else(|| expiries.iter().find_map(|expiry| expiry.warning(now_s, days)))
     }
 
-    fn take_over(&self, settings: &TlsSettings) -> Result<bool> {
-        let files = Files::read(settings)?;
-        let before = self.read.load();
+    fn reload_files(&self, settings: &TlsSettings) -> Result<bool> {
+        let files = PemFiles::read(settings)?;
+        let before = self.loaded_files.load();
         if **before == files {
             return Ok(false);
         }
-        let ends = |had: &[u8], has: &[u8]| !had.is_empty() && has.is_empty();
-        if ends(&before.certificate, &files.certificate)
-            || ends(&before.node_certificate, &files.node_certificate)
+        let is_removed = |old: &[u8], new: &[u8]| !old.is_empty() && new.is_empty();
+        if is_removed(&before.certificate, &files.certificate)
+            || is_removed(&before.node_certificate, &files.node_certificate)
         {
             return Err(Error::invalid(
                 "TLS cannot be turned off while the server runs; restart it",
@@ -231,7 +232,7 @@ impl Tls {
             false => {
                 let identity = [&files.certificate[..], &files.key];
                 let names = ["tls.certificate", "tls.key"];
-                Some(server(names, identity, &files.authority, files.demands_certificates)?)
+                Some(server_config(names, identity, &files.authority, files.demands_certificates)?)
             }
         };
         let (nodes, node) = match files.node_certificate.is_empty() {
@@ -244,7 +245,10 @@ impl Tls {
                     certificate: files.node_certificate.clone(),
                     key: files.node_key.clone(),
                 };
-                (Some(server(names, identity, &files.authority, true)?), Some(Arc::new(node)))
+                (
+                    Some(server_config(names, identity, &files.authority, true)?),
+                    Some(Arc::new(node)),
+                )
             }
         };
         let mut expiries = Vec::new();
@@ -254,16 +258,20 @@ impl Tls {
             ("tls.authority", &files.authority),
         ] {
             if !pem.is_empty() {
-                let all = certificates(name, pem)?;
-                expiries.extend(all.iter().filter_map(|one| Expiry::of(name, one)));
+                let chain = certificates(name, pem)?;
+                expiries.extend(
+                    chain
+                        .iter()
+                        .filter_map(|certificate| CertificateExpiry::read(name, certificate)),
+                );
             }
         }
-        self.forwarding.store(forwarding(&files)?);
+        self.forwarding.store(forwarding_config(&files)?);
         self.expiries.store(Arc::new(expiries));
         self.clients.store(clients);
         self.nodes.store(nodes);
-        self.node.store(node);
-        self.read.store(Arc::new(files));
+        self.node_certificate.store(node);
+        self.loaded_files.store(Arc::new(files));
         Ok(true)
     }
 }
@@ -273,7 +281,7 @@ impl Tls {
 pub fn check_node(certificates: Option<&[CertificateDer<'_>]>) -> Result<(), rustls::Error> {
     let missing = || rustls::Error::General("the other side has no certificate".to_owned());
     let certificate = certificates.and_then(<[_]>::first).ok_or_else(missing)?;
-    let name = ServerName::try_from(NODE_NAME).map_err(|_| missing())?;
+    let name = ServerName::try_from(NODE_DNS_NAME).map_err(|_| missing())?;
     verify_server_name(&ParsedCertificate::try_from(certificate)?, &name)
 }
 

@@ -44,10 +44,10 @@ impl Authority {
     }
 
     /// A port for clients with certificates of this authority.
-    fn port(&self) -> Arc<Port> {
+    fn port(&self) -> Arc<TlsPort> {
         let Identity([certificate, key]) = self.sign(&[HOST], 2999);
         let identity = [certificate.as_bytes(), key.as_bytes()];
-        server(["tls.certificate", "tls.key"], identity, self.pem.as_bytes(), true).unwrap()
+        server_config(["tls.certificate", "tls.key"], identity, self.pem.as_bytes(), true).unwrap()
     }
 }
 
@@ -64,17 +64,20 @@ fn the_names_of_a_certificate_are_read() {
 fn the_certificate_of_an_open_connection_is_checked_with_the_newest_authority() {
     let authority = Authority::new();
     let other = Authority::new();
-    let of = |identity: &Identity| certificates("client", identity.0[0].as_bytes()).unwrap();
+    let chain_of = |identity: &Identity| certificates("client", identity.0[0].as_bytes()).unwrap();
     let port = authority.port();
-    let mut valid = Peer::new(of(&authority.sign(&["client"], 2999)), port.clone());
-    let mut expired = Peer::new(of(&authority.sign(&["client"], 2002)), port.clone());
-    assert_eq!(valid.judge(Some(port)), Judged::Valid);
+    let mut valid = TlsPeer::new(chain_of(&authority.sign(&["client"], 2999)), port.clone());
+    let mut expired = TlsPeer::new(chain_of(&authority.sign(&["client"], 2002)), port.clone());
+    assert_eq!(valid.recheck(Some(port)), CertificateVerdict::Valid);
     // The server gets a new certificate of the same authority.
-    assert_eq!(valid.judge(Some(authority.port())), Judged::Valid);
-    assert!(matches!(expired.judge(Some(authority.port())), Judged::Refused(_)));
-    assert!(matches!(valid.judge(Some(other.port())), Judged::Refused(_)));
-    let mut without = Peer::new(Vec::new(), other.port());
-    assert!(matches!(without.judge(Some(other.port())), Judged::Refused(_)));
+    assert_eq!(valid.recheck(Some(authority.port())), CertificateVerdict::Valid);
+    assert!(matches!(expired.recheck(Some(authority.port())), CertificateVerdict::Refused(_)));
+    assert!(matches!(valid.recheck(Some(other.port())), CertificateVerdict::Refused(_)));
+    let mut without_certificate = TlsPeer::new(Vec::new(), other.port());
+    assert!(matches!(
+        without_certificate.recheck(Some(other.port())),
+        CertificateVerdict::Refused(_)
+    ));
 }
 
 #[test]
@@ -82,7 +85,7 @@ fn a_client_that_connects_again_shows_its_certificate_again() {
     let authority = Authority::new();
     let port = authority.port();
     let Identity([certificate, key]) = authority.sign(&["client"], 2999);
-    let config = ClientConfig::builder_with_provider(provider())
+    let config = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])
         .unwrap()
         .with_root_certificates(roots("ca", authority.pem.as_bytes()).unwrap())

@@ -8,18 +8,18 @@ use x509_cert::der::Decode;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
-use super::{certificates, unusable};
+use super::{certificates, unusable_error};
 
 /// Parses a certificate. `path` is its file, for errors.
 pub(super) fn parse(path: &str, der: &[u8]) -> Result<Certificate> {
-    Certificate::from_der(der).map_err(|error| unusable(path, error))
+    Certificate::from_der(der).map_err(|error| unusable_error(path, error))
 }
 
 /// Returns the host names and IP addresses of the first certificate in `pem`. `path` is its file, for errors.
 pub fn names_of(path: &str, pem: &[u8]) -> Result<Vec<String>> {
     let certificate = parse(path, &certificates(path, pem)?[0])?;
     let extension = certificate.tbs_certificate.get::<SubjectAltName>();
-    match extension.map_err(|error| unusable(path, error))? {
+    match extension.map_err(|error| unusable_error(path, error))? {
         Some((_is_critical, names)) => Ok(names.0.iter().filter_map(host).collect()),
         None => Ok(Vec::new()),
     }

@@ -1,7 +1,7 @@
 //! Sends random messages to every gRPC method. Each call must get a response, none may end in an internal error, and
 //! the server must keep running.
 
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 use blockdb::{Db, doc};
 use blockdb_test_support::wait;
 use bytes::{Buf, BufMut, Bytes};
@@ -61,7 +61,7 @@ fn methods() -> Vec<String> {
 
 /// Builds a message that is almost valid: random field numbers, with strings and numbers that have a meaning in this
 /// test.
-fn message(dice: &mut Dice) -> Bytes {
+fn message(dice: &mut SeededRng) -> Bytes {
     let words = ["events", "e-1", "", "ä", "_system", "x/../y", "1", "{\"n\":1}", "[]", "\u{0}"];
     let mut bytes = Vec::new();
     for _ in 0..dice.below(6) {
@@ -96,7 +96,7 @@ fn arbitrary_messages_get_a_response() {
     let served = Served::grpc(db);
     let rounds = std::env::var("BLOCKDB_ROUNDS").ok().and_then(|text| text.parse().ok());
     let seed = std::env::var("BLOCKDB_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
-    let mut dice = Dice::new(seed);
+    let mut dice = SeededRng::new(seed);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let found = runtime.block_on(async {
         let channel = Endpoint::from_shared(served.url.clone()).unwrap().connect().await.unwrap();

@@ -1,7 +1,7 @@
 //! Long lists of collections and tokens, and long reports, arrive whole at gRPC clients that accept messages of up to
 //! 4 MiB, which is their default. `message_sizes.rs` tests lists of records.
 
-use blockdb::internals::access::{AccessRequest, Answer, NewToken, Pattern};
+use blockdb::internals::access::{AccessRequest, AccessResponse, NewToken, Pattern};
 use blockdb::{
     CollectionInfo, CollectionOptions, ConnectOptions, Db, Durability, Options, VerifyOptions,
     VerifyReport, doc,
@@ -65,7 +65,7 @@ fn issue(db: &Db, name: &str, role: &str, on: Vec<Pattern>) -> String {
         on,
         ..NewToken::default()
     })) {
-        Ok(Answer::Issued(issued)) => issued.token,
+        Ok(AccessResponse::Issued(issued)) => issued.token,
         other => panic!("{other:?}"),
     }
 }
@@ -81,7 +81,7 @@ fn many_tokens_arrive_whole_with_the_default_limit() {
         issue(&db, &format!("large-{number}"), "reader", on.collect());
     }
     let all = |db: &Db| match db.manage_access(&AccessRequest::Tokens {}).unwrap() {
-        Answer::Tokens(tokens) => tokens,
+        AccessResponse::Tokens(tokens) => tokens,
         other => panic!("{other:?}"),
     };
     let remote = ConnectOptions::new().token(&token).connect(&served.url).unwrap();
@@ -99,7 +99,7 @@ fn many_tokens_arrive_whole_with_the_default_limit() {
     served.block_on(async {
         // A change returns the first part of the list.
         let first = client.manage_access(request(revoke, None)).await.unwrap().into_inner();
-        let mut whole: Answer = serde_json::from_str(&first.json).unwrap();
+        let mut whole: AccessResponse = serde_json::from_str(&first.json).unwrap();
         let refused = client.manage_access(request(revoke, first.next_cursor.clone())).await;
         assert_eq!(refused.unwrap_err().code(), Code::InvalidArgument);
         let mut cursor = first.next_cursor;
@@ -110,7 +110,7 @@ fn many_tokens_arrive_whole_with_the_default_limit() {
             whole.append(serde_json::from_str(&part.json).unwrap()).unwrap();
             cursor = part.next_cursor;
         }
-        assert!(whole == Answer::Tokens(all(&db)));
+        assert!(whole == AccessResponse::Tokens(all(&db)));
     });
     drop((remote, client));
     served.stop();

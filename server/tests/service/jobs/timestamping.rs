@@ -12,7 +12,7 @@ use blockdb::internals::host::Host;
 use blockdb::proof::timestamp::{EarlierStamp, is_timestamp, timestamp_line};
 use blockdb::proof::{CheckOptions, Note, Receipt, TlogProof, VerifierKeys};
 use blockdb::{Code, Db, Options, ProveOptions, Timestamp, check_with, doc};
-use blockdb_audit::timestamp::{Authority, Request};
+use blockdb_audit::timestamp::{Authority, TimestampRequest};
 use blockdb_audit::witness::{Witness, WitnessOptions};
 use blockdb_server::Config;
 use blockdb_test_support::{ports, wait};
@@ -20,8 +20,8 @@ use tokio::runtime::Runtime;
 
 use crate::serving::{Served, config};
 
-fn request(text: &str) -> Request {
-    Request::new(text, [7; 8]).unwrap()
+fn request(text: &str) -> TimestampRequest {
+    TimestampRequest::new(text, [7; 8]).unwrap()
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn the_records_of_time_stamps_need_none_themselves() {
     let line = timestamp_line("tsa.example", vec![1]).unwrap();
     let note = Note::parse(&system.checkpoint().unwrap()).unwrap();
     assert!(database.timestamps().is_due("_system").unwrap());
-    database.timestamps().keep("_system", note.text(), &line).unwrap();
+    database.timestamps().store("_system", note.text(), &line).unwrap();
     assert_ne!(Note::parse(&system.checkpoint().unwrap()).unwrap().text(), note.text());
     assert!(!database.timestamps().is_due("_system").unwrap());
     db.create_collection("events", Default::default()).unwrap();
@@ -220,7 +220,7 @@ fn a_missing_certificate_raises_an_alert_until_it_is_there_and_a_stored_time_sta
     // This is how earlier builds have stored a time stamp.
     let mut note = Note::parse(&events.checkpoint().unwrap()).unwrap();
     let asked = request(note.text());
-    let token = asked.read(&tsa.answer(&asked.encode().unwrap()), &authority).unwrap();
+    let token = asked.verify_response(&tsa.answer(&asked.encode().unwrap()), &authority).unwrap();
     note.put(timestamp_line("tsa.example", token).unwrap()).unwrap();
     store(&events, &note.to_string(), &[], 0).unwrap();
     let first = proven_time(&db, "e-1", &authority).unwrap();

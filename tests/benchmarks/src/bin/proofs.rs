@@ -100,14 +100,18 @@ fn tell_rate(what: &str, turns: Vec<f64>) {
 fn make(db: &Db) -> Result<()> {
     let database = db.database();
     let size =
-        database.prover().last_checkpoint("records")?.expect("signed after loading").signed.size;
+        database.prover().last_checkpoint("records")?.expect("signed after loading").tree_head.size;
     let view = database.shard.snapshot().by_name("records")?.clone();
     let tiles = view.collection.ledger.tiles();
     let mut leaves = scattered(size);
     for pass in ["first", "second", "third", "fourth"] {
         let taken = turns(|| {
             let leaf = leaves.next().expect("no end");
-            std::hint::black_box(blockdb::proof::inclusion_path(&tiles.path(), leaf, size)?);
+            std::hint::black_box(blockdb::proof::inclusion_path(
+                &tiles.proof_source(),
+                leaf,
+                size,
+            )?);
             Ok(())
         })?;
         tell(&format!("creating a proof, {pass} 50,000"), taken);

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
-use blockdb::internals::access::{AccessRequest, Answer, NewToken};
+use blockdb::internals::access::{AccessRequest, AccessResponse, NewToken};
 use blockdb::{ConnectOptions, Db, doc};
 use command::Running;
 
@@ -46,7 +46,8 @@ fn serve(folder: &Path, is_secured: bool) -> Result<Served> {
     if is_secured {
         let new =
             NewToken { name: "app".into(), roles: vec!["writer".into()], ..Default::default() };
-        let Answer::Issued(issued) = db.manage_access(&AccessRequest::CreateToken(new))? else {
+        let AccessResponse::Issued(issued) = db.manage_access(&AccessRequest::CreateToken(new))?
+        else {
             bail!("a new token is the answer");
         };
         let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use blockdb::internals::shard::state::directory::node_of;
-use blockdb::internals::sharding::Survey;
-use blockdb_tests::simulation::campaign::{Campaign, Name};
-use blockdb_tests::simulation::mixed;
+use blockdb::internals::sharding::ClusterSurvey;
+use blockdb_tests::simulation::campaign::{Campaign, CaseId};
+use blockdb_tests::simulation::mix_seeds;
 
 use super::{Fleet, is_whole};
 
@@ -13,7 +13,7 @@ use super::{Fleet, is_whole};
 const CALLS_OF_COMMIT: u64 = 16;
 
 /// The nodes that vote in any group.
-fn voters(survey: &Survey) -> Vec<u64> {
+fn voters(survey: &ClusterSurvey) -> Vec<u64> {
     let leaders = (0..3).filter_map(|group| survey.leader(group));
     leaders.flat_map(|leader| leader.members.voters.iter().copied().map(node_of)).collect()
 }
@@ -31,7 +31,8 @@ impl Fleet {
         self.crash(lost);
         self.until(|fleet| {
             fleet.request();
-            let is_settled = |it: &Survey| it.leader(0).is_some_and(|it| !it.members.is_changing);
+            let is_settled =
+                |it: &ClusterSurvey| it.leader(0).is_some_and(|it| !it.members.is_changing);
             fleet
                 .survey()
                 .filter(|it| is_whole(it) && is_settled(it) && !voters(it).contains(&lost))
@@ -43,14 +44,14 @@ impl Fleet {
 #[test]
 fn seven_nodes_lose_one_after_another_down_to_three_and_the_history_is_linearizable() {
     let test = "fleet::healing::seven_nodes_lose_one_after_another_down_to_three_and_the_history_is_linearizable";
-    Campaign::begin("cluster", test, 100).in_debug_build(2).rounds(|campaign, seed| {
+    Campaign::begin("cluster", test, 100).in_debug_build(2).run_rounds(|campaign, seed| {
         let numbers =
             campaign.step.map_or_else(|| Vec::from_iter(0..campaign.cases), |step| vec![step]);
-        campaign.each(&numbers, |number| {
+        campaign.for_each_parallel(&numbers, |number| {
             let name =
-                Name { seed, workload: "fleet".to_owned(), step: Some(*number), crash: None };
-            campaign.case(&name, || {
-                let mut fleet = Fleet::start(mixed(seed, *number), 7);
+                CaseId { seed, workload: "fleet".to_owned(), step: Some(*number), crash: None };
+            campaign.run_case(&name, || {
+                let mut fleet = Fleet::start(mix_seeds(seed, *number), 7);
                 fleet.patience = Some(Duration::from_secs(2));
                 fleet.increment(2);
                 (0..4).for_each(|_| fleet.lose_and_heal());

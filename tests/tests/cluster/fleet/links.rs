@@ -5,13 +5,13 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use blockdb::internals::backup::direct::Bucket;
+use blockdb::internals::backup::direct::BackupBucket;
 use blockdb::internals::database::Database;
 use blockdb::internals::host::simulated::SimClock;
-use blockdb::internals::raft::consensus::Waiting;
-use blockdb::internals::raft::membership::records;
+use blockdb::internals::raft::consensus::RaftRuntime;
+use blockdb::internals::raft::membership::node_records;
 use blockdb::internals::shard::state::directory::node_of;
-use blockdb::internals::sharding::{Hub, Links, Message, NodeFacts};
+use blockdb::internals::sharding::{GroupMessage, GroupRouter, GroupTransport, NodeSelfReport};
 use blockdb::{Code, Error, Result};
 use bytes::Bytes;
 use openraft::type_config::TypeConfigExt;
@@ -33,12 +33,12 @@ pub struct Connected {
     pub now_us: u64,
     pub clocks: Vec<SimClock>,
     /// The nodes that answer calls.
-    pub hubs: BTreeMap<u64, Weak<Hub>>,
+    pub hubs: BTreeMap<u64, Weak<GroupRouter>>,
     /// The network of each Raft group.
     pub networks: BTreeMap<u32, Network>,
     /// A node that is disconnected after this number of further calls.
     pub doomed: Option<(u64, u64)>,
-    posted: Vec<Message>,
+    posted: Vec<GroupMessage>,
 }
 
 impl Connected {
@@ -77,7 +77,7 @@ impl Switch {
         posted.iter().for_each(|message| drop(self.deliver(message.node, message)));
     }
 
-    fn deliver(&self, from: u64, message: &Message) -> Result<Bytes> {
+    fn deliver(&self, from: u64, message: &GroupMessage) -> Result<Bytes> {
         let mut state = self.state();
         match state.doomed {
             Some((node, 0)) => state.disconnect(node),
@@ -88,7 +88,7 @@ impl Switch {
         let hub = hub.and_then(Weak::upgrade);
         drop(state);
         let hub = hub.ok_or_else(|| Error::new(Code::NotLeader, "the node cannot be reached"))?;
-        hub.answer(message.group, message.name, &message.body)
+        hub.dispatch(message.group, message.name, &message.body)
     }
 }
 
@@ -105,39 +105,39 @@ impl fmt::Debug for Port {
     }
 }
 
-impl Links for Port {
-    fn send(&self, messages: Vec<Message>) -> Vec<Result<Bytes>> {
+impl GroupTransport for Port {
+    fn send(&self, messages: Vec<GroupMessage>) -> Vec<Result<Bytes>> {
         self.switch.pass(Duration::from_millis(1));
         messages.iter().map(|message| self.switch.deliver(self.node, message)).collect()
     }
 
-    fn post(&self, message: Message) {
+    fn send_one_way(&self, message: GroupMessage) {
         let mut state = self.switch.state();
         if state.hubs.contains_key(&self.node) {
             state.posted.push(message);
         }
     }
 
-    fn pause(&self, time: Duration) {
+    fn sleep(&self, time: Duration) {
         self.switch.pass(time.max(PAUSE_MIN));
     }
 
     fn nodes(&self) -> Result<BTreeMap<u64, bool>> {
         let root =
             self.root.upgrade().ok_or_else(|| Error::new(Code::Closed, "the node has ended"))?;
-        let records = records::of_nodes(&root)?.into_iter();
+        let records = node_records::for_applied_members(&root)?.into_iter();
         Ok(records.map(|(node, record)| (node, record.keeps_replicas())).collect())
     }
 
-    fn wrong_clocks(&self) -> BTreeSet<u64> {
+    fn nodes_with_clock_skew(&self) -> BTreeSet<u64> {
         BTreeSet::new()
     }
 
-    fn facts(&self) -> NodeFacts {
-        NodeFacts::default()
+    fn self_report(&self) -> NodeSelfReport {
+        NodeSelfReport::default()
     }
 
-    fn open_bucket(&self, _: &str) -> Result<Box<dyn Bucket>> {
+    fn open_bucket(&self, _: &str) -> Result<Box<dyn BackupBucket>> {
         Err(Error::new(Code::Unsupported, "these nodes have no bucket"))
     }
 }

@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use blockdb::internals::disk::simulated::{CrashMode, SimDisk};
 use blockdb::internals::host::Host;
-use blockdb::internals::host::simulated::{Dice, SimClock};
-use blockdb::internals::raft::membership::founding;
-use blockdb::internals::raft::{Member, Membership};
-use blockdb::internals::sharding::{Hub, NewGroups, Survey};
+use blockdb::internals::host::simulated::{SeededRng, SimClock};
+use blockdb::internals::raft::membership::bootstrap;
+use blockdb::internals::raft::{MemberAddresses, Membership};
+use blockdb::internals::sharding::{ClusterSurvey, GroupRouter, NewGroups};
 use blockdb::{CollectionOptions, Db, Options, Result, doc};
-use blockdb_tests::simulation::{mixed, tiny};
+use blockdb_tests::simulation::{mix_seeds, tiny_tuning};
 
 use self::counter::{COLLECTIONS, Counter, KEY, is_passing};
 use self::links::Switch;
@@ -44,7 +44,7 @@ struct Machine {
 
 pub struct Fleet {
     seed: u64,
-    dice: Dice,
+    dice: SeededRng,
     machines: BTreeMap<u64, Machine>,
     nodes: BTreeMap<u64, Node>,
     /// For how long a node may be silent. `None` if none is replaced.
@@ -63,7 +63,7 @@ impl Fleet {
         let runtime = Runtime::new(seed);
         let mut fleet = Fleet {
             seed,
-            dice: Dice::new(seed),
+            dice: SeededRng::new(seed),
             machines: BTreeMap::new(),
             nodes: BTreeMap::new(),
             patience: None,
@@ -73,7 +73,7 @@ impl Fleet {
             _runtime: runtime,
         };
         let networks =
-            (0..GROUPS_MAX).map(|group| (group, Network::new(mixed(seed, group.into()))));
+            (0..GROUPS_MAX).map(|group| (group, Network::new(mix_seeds(seed, group.into()))));
         fleet.switch.state().networks = networks.collect();
         fleet.found(count).unwrap();
         (1..=count).for_each(|node| fleet.start_node(node));
@@ -91,23 +91,30 @@ impl Fleet {
             db.create_collection(name, settings)?.put(KEY, doc! { "n": 0 }, None)?;
         }
         db.close()?;
-        founding::prepare(FOLDER.as_ref(), &self.options(1), [7; 16])?;
+        bootstrap::record_initial_level(FOLDER.as_ref(), &self.options(1), [7; 16])?;
         let first = self.machines[&1].disk.clone();
-        let members: BTreeMap<u64, Member> = (1..=count).map(|node| (node, member(node))).collect();
+        let members: BTreeMap<u64, MemberAddresses> =
+            (1..=count).map(|node| (node, member(node))).collect();
         let members = Membership::new(vec![(1..=count).collect()], members).unwrap();
         for node in 1..=count {
             let clock = SimClock::new(START_US + self.dice.below(300_000) as i64);
             self.switch.state().clocks.push(clock.clone());
             self.machines.insert(node, Machine { disk: first.process_crash_image(), clock });
-            founding::found(FOLDER.as_ref(), &self.options(node), node, [7; 16], &members)?;
+            bootstrap::bootstrap_node(
+                FOLDER.as_ref(),
+                &self.options(node),
+                node,
+                [7; 16],
+                &members,
+            )?;
         }
         Ok(())
     }
 
     fn options(&mut self, node: u64) -> Options {
         let Machine { disk, clock } = &self.machines[&node];
-        let host = Host::simulated(Arc::new(disk.clone()), clock.clone(), self.dice.bits());
-        Options::new().tuning(tiny()).host(host)
+        let host = Host::simulated(Arc::new(disk.clone()), clock.clone(), self.dice.next_u64());
+        Options::new().tuning(tiny_tuning()).host(host)
     }
 
     fn start_node(&mut self, node: u64) {
@@ -119,7 +126,7 @@ impl Fleet {
     fn crash(&mut self, node: u64) {
         self.switch.state().disconnect(node);
         let mode = CrashMode::HONEST[self.dice.below(4) as usize];
-        let seed = self.dice.bits();
+        let seed = self.dice.next_u64();
         let disk = &mut self.machines.get_mut(&node).unwrap().disk;
         let left = disk.crash_image(mode, seed);
         disk.crash_at(disk.ops());
@@ -134,13 +141,16 @@ impl Fleet {
 
     fn leaders(&self) -> Leaders {
         let replicas = self.nodes.values().flat_map(|node| &node.replicas);
-        let leading = replicas.filter(|(_, it)| it.is_ready && it.db.database().shard.leads());
+        let leading = replicas.filter(|(_, it)| it.is_ready && it.db.database().shard.is_leader());
         leading.map(|(group, replica)| (*group, replica.db.clone())).collect()
     }
 
     /// The hub of the node that leads group 0.
-    fn root(&self) -> Option<Arc<Hub>> {
-        self.nodes.values().filter_map(|node| node.hub.clone()).find(|hub| hub.led().contains(&0))
+    fn root(&self) -> Option<Arc<GroupRouter>> {
+        self.nodes
+            .values()
+            .filter_map(|node| node.hub.clone())
+            .find(|hub| hub.led_groups().contains(&0))
     }
 
     /// Runs the tasks of all nodes once.
@@ -175,7 +185,7 @@ impl Fleet {
 
     /// Gives an order to the leader of group 0, until it succeeds.
     #[track_caller]
-    fn order<T>(&mut self, order: impl Fn(&Arc<Hub>) -> Result<T>) -> T {
+    fn order<T>(&mut self, order: impl Fn(&Arc<GroupRouter>) -> Result<T>) -> T {
         self.until(|fleet| {
             order(&fleet.root()?).map_err(|error| fleet.errors.push(format!("order: {error}"))).ok()
         })
@@ -183,10 +193,10 @@ impl Fleet {
 
     /// The whole database, through the leader of group 0.
     fn whole(&mut self) -> Db {
-        self.order(Hub::whole)
+        self.order(GroupRouter::cluster_db)
     }
 
-    fn survey(&self) -> Option<Survey> {
+    fn survey(&self) -> Option<ClusterSurvey> {
         self.root().map(|root| root.survey().unwrap())
     }
 
@@ -197,10 +207,10 @@ impl Fleet {
     }
 
     fn add_groups(&mut self, count: u32) {
-        let new = NewGroups { count, replicas: None, lead_in: None, election_ms: None };
+        let new = NewGroups { count, replicas: None, leader_region: None, election_ms: None };
         self.order(|root| root.add_groups(&new));
-        let have_replicas = |survey: &Survey| {
-            survey.directory.groups.keys().all(|group| survey.is_complete(*group))
+        let have_replicas = |survey: &ClusterSurvey| {
+            survey.directory.groups.keys().all(|group| survey.has_desired_members(*group))
                 && survey.plan(false).all(|(_, step)| step.target().is_none())
         };
         self.until(|fleet| fleet.survey().filter(have_replicas));
@@ -214,8 +224,10 @@ impl Fleet {
 
     /// Lets the client increment the counter, and read it.
     fn request(&mut self) {
-        let hubs: Vec<Arc<Hub>> = self.nodes.values().filter_map(|it| it.hub.clone()).collect();
-        let [writer, reader] = [(); 2].map(|()| self.pick(&Vec::from_iter(&hubs)).whole().unwrap());
+        let hubs: Vec<Arc<GroupRouter>> =
+            self.nodes.values().filter_map(|it| it.hub.clone()).collect();
+        let [writer, reader] =
+            [(); 2].map(|()| self.pick(&Vec::from_iter(&hubs)).cluster_db().unwrap());
         let name = self.pick(&COLLECTIONS);
         let written = self.counter.increment(&writer);
         let read = self.counter.read(&reader, name);
@@ -247,13 +259,13 @@ impl Fleet {
     }
 }
 
-fn member(node: u64) -> Member {
-    Member::new(node.to_string(), "").unwrap()
+fn member(node: u64) -> MemberAddresses {
+    MemberAddresses::new(node.to_string(), "").unwrap()
 }
 
-fn is_whole(survey: &Survey) -> bool {
+fn is_whole(survey: &ClusterSurvey) -> bool {
     let directory = &survey.directory;
-    survey.are_groups_whole()
+    survey.are_groups_healthy()
         && directory.moving.is_empty()
         && directory.groups.values().all(|group| !group.is_recovering())
 }

@@ -4,18 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::internals::raft::consensus::{self, Start, Timing, Waiting};
-use blockdb::internals::raft::data::copying;
-use blockdb::internals::raft::data::receiving::ReceivingFolder;
-use blockdb::internals::raft::leading::rounds::Rounds;
-use blockdb::internals::raft::membership::founding;
-use blockdb::internals::raft::membership::returning::Returning;
-use blockdb::internals::raft::{Announced, RaftLog};
-use blockdb::internals::shard::epoch::Permit;
+use blockdb::internals::raft::consensus::{self, RaftRuntime, RaftStartParams, RaftTiming};
+use blockdb::internals::raft::leader::read_index::ReadIndex;
+use blockdb::internals::raft::membership::bootstrap;
+use blockdb::internals::raft::membership::rejoin::Rejoin;
+use blockdb::internals::raft::state_transfer::copy_receiver::ReceivingFolder;
+use blockdb::internals::raft::state_transfer::copy_sender;
+use blockdb::internals::raft::{AnnouncedCommit, RaftLog};
+use blockdb::internals::shard::epoch::WritePermit;
 use blockdb::internals::shard::state::directory::ReplicaId;
-use blockdb::internals::sharding::placement::replicas::Needed;
+use blockdb::internals::sharding::placement::local_replicas::StartPrerequisite;
 use blockdb::internals::sharding::{
-    Change, Healer, Hub, Lead, Members, Mover, RaftLead, ReplicaAllocator, Settler, StartedReplica,
+    CollectionMover, GroupChange, GroupMembership, GroupRouter, Healer, InDoubtResolver,
+    OpenRaftGroup, RaftGroup, ReplicaAllocator, StartedReplica,
 };
 use blockdb::{Code, Db, Error, Result};
 
@@ -23,15 +24,15 @@ use super::links::{Port, Switch};
 use crate::network::{Network, Types, Wires};
 use crate::runtime::Handle;
 
-type Raft = consensus::Node<Types>;
+type Raft = consensus::RaftNode<Types>;
 
 /// The leader of each group, from which new replicas copy.
 pub type Leaders = BTreeMap<u32, Db>;
 
 /// A Raft group whose members are read within the runtime, which has the simulated clock.
-struct Timed(RaftLead<Types, Wires, Handle>);
+struct Timed(OpenRaftGroup<Types, Wires, Handle>);
 
-impl Lead for Timed {
+impl RaftGroup for Timed {
     fn leader(&self) -> Option<ReplicaId> {
         self.0.leader()
     }
@@ -40,15 +41,15 @@ impl Lead for Timed {
         self.0.catch_up()
     }
 
-    fn confirm(&self, permit: Permit) -> Result<()> {
-        self.0.confirm(permit)
+    fn confirm_leadership(&self, permit: WritePermit) -> Result<()> {
+        self.0.confirm_leadership(permit)
     }
 
-    fn members(&self) -> Members {
-        self.0.waiting.wait(async { self.0.members() })
+    fn members(&self) -> GroupMembership {
+        self.0.runtime.wait(async { self.0.members() })
     }
 
-    fn change(&self, change: Change) -> Result<()> {
+    fn change(&self, change: GroupChange) -> Result<()> {
         self.0.change(change)
     }
 }
@@ -57,35 +58,35 @@ pub struct Replica {
     id: ReplicaId,
     pub db: Db,
     pub raft: Raft,
-    pub lead: Arc<dyn Lead>,
+    pub lead: Arc<dyn RaftGroup>,
     log: RaftLog,
     network: Network,
     pub is_ready: bool,
-    settler: Settler,
+    settler: InDoubtResolver,
 }
 
 impl Replica {
     /// `root` is the Raft node of group 0 on the same node.
     fn start(switch: &Switch, db: Db, id: ReplicaId, root: Option<&Raft>) -> Result<Replica> {
-        let waiting = switch.waiting.clone();
+        let runtime = switch.waiting.clone();
         let database = db.database();
         let network = switch.state().networks[&database.shard.env.group].clone();
-        let log = founding::open_log(db.database())?;
-        let announced = Announced::default();
-        let start = Start {
-            number: id,
-            config: consensus::config(&Timing::default())?,
+        let log = bootstrap::open_log(db.database())?;
+        let announced = AnnouncedCommit::default();
+        let start = RaftStartParams {
+            node_id: id,
+            config: consensus::config(&RaftTiming::default())?,
             network: network.of(id),
-            announced: announced.clone(),
+            announced_commit: announced.clone(),
             leases: None,
             log: log.clone(),
             log_bytes_max: 64 << 20,
-            behind_bytes_max: 64 << 20,
-            waiting: waiting.clone(),
-            patience: Duration::from_secs(2),
+            lag_bytes_max: 64 << 20,
+            runtime: runtime.clone(),
+            proposal_timeout: Duration::from_secs(2),
         };
-        let raft = waiting.wait(consensus::start::<Types, _, _>(database, start))?;
-        let rounds = Arc::new(Rounds::new(
+        let raft = runtime.wait(consensus::start::<Types, _, _>(database, start))?;
+        let read_index = Arc::new(ReadIndex::new(
             raft.clone(),
             log.clone(),
             database,
@@ -93,14 +94,14 @@ impl Replica {
             None,
             network.of(id),
         ));
-        let returning = waiting.wait(Returning::begin(raft.clone(), log.clone()))?;
+        let returning = runtime.wait(Rejoin::begin(raft.clone(), log.clone()))?;
         let mut weather = network.weather();
         weather.nodes.insert(id, raft.clone());
-        weather.started.insert(id, (log.clone(), returning.probation().clone()));
+        weather.started.insert(id, (log.clone(), returning.gate().clone()));
         drop(weather);
         let asking = network.clone();
         let reporting = network.clone();
-        waiting.run_later(async move {
+        runtime.spawn_task(async move {
             let ask = |other| {
                 let network = asking.clone();
                 async move { network.recall(id, other).await }
@@ -111,7 +112,7 @@ impl Replica {
             returning.run(ask, report).await;
         });
         let root = root.unwrap_or(&raft).clone();
-        let lead = Arc::new(Timed(RaftLead { node: raft.clone(), rounds, root, waiting }));
+        let lead = Arc::new(Timed(OpenRaftGroup { node: raft.clone(), read_index, root, runtime }));
         Ok(Replica {
             id,
             db,
@@ -120,14 +121,14 @@ impl Replica {
             log,
             network,
             is_ready: false,
-            settler: Settler::default(),
+            settler: InDoubtResolver::default(),
         })
     }
 
     /// Completes the opening when the replica has applied the entries of its last run. Returns whether this has happened now.
     fn finish_opening(&mut self) -> Result<bool> {
         let shard = &self.db.database().shard;
-        let seen = shard.restart_member().map_or(0, |(_, member)| member.seen);
+        let seen = shard.restart_member().map_or(0, |(_, member)| member.min_readable_index);
         if self.is_ready || shard.snapshot().applied < seen {
             return Ok(false);
         }
@@ -146,17 +147,17 @@ impl Replica {
 /// Copies the data of `source` to the replica `id`.
 pub fn copy(source: &Db, id: ReplicaId, folder: &ReceivingFolder) -> Result<()> {
     let mut taking = folder.begin()?;
-    copying::send(source.database(), id, &mut |piece| taking.take(&piece))?;
-    taking.end()
+    copy_sender::send(source.database(), id, &mut |piece| taking.write_piece(&piece))?;
+    taking.finish()
 }
 
 pub struct Node {
     number: u64,
     /// `None` until the opening of group 0 is complete.
-    pub hub: Option<Arc<Hub>>,
+    pub hub: Option<Arc<GroupRouter>>,
     pub replicas: BTreeMap<u32, Replica>,
     healer: Healer,
-    mover: Mover,
+    mover: CollectionMover,
     switch: Arc<Switch>,
 }
 
@@ -171,24 +172,24 @@ impl Node {
     pub fn round(&mut self, leaders: &Leaders, patience: Option<Duration>) -> Vec<Result<()>> {
         let mut results = vec![self.finish_openings()];
         let Some(hub) = self.hub.clone() else { return results };
-        results.push(hub.enlist_unknown_groups());
+        results.push(hub.register_unknown_groups());
         for group in hub.directory().groups.keys() {
             results.push(self.supervise(&hub, *group, leaders));
         }
-        hub.keep_branches();
+        hub.send_branch_heartbeats();
         hub.expire_branches();
         for (group, replica) in self.replicas.iter_mut().filter(|(_, it)| it.is_ready) {
             let shard = &replica.db.database().shard;
-            results.push(replica.settler.round(&hub, *group));
-            results.push(hub.keep_members(*group).map(drop));
+            results.push(replica.settler.run_once(&hub, *group));
+            results.push(hub.reconcile_members(*group).map(drop));
             results.push(shard.run_background());
         }
         results.push(hub.delete_stray_copies());
-        results.push(self.healer.round(&hub, patience));
+        results.push(self.healer.run_once(&hub, patience));
         self.mover.advance(&hub);
-        if hub.led().contains(&0) {
+        if hub.led_groups().contains(&0) {
             results.push(hub.finish_recoveries());
-            results.push(ReplicaAllocator::new(&hub).and_then(|it| it.arrange()).map(drop));
+            results.push(ReplicaAllocator::new(&hub).and_then(|it| it.apply_plan()).map(drop));
         }
         results
     }
@@ -207,15 +208,15 @@ impl Node {
             let node = self.number;
             let switch = self.switch.clone();
             let port = Arc::new(Port { node, root: Arc::downgrade(&database), switch });
-            let hub = self.hub.insert(Hub::new(node, database, lead, port));
+            let hub = self.hub.insert(GroupRouter::new(node, database, lead, port));
             self.switch.state().hubs.insert(node, Arc::downgrade(hub));
         }
         Ok(())
     }
 
     /// Takes one step towards the replica of `group` that the directory wants on this node.
-    fn supervise(&mut self, hub: &Arc<Hub>, group: u32, leaders: &Leaders) -> Result<()> {
-        let wanted = hub.wanted_replicas().get(&group).copied();
+    fn supervise(&mut self, hub: &Arc<GroupRouter>, group: u32, leaders: &Leaders) -> Result<()> {
+        let wanted = hub.assigned_replicas().get(&group).copied();
         let no_leader = || Error::new(Code::Unavailable, format!("group {group} has no leader"));
         let copy_to = |id, folder: &ReceivingFolder| {
             copy(leaders.get(&group).ok_or_else(no_leader)?, id, folder)
@@ -227,26 +228,27 @@ impl Node {
             }
             let running = self.replicas.remove(&group).expect("it runs");
             hub.remove_replica(group);
-            hub.survivors.note_started(group, None);
+            hub.survivors.set_started(group, None);
             running.end_raft(&self.switch);
             running.db.close()?;
             let Some(missing) = missing else { return Ok(()) };
-            let folder = hub.folder(group)?;
-            let folder = ReceivingFolder::of_node(&folder.dir, &folder.options, Some(&missing))?;
+            let folder = hub.replica_folder(group)?;
+            let folder =
+                ReceivingFolder::for_stopped_node(&folder.dir, &folder.options, Some(&missing))?;
             return folder.map_or(Ok(()), |folder| copy_to(running.id, &folder));
         }
         let Some(id) = wanted else { return hub.delete_replica(group).map(drop) };
-        let folder = hub.folder(group)?;
-        if let Needed::Copy(receiving, _) = folder.prepare(hub, id, &|_| {})? {
+        let folder = hub.replica_folder(group)?;
+        if let StartPrerequisite::Copy(receiving, _) = folder.prepare(hub, id, &|_| {})? {
             return copy_to(id, &receiving);
         }
         let db = folder.options.create(false).as_member().open(folder.dir)?;
         let replica = Replica::start(&self.switch, db, id, Some(&self.replicas[&0].raft))?;
         let database = replica.db.database().clone();
         let log = replica.log.clone();
-        hub.survivors.note_started(
+        hub.survivors.set_started(
             group,
-            Some(StartedReplica { id, database, log, lead: replica.lead.clone() }),
+            Some(StartedReplica { id, database, log, raft: replica.lead.clone() }),
         );
         self.replicas.insert(group, replica);
         Ok(())

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use blockdb::internals::erasure::records::EraseOptions;
-use blockdb::internals::raft::consensus::Waiting;
-use blockdb::internals::raft::data::receiving::ReceivingFolder;
-use blockdb::internals::raft::membership::joining::{NewNode, assign_number};
-use blockdb::internals::raft::membership::recovering::{continue_alone, prepare_to_rejoin};
+use blockdb::internals::raft::consensus::RaftRuntime;
+use blockdb::internals::raft::membership::add_node::{NewNode, assign_node_id};
+use blockdb::internals::raft::membership::quorum_loss::{force_new_cluster, prepare_to_rejoin};
+use blockdb::internals::raft::state_transfer::copy_receiver::ReceivingFolder;
 use blockdb::internals::sharding::RecoveryPlan;
 use blockdb::{Code, Db, doc};
 
@@ -23,7 +23,7 @@ impl Fleet {
 
     /// Creates a collection, moves it to `group`, and writes one record there.
     fn create(&mut self, name: &str, group: u32) {
-        self.order(|root| root.whole()?.create_collection(name, Default::default()));
+        self.order(|root| root.cluster_db()?.create_collection(name, Default::default()));
         if group != 0 {
             self.move_to(name, group);
         }
@@ -59,7 +59,7 @@ impl Fleet {
     fn continue_with_stale_node(&mut self, erasures: Option<&str>) -> u64 {
         self.increment(1);
         [1, 3].into_iter().for_each(|node| self.crash(node));
-        let applied = continue_alone(FOLDER.as_ref(), &self.options(STALE), erasures).unwrap();
+        let applied = force_new_cluster(FOLDER.as_ref(), &self.options(STALE), erasures).unwrap();
         self.start_node(STALE);
         self.leader(0);
         applied.records
@@ -71,7 +71,7 @@ impl Fleet {
         let root = self.leader(0);
         prepare_to_rejoin(FOLDER.as_ref(), &options).unwrap();
         let new = NewNode { member: member(node), ..NewNode::default() };
-        let number = assign_number(root.database(), &[STALE].into(), &new).unwrap();
+        let number = assign_node_id(root.database(), &[STALE].into(), &new).unwrap();
         let raft = &self.nodes[&STALE].replicas[&0].raft;
         self.switch.waiting.wait(raft.add_learner(number, new.member, false)).unwrap();
         copy(&root, number, &ReceivingFolder::without_data(FOLDER.as_ref(), &options).unwrap())
@@ -95,7 +95,7 @@ fn a_group_that_loses_its_majority_continues_from_a_current_replica_without_a_lo
         drop(root);
         lost.remove(fleet.dice.below(3) as usize);
         lost.iter().for_each(|node| fleet.crash(*node));
-        fleet.until(|fleet| fleet.survey().filter(|it| !it.works(1)));
+        fleet.until(|fleet| fleet.survey().filter(|it| !it.has_quorum(1)));
         let acknowledged = fleet.counter.increments;
         fleet.request();
         assert_eq!(fleet.counter.increments, acknowledged, "group 1 has no majority");
@@ -120,7 +120,7 @@ fn a_stale_group_0_adopts_the_groups_and_collections_that_it_has_missed() {
     fleet.leave_behind();
     // New groups need all nodes, except for those that are gone.
     fleet.patience = Some(Duration::from_secs(1));
-    fleet.until(|fleet| fleet.survey().filter(|it| it.is_given_up(STALE)));
+    fleet.until(|fleet| fleet.survey().filter(|it| it.is_abandoned(STALE)));
     fleet.add_groups(1);
     fleet.patience = None;
     fleet.create("new", 1);

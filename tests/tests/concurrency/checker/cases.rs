@@ -2,12 +2,12 @@
 //! ones that may look suspicious. Many come from Hermitage, Martin Kleppmann's test suite for isolation levels. The
 //! notation is that of `history::notation`.
 
-use blockdb_tests::history::Kind::{
+use blockdb_tests::history::AnomalyKind::{
     self, Contradiction, G0, G1a, G1b, G1c, G2, G2Item, GSingle, Internal, OTV, P4, PMP, Unwritten,
 };
 
 /// Description, history, and expected kinds.
-pub type Case = (&'static str, &'static str, &'static [Kind]);
+pub type Case = (&'static str, &'static str, &'static [AnomalyKind]);
 
 /// Histories that no serial order explains.
 pub const BAD: &[Case] = &[

@@ -3,8 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb_tests::history::Kind::{G0, G1a, G1b, G1c, G2, G2Item, GSingle, OTV, P4, PMP};
-use blockdb_tests::history::{End, History, Kind, Op, Predicate, Seen, Transaction};
+use blockdb_tests::history::AnomalyKind::{G0, G1a, G1b, G1c, G2, G2Item, GSingle, OTV, P4, PMP};
+use blockdb_tests::history::{
+    AnomalyKind, HistoryOp, ObservedVersion, ReadPredicate, RecordedTxn, TxnEnd, TxnHistory,
+};
 
 use super::{Dice, KEYS};
 
@@ -44,41 +46,45 @@ impl Engine {
             }
     }
 
-    fn step(&mut self, level: Level, dice: &mut Dice, by: usize, began: u64) -> Op {
+    fn step(&mut self, level: Level, dice: &mut Dice, by: usize, began: u64) -> HistoryOp {
         let key = KEYS[dice.below(KEYS.len())];
         self.next_value += 1;
         let value = self.next_value;
         let sees = |cell: &&Cell| Engine::sees(level, cell, by, began);
-        let seen = |cells: &Vec<Cell>| -> Option<Seen> {
+        let seen = |cells: &Vec<Cell>| -> Option<ObservedVersion> {
             let cell = cells.iter().rfind(sees)?;
             let version = cells.iter().position(|known| known.value == cell.value)? as u64 + 1;
-            Some(Seen { value: cell.value, version })
+            Some(ObservedVersion { value: cell.value, version })
         };
         match dice.below(5) {
             0 => {
                 let cells = self.registers.entry(key).or_default();
                 cells.push(Cell { by, value, committed_at: None });
-                Op::Write { key: key.to_owned(), value, version: None }
+                HistoryOp::Write { key: key.to_owned(), value, version: None }
             }
             1 => {
                 let cells = self.lists.entry(key).or_default();
                 cells.push(Cell { by, value, committed_at: None });
-                Op::Append { key: key.to_owned(), element: value }
+                HistoryOp::Append { key: key.to_owned(), element: value }
             }
             2 => {
                 let seen = self.registers.get(key).and_then(seen);
-                Op::Read { key: key.to_owned(), seen }
+                HistoryOp::Read { key: key.to_owned(), seen }
             }
             3 => {
                 let cells = self.lists.get(key).map_or(&[][..], Vec::as_slice);
                 let elements = cells.iter().filter(sees).map(|cell| cell.value).collect();
-                Op::ReadList { key: key.to_owned(), elements }
+                HistoryOp::ReadList { key: key.to_owned(), elements }
             }
             _ => {
-                let predicate = Predicate::values("a", "z", i64::MIN, i64::MAX);
+                let predicate = ReadPredicate::values("a", "z", i64::MIN, i64::MAX);
                 let all = self.registers.iter();
                 let matched = all.filter_map(|(key, cells)| Some((key.to_string(), seen(cells)?)));
-                Op::ReadWhere { predicate, matched: matched.collect(), unmatched: Vec::new() }
+                HistoryOp::ReadWhere {
+                    predicate,
+                    matched: matched.collect(),
+                    unmatched: Vec::new(),
+                }
             }
         }
     }
@@ -109,14 +115,14 @@ impl Engine {
 }
 
 /// Runs `count` transactions, a few at a time, on an engine of `level`.
-fn simulate(level: Level, seed: u64, count: usize) -> History {
+fn simulate(level: Level, seed: u64, count: usize) -> TxnHistory {
     let mut engine = Engine::default();
     let mut dice = Dice(seed);
     let at_once = if level == Level::Serializable { 1 } else { 3 };
-    let mut open: Vec<(usize, u64, u64, Vec<Op>)> = Vec::new();
+    let mut open: Vec<(usize, u64, u64, Vec<HistoryOp>)> = Vec::new();
     let mut begun = 0;
     let mut moment = 0;
-    let mut history = History::default();
+    let mut history = TxnHistory::default();
     while history.transactions.len() < count {
         moment += 1;
         if open.len() < at_once && begun < count {
@@ -133,9 +139,9 @@ fn simulate(level: Level, seed: u64, count: usize) -> History {
         }
         let (by, began, first, ops) = open.swap_remove(place);
         let commits = engine.end(level, by, began, dice.below(10) == 0);
-        let end = if commits { End::Committed } else { End::Aborted };
+        let end = if commits { TxnEnd::Committed } else { TxnEnd::Aborted };
         let span = Some((first, moment));
-        history.transactions.push(Transaction {
+        history.transactions.push(RecordedTxn {
             id: by as u64,
             process: by as u64,
             ops,
@@ -148,18 +154,18 @@ fn simulate(level: Level, seed: u64, count: usize) -> History {
 }
 
 /// Sets the version number of each write and read.
-fn number(history: &mut History, engine: &Engine) {
+fn number(history: &mut TxnHistory, engine: &Engine) {
     let of = |key: &str, value: i64| {
         let cells = engine.registers.get(key)?;
         Some(cells.iter().position(|cell| cell.value == value)? as u64 + 1)
     };
     for op in history.transactions.iter_mut().flat_map(|transaction| &mut transaction.ops) {
         match op {
-            Op::Write { key, value, version } => *version = of(key, *value),
-            Op::Read { key, seen: Some(seen) } => {
+            HistoryOp::Write { key, value, version } => *version = of(key, *value),
+            HistoryOp::Read { key, seen: Some(seen) } => {
                 seen.version = of(key, seen.value).unwrap_or(u64::MAX - seen.value as u64);
             }
-            Op::ReadWhere { matched, .. } => matched.iter_mut().for_each(|(key, seen)| {
+            HistoryOp::ReadWhere { matched, .. } => matched.iter_mut().for_each(|(key, seen)| {
                 seen.version = of(key, seen.value).unwrap_or(u64::MAX - seen.value as u64);
             }),
             _ => {}
@@ -167,7 +173,7 @@ fn number(history: &mut History, engine: &Engine) {
     }
 }
 
-fn kinds_at(level: Level) -> BTreeSet<Kind> {
+fn kinds_at(level: Level) -> BTreeSet<AnomalyKind> {
     let mut kinds = BTreeSet::new();
     for seed in 0..300 {
         let history = simulate(level, seed, 30);

@@ -3,8 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use blockdb_tests::history::Kind::{G1a, Internal, P4, Unwritten};
-use blockdb_tests::history::{End, History, Kind, Op, Predicate, Report, Seen, Transaction};
+use blockdb_tests::history::AnomalyKind::{G1a, Internal, P4, Unwritten};
+use blockdb_tests::history::{
+    AnomalyKind, AnomalyReport, HistoryOp, ObservedVersion, ReadPredicate, RecordedTxn, TxnEnd,
+    TxnHistory,
+};
 
 use super::{Dice, KEYS, often};
 
@@ -15,15 +18,15 @@ const PACE: u64 = 100;
 /// The content of a database that runs one transaction at a time.
 #[derive(Default)]
 struct Store {
-    registers: BTreeMap<String, Seen>,
+    registers: BTreeMap<String, ObservedVersion>,
     lists: BTreeMap<String, Vec<i64>>,
     next_value: i64,
 }
 
 impl Store {
-    fn op(&mut self, dice: &mut Dice) -> Vec<Op> {
+    fn op(&mut self, dice: &mut Dice) -> Vec<HistoryOp> {
         let key = KEYS[dice.below(KEYS.len())].to_owned();
-        let read = Op::Read { key: key.clone(), seen: self.registers.get(&key).copied() };
+        let read = HistoryOp::Read { key: key.clone(), seen: self.registers.get(&key).copied() };
         match dice.below(8) {
             0 => vec![self.write(key, dice)],
             1 | 2 => vec![read, self.write(key, dice)],
@@ -31,66 +34,66 @@ impl Store {
                 self.next_value += 1;
                 let element = self.next_value;
                 self.lists.entry(key.clone()).or_default().push(element);
-                vec![Op::Append { key, element }]
+                vec![HistoryOp::Append { key, element }]
             }
             4 => {
                 let elements = self.lists.get(&key).cloned().unwrap_or_default();
-                vec![Op::ReadList { key, elements }]
+                vec![HistoryOp::ReadList { key, elements }]
             }
-            5 => vec![self.select(Predicate::values("a", "z", i64::MIN, i64::MAX))],
+            5 => vec![self.select(ReadPredicate::values("a", "z", i64::MIN, i64::MAX))],
             6 => {
                 let group = dice.below(4) as i64 * 1_000_000;
-                vec![self.select(Predicate::values("a", "z", group, group + 1_999_999))]
+                vec![self.select(ReadPredicate::values("a", "z", group, group + 1_999_999))]
             }
             _ => vec![read],
         }
     }
 
     /// Values fall into four groups that predicates can distinguish.
-    fn write(&mut self, key: String, dice: &mut Dice) -> Op {
+    fn write(&mut self, key: String, dice: &mut Dice) -> HistoryOp {
         self.next_value += 1;
         let value = dice.below(4) as i64 * 1_000_000 + self.next_value;
         let version = self.registers.get(&key).map_or(1, |seen| seen.version + 1);
-        self.registers.insert(key.clone(), Seen { value, version });
-        Op::Write { key, value, version: Some(version) }
+        self.registers.insert(key.clone(), ObservedVersion { value, version });
+        HistoryOp::Write { key, value, version: Some(version) }
     }
 
-    fn select(&self, predicate: Predicate) -> Op {
+    fn select(&self, predicate: ReadPredicate) -> HistoryOp {
         let all = self.registers.iter();
         let found = all.filter(|(key, seen)| predicate.selects(key, seen.value));
         let matched = found.map(|(key, seen)| (key.clone(), *seen)).collect();
-        Op::ReadWhere { predicate, matched, unmatched: Vec::new() }
+        HistoryOp::ReadWhere { predicate, matched, unmatched: Vec::new() }
     }
 }
 
 /// Returns a serial history. The position of each transaction lies within its time span, and spans overlap.
-fn serial(seed: u64) -> History {
+fn serial(seed: u64) -> TxnHistory {
     let mut store = Store::default();
     let mut dice = Dice(seed);
-    let mut history = History::default();
+    let mut history = TxnHistory::default();
     for id in 1..=TRANSACTIONS {
         let before = (store.registers.clone(), store.lists.clone());
-        let mut ops: Vec<Op> = Vec::new();
+        let mut ops: Vec<HistoryOp> = Vec::new();
         for _ in 0..1 + dice.below(4) {
             ops.extend(store.op(&mut dice));
         }
         let end = match dice.below(12) {
-            0 => End::Aborted,
-            1 | 2 => End::Unknown,
-            _ => End::Committed,
+            0 => TxnEnd::Aborted,
+            1 | 2 => TxnEnd::Unknown,
+            _ => TxnEnd::Committed,
         };
         // An unanswered transaction may have taken effect or not. Its client received no version numbers.
-        if end == End::Aborted || end == End::Unknown && dice.below(2) == 0 {
+        if end == TxnEnd::Aborted || end == TxnEnd::Unknown && dice.below(2) == 0 {
             (store.registers, store.lists) = before;
         }
         for op in &mut ops {
-            if let (Op::Write { version, .. }, true) = (op, end != End::Committed) {
+            if let (HistoryOp::Write { version, .. }, true) = (op, end != TxnEnd::Committed) {
                 *version = None;
             }
         }
         let mut reach = || dice.below(2 * PACE as usize) as u64;
         let span = Some((id * PACE + 1000 - reach(), id * PACE + 1000 + reach()));
-        history.transactions.push(Transaction { id, process: id % 4, ops, end, span });
+        history.transactions.push(RecordedTxn { id, process: id % 4, ops, end, span });
     }
     history
 }
@@ -100,7 +103,7 @@ fn serial(seed: u64) -> History {
 struct ReadOf {
     transaction: usize,
     op: usize,
-    seen: Option<Seen>,
+    seen: Option<ObservedVersion>,
 }
 
 /// Facts about a history that the mutations need.
@@ -110,12 +113,12 @@ struct Facts {
     versions: BTreeMap<(String, u64), (usize, i64)>,
 }
 
-fn facts(history: &History) -> Facts {
+fn facts(history: &TxnHistory) -> Facts {
     let mut written: BTreeMap<(&str, i64), usize> = BTreeMap::new();
     let mut versions = BTreeMap::new();
     for (index, transaction) in history.transactions.iter().enumerate() {
         for op in &transaction.ops {
-            if let Op::Write { key, value, version } = op {
+            if let HistoryOp::Write { key, value, version } = op {
                 written.insert((key, *value), index);
                 if let Some(version) = version {
                     versions.insert((key.clone(), *version), (index, *value));
@@ -128,11 +131,11 @@ fn facts(history: &History) -> Facts {
         let mut own = BTreeSet::new();
         for (op, done) in transaction.ops.iter().enumerate() {
             match done {
-                Op::Write { key, .. } => {
+                HistoryOp::Write { key, .. } => {
                     own.insert(key);
                 }
-                Op::Read { key, seen } if transaction.end == End::Committed => {
-                    if let Some(Seen { value, version }) = *seen {
+                HistoryOp::Read { key, seen } if transaction.end == TxnEnd::Committed => {
+                    if let Some(ObservedVersion { value, version }) = *seen {
                         let by = written[&(key.as_str(), value)];
                         versions.insert((key.clone(), version), (by, value));
                     }
@@ -148,29 +151,29 @@ fn facts(history: &History) -> Facts {
 }
 
 impl Facts {
-    fn version(&self, key: &str, version: u64) -> Option<(usize, Seen)> {
+    fn version(&self, key: &str, version: u64) -> Option<(usize, ObservedVersion)> {
         let (by, value) = *self.versions.get(&(key.to_owned(), version))?;
-        Some((by, Seen { value, version }))
+        Some((by, ObservedVersion { value, version }))
     }
 }
 
-fn began(transaction: &Transaction) -> u64 {
+fn began(transaction: &RecordedTxn) -> u64 {
     transaction.span.map_or(0, |span| span.0)
 }
 
 /// Returns the time by which it had certainly ended.
-fn ended(transaction: &Transaction) -> u64 {
-    let known = transaction.span.filter(|_| transaction.end == End::Committed);
+fn ended(transaction: &RecordedTxn) -> u64 {
+    let known = transaction.span.filter(|_| transaction.end == TxnEnd::Committed);
     known.map_or(u64::MAX, |span| span.1)
 }
 
-fn key_of(op: &Op) -> &str {
+fn key_of(op: &HistoryOp) -> &str {
     match op {
-        Op::Write { key, .. }
-        | Op::Read { key, .. }
-        | Op::Append { key, .. }
-        | Op::ReadList { key, .. } => key,
-        Op::ReadWhere { .. } => "",
+        HistoryOp::Write { key, .. }
+        | HistoryOp::Read { key, .. }
+        | HistoryOp::Append { key, .. }
+        | HistoryOp::ReadList { key, .. } => key,
+        HistoryOp::ReadWhere { .. } => "",
     }
 }
 
@@ -180,27 +183,31 @@ fn any<T>(dice: &mut Dice, mut list: Vec<T>) -> Option<T> {
 }
 
 /// Makes a history invalid by one change. Returns `None` if it has no suitable place.
-type Mutation = fn(&mut History, &Facts, &mut Dice) -> Option<()>;
+type Mutation = fn(&mut TxnHistory, &Facts, &mut Dice) -> Option<()>;
 
 /// Replaces the version that a read returned with another version of the key.
 fn reread(
-    history: &mut History,
+    history: &mut TxnHistory,
     facts: &Facts,
     dice: &mut Dice,
-    other: fn(&History, &Facts, &ReadOf, &str) -> Option<Option<Seen>>,
+    other: fn(&TxnHistory, &Facts, &ReadOf, &str) -> Option<Option<ObservedVersion>>,
 ) -> Option<()> {
     let places = facts.reads.iter().filter_map(|read| {
         let key = key_of(&history.transactions[read.transaction].ops[read.op]);
         Some((*read, other(history, facts, read, key)?))
     });
     let (read, new) = any(dice, places.collect())?;
-    if let Op::Read { seen, .. } = &mut history.transactions[read.transaction].ops[read.op] {
+    if let HistoryOp::Read { seen, .. } = &mut history.transactions[read.transaction].ops[read.op] {
         *seen = new;
     }
     Some(())
 }
 
-fn the_one_before(facts: &Facts, key: &str, seen: Seen) -> Option<Option<Seen>> {
+fn the_one_before(
+    facts: &Facts,
+    key: &str,
+    seen: ObservedVersion,
+) -> Option<Option<ObservedVersion>> {
     match seen.version {
         1 => Some(None),
         version => Some(Some(facts.version(key, version - 1)?.1)),
@@ -208,7 +215,7 @@ fn the_one_before(facts: &Facts, key: &str, seen: Seen) -> Option<Option<Seen>> 
 }
 
 /// A read returns the version before, although the newer one was acknowledged before its transaction began.
-fn stale_read(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<()> {
+fn stale_read(history: &mut TxnHistory, facts: &Facts, dice: &mut Dice) -> Option<()> {
     reread(history, facts, dice, |history, facts, read, key| {
         let writer = &history.transactions[facts.version(key, read.seen?.version)?.0];
         let late = ended(writer) < began(&history.transactions[read.transaction]);
@@ -217,7 +224,7 @@ fn stale_read(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<(
 }
 
 /// A read returns the next version, although its writer began after the transaction had ended.
-fn future_read(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<()> {
+fn future_read(history: &mut TxnHistory, facts: &Facts, dice: &mut Dice) -> Option<()> {
     reread(history, facts, dice, |history, facts, read, key| {
         let next = read.seen.map_or(1, |seen| seen.version + 1);
         let (by, seen) = facts.version(key, next)?;
@@ -227,7 +234,7 @@ fn future_read(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<
 }
 
 /// A transaction that read a version and wrote the next one now reads the version before it.
-fn lost_update(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<()> {
+fn lost_update(history: &mut TxnHistory, facts: &Facts, dice: &mut Dice) -> Option<()> {
     reread(history, facts, dice, |_, facts, read, key| {
         let seen = read.seen?;
         let (next, _) = facts.version(key, seen.version + 1)?;
@@ -240,21 +247,21 @@ fn lost_update(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<
 }
 
 /// Removes a write that another transaction read.
-fn dropped_write(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<()> {
+fn dropped_write(history: &mut TxnHistory, facts: &Facts, dice: &mut Dice) -> Option<()> {
     let places = facts.reads.iter().filter_map(|read| {
         let key = key_of(&history.transactions[read.transaction].ops[read.op]);
         Some((facts.version(key, read.seen?.version)?, key.to_owned()))
     });
     let ((by, seen), key) = any(dice, places.collect())?;
     history.transactions[by].ops.retain(|op| match op {
-        Op::Write { value, key: own, .. } => (*value, own) != (seen.value, &key),
+        HistoryOp::Write { value, key: own, .. } => (*value, own) != (seen.value, &key),
         _ => true,
     });
     Some(())
 }
 
 /// Moves a reader before all other transactions.
-fn reordered(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<()> {
+fn reordered(history: &mut TxnHistory, facts: &Facts, dice: &mut Dice) -> Option<()> {
     let places = facts.reads.iter().filter(|read| read.seen.is_some());
     let read = any(dice, places.collect())?;
     history.transactions[read.transaction].span = Some((1, 2));
@@ -262,18 +269,18 @@ fn reordered(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<()
 }
 
 /// Changes the writer of a version that was read to rolled back.
-fn aborted(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<()> {
+fn aborted(history: &mut TxnHistory, facts: &Facts, dice: &mut Dice) -> Option<()> {
     let places = facts.reads.iter().filter_map(|read| {
         let key = key_of(&history.transactions[read.transaction].ops[read.op]);
         Some(facts.version(key, read.seen?.version)?.0)
     });
     let by = any(dice, places.collect())?;
-    history.transactions[by].end = End::Aborted;
+    history.transactions[by].end = TxnEnd::Aborted;
     Some(())
 }
 
 /// Swaps two consecutive versions, although the writer of the second had read the first.
-fn swapped(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<()> {
+fn swapped(history: &mut TxnHistory, facts: &Facts, dice: &mut Dice) -> Option<()> {
     let places = facts.reads.iter().filter_map(|read| {
         let key = key_of(&history.transactions[read.transaction].ops[read.op]);
         let (by, left) = facts.version(key, read.seen?.version)?;
@@ -288,13 +295,13 @@ fn swapped(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<()> 
     };
     for op in history.transactions.iter_mut().flat_map(|transaction| &mut transaction.ops) {
         match op {
-            Op::Write { key: own, value, version: Some(version) } if *own == key => {
+            HistoryOp::Write { key: own, value, version: Some(version) } if *own == key => {
                 renumber(*value, version);
             }
-            Op::Read { key: own, seen: Some(seen) } if *own == key => {
+            HistoryOp::Read { key: own, seen: Some(seen) } if *own == key => {
                 renumber(seen.value, &mut seen.version);
             }
-            Op::ReadWhere { matched, .. } => {
+            HistoryOp::ReadWhere { matched, .. } => {
                 let own = matched.iter_mut().filter(|(own, _)| *own == key);
                 own.for_each(|(_, seen)| renumber(seen.value, &mut seen.version));
             }
@@ -305,30 +312,32 @@ fn swapped(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<()> 
 }
 
 /// A transaction reads the version before its own write.
-fn forgotten(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<()> {
+fn forgotten(history: &mut TxnHistory, facts: &Facts, dice: &mut Dice) -> Option<()> {
     let committed = (0..history.transactions.len())
-        .filter(|index| history.transactions[*index].end == End::Committed);
+        .filter(|index| history.transactions[*index].end == TxnEnd::Committed);
     let places = committed.flat_map(|index| {
         let ops = history.transactions[index].ops.iter().enumerate();
         ops.filter_map(move |(place, op)| match op {
-            Op::Write { key, version: Some(version), .. } => Some((index, place, key, *version)),
+            HistoryOp::Write { key, version: Some(version), .. } => {
+                Some((index, place, key, *version))
+            }
             _ => None,
         })
     });
     let places = places.map(|(index, place, key, version)| (index, place, key.clone(), version));
     let (index, place, key, version) = any(dice, places.collect())?;
     let seen = version.checked_sub(1).and_then(|before| facts.version(&key, before));
-    let read = Op::Read { key, seen: seen.map(|(_, seen)| seen) };
+    let read = HistoryOp::Read { key, seen: seen.map(|(_, seen)| seen) };
     history.transactions[index].ops.insert(place + 1, read);
     Some(())
 }
 
 /// A read misses the last element of a list, although the append was acknowledged before.
-fn short_list(history: &mut History, _: &Facts, dice: &mut Dice) -> Option<()> {
+fn short_list(history: &mut TxnHistory, _: &Facts, dice: &mut Dice) -> Option<()> {
     let mut appenders = BTreeMap::new();
     for (index, transaction) in history.transactions.iter().enumerate() {
         for op in &transaction.ops {
-            if let Op::Append { element, .. } = op {
+            if let HistoryOp::Append { element, .. } = op {
                 appenders.insert(*element, index);
             }
         }
@@ -336,28 +345,28 @@ fn short_list(history: &mut History, _: &Facts, dice: &mut Dice) -> Option<()> {
     let mut places = Vec::new();
     for (index, transaction) in history.transactions.iter().enumerate() {
         for (op, done) in transaction.ops.iter().enumerate() {
-            let Op::ReadList { elements, .. } = done else { continue };
+            let HistoryOp::ReadList { elements, .. } = done else { continue };
             let last = elements.last().map(|element| &history.transactions[appenders[element]]);
             let late = last.is_some_and(|last| ended(last) < began(transaction));
-            if late && transaction.end == End::Committed {
+            if late && transaction.end == TxnEnd::Committed {
                 places.push((index, op));
             }
         }
     }
     let (index, op) = any(dice, places)?;
-    if let Op::ReadList { elements, .. } = &mut history.transactions[index].ops[op] {
+    if let HistoryOp::ReadList { elements, .. } = &mut history.transactions[index].ops[op] {
         elements.pop();
     }
     Some(())
 }
 
 /// A full scan misses a record that existed before.
-fn short_scan(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<()> {
+fn short_scan(history: &mut TxnHistory, facts: &Facts, dice: &mut Dice) -> Option<()> {
     let mut places = Vec::new();
     for (index, transaction) in history.transactions.iter().enumerate() {
         for (op, done) in transaction.ops.iter().enumerate() {
-            let Op::ReadWhere { predicate, matched, .. } = done else { continue };
-            if transaction.end != End::Committed || !predicate.selects("a", i64::MIN) {
+            let HistoryOp::ReadWhere { predicate, matched, .. } = done else { continue };
+            if transaction.end != TxnEnd::Committed || !predicate.selects("a", i64::MIN) {
                 continue;
             }
             for (place, (key, _)) in matched.iter().enumerate() {
@@ -369,14 +378,14 @@ fn short_scan(history: &mut History, facts: &Facts, dice: &mut Dice) -> Option<(
         }
     }
     let (index, op, place) = any(dice, places)?;
-    if let Op::ReadWhere { matched, .. } = &mut history.transactions[index].ops[op] {
+    if let HistoryOp::ReadWhere { matched, .. } = &mut history.transactions[index].ops[op] {
         matched.remove(place);
     }
     Some(())
 }
 
 /// Name, function, whether the result is invalid even without real time, and a kind that must be found.
-const MUTATIONS: [(&str, Mutation, bool, Option<Kind>); 10] = [
+const MUTATIONS: [(&str, Mutation, bool, Option<AnomalyKind>); 10] = [
     ("stale read", stale_read, false, None),
     ("future read", future_read, false, None),
     ("lost update", lost_update, true, Some(P4)),
@@ -389,9 +398,9 @@ const MUTATIONS: [(&str, Mutation, bool, Option<Kind>); 10] = [
     ("short scan", short_scan, false, None),
 ];
 
-fn judge(history: &History, what: &str) -> Report {
+fn judge(history: &TxnHistory, what: &str) -> AnomalyReport {
     let report = history.check();
-    assert_eq!(report.untold, 0, "{what}");
+    assert_eq!(report.omitted, 0, "{what}");
     report
 }
 

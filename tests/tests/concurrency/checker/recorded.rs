@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use blockdb_tests::history::Kind::{G1a, G2, Internal, P4, Unwritten};
-use blockdb_tests::history::{Found, History, Kind, Op, Recorder, Recording, Report};
+use blockdb_tests::history::AnomalyKind::{G1a, G2, Internal, P4, Unwritten};
+use blockdb_tests::history::{
+    AnomalyKind, AnomalyReport, HistoryOp, HistoryRecorder, RecordedRead, TxnHistory, TxnRecording,
+};
 
 use super::Dice;
 
@@ -23,13 +25,13 @@ struct Store {
 }
 
 impl Store {
-    fn found(&self, key: &str) -> Found {
+    fn found(&self, key: &str) -> RecordedRead {
         let revisions = self.records.get(key).map_or(&[][..], Vec::as_slice);
         let newest = revisions.last().map(|document| document.token);
-        Found { revision: revisions.len() as u64, token: newest }
+        RecordedRead { revision: revisions.len() as u64, token: newest }
     }
 
-    fn of_group(&self, group: u64) -> Vec<(String, Found)> {
+    fn of_group(&self, group: u64) -> Vec<(String, RecordedRead)> {
         let newest = self.records.iter().filter_map(|(key, all)| Some((key, all.last()?)));
         let selected = newest.filter(|(_, document)| document.group == group);
         selected.map(|(key, _)| (key.clone(), self.found(key))).collect()
@@ -37,7 +39,12 @@ impl Store {
 }
 
 /// Runs one transaction under the lock of the store. Some transactions are rolled back or get no answer.
-fn transact(store: &Mutex<Store>, recorder: &Recorder<Document>, process: u64, dice: &mut Dice) {
+fn transact(
+    store: &Mutex<Store>,
+    recorder: &HistoryRecorder<Document>,
+    process: u64,
+    dice: &mut Dice,
+) {
     let mut recording = recorder.begin(process);
     let mut store = store.lock().expect("no thread fails");
     let before = store.clone();
@@ -92,7 +99,7 @@ fn transact(store: &Mutex<Store>, recorder: &Recorder<Document>, process: u64, d
 #[test]
 fn threads_on_a_store_that_keeps_them_apart_are_recorded_as_such() {
     let store = Mutex::new(Store::default());
-    let recorder = Recorder::new();
+    let recorder = HistoryRecorder::new();
     std::thread::scope(|scope| {
         for process in 0..4 {
             let store = &store;
@@ -111,21 +118,21 @@ fn threads_on_a_store_that_keeps_them_apart_are_recorded_as_such() {
 }
 
 /// Checks a short history of a few clients that record only revisions.
-fn judged(story: impl Fn(&Recorder)) -> (History, Report) {
-    let recorder = Recorder::new();
+fn judged(story: impl Fn(&HistoryRecorder)) -> (TxnHistory, AnomalyReport) {
+    let recorder = HistoryRecorder::new();
     story(&recorder);
     let history = recorder.history();
     let report = history.check();
     (history, report)
 }
 
-fn kinds(story: impl Fn(&Recorder)) -> Vec<Kind> {
+fn kinds(story: impl Fn(&HistoryRecorder)) -> Vec<AnomalyKind> {
     let (history, report) = judged(story);
     println!("{}", history.explain(&report));
     report.kinds()
 }
 
-fn wrote(recorder: &Recorder, recording: &mut Recording, key: &str) {
+fn wrote(recorder: &HistoryRecorder, recording: &mut TxnRecording, key: &str) {
     recording.write("c", key, recorder.token(), ());
 }
 
@@ -202,7 +209,7 @@ fn a_token_identifies_the_writer_of_a_document() {
 
 #[test]
 fn own_writes_are_known_before_their_revisions_are() {
-    let story = |found: Found| {
+    let story = |found: RecordedRead| {
         judged(move |recorder| {
             let mut first = recorder.begin(1);
             wrote(recorder, &mut first, "x");
@@ -214,9 +221,9 @@ fn own_writes_are_known_before_their_revisions_are() {
             own.committed(&[2]);
         })
     };
-    assert!(story(Found::from(2)).1.is_clean());
-    assert_eq!(story(Found::from(1)).1.kinds(), [Internal]);
-    assert_eq!(story(Found::NOTHING).1.kinds(), [Internal]);
+    assert!(story(RecordedRead::from(2)).1.is_clean());
+    assert_eq!(story(RecordedRead::from(1)).1.kinds(), [Internal]);
+    assert_eq!(story(RecordedRead::ABSENT).1.kinds(), [Internal]);
 }
 
 #[test]
@@ -227,13 +234,13 @@ fn equal_keys_in_two_collections_are_distinct() {
         writer.write("c.d", "x", recorder.token(), ());
         writer.committed(&[1, 1]);
         let mut reader = recorder.begin(1);
-        reader.predicate("c", "all", vec![("x".to_owned(), Found::from(1))], |_, ()| true);
+        reader.predicate("c", "all", vec![("x".to_owned(), RecordedRead::from(1))], |_, ()| true);
         reader.read("c.d", "x", 1);
         reader.committed(&[]);
     });
     assert!(report.is_clean(), "{}", history.explain(&report));
     let keys = history.transactions[0].ops.iter().map(|op| match op {
-        Op::Write { key, .. } => key.as_str(),
+        HistoryOp::Write { key, .. } => key.as_str(),
         _ => "",
     });
     assert_eq!(keys.collect::<Vec<_>>(), ["c/x", "c.d/x"]);
@@ -242,7 +249,7 @@ fn equal_keys_in_two_collections_are_distinct() {
 #[test]
 #[should_panic(expected = "still open")]
 fn a_history_is_not_returned_while_a_recording_is_open() {
-    let recorder: Recorder = Recorder::new();
+    let recorder: HistoryRecorder = HistoryRecorder::new();
     let _open = recorder.begin(1);
     recorder.history();
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use blockdb_tests::history::{End, History, Op, Predicate, Seen, Transaction};
+use blockdb_tests::history::{
+    HistoryOp, ObservedVersion, ReadPredicate, RecordedTxn, TxnEnd, TxnHistory,
+};
 
 use super::{Dice, KEYS, often};
 
@@ -16,10 +18,10 @@ type State = BTreeMap<&'static str, usize>;
 /// All versions of each key, in order.
 type Orders = BTreeMap<&'static str, Vec<i64>>;
 
-fn versions_of(history: &History) -> Orders {
+fn versions_of(history: &TxnHistory) -> Orders {
     let mut orders: BTreeMap<&str, BTreeMap<u64, i64>> = BTreeMap::new();
     for op in history.transactions.iter().flat_map(|transaction| &transaction.ops) {
-        if let Op::Write { key, value, version: Some(version) } = op {
+        if let HistoryOp::Write { key, value, version: Some(version) } = op {
             orders.entry(known(key)).or_default().insert(*version, *value);
         }
     }
@@ -27,19 +29,19 @@ fn versions_of(history: &History) -> Orders {
 }
 
 /// Returns the state after `transaction`, or `None` if it cannot run at `state`.
-fn runs(transaction: &Transaction, state: &State, orders: &Orders) -> Option<State> {
+fn runs(transaction: &RecordedTxn, state: &State, orders: &Orders) -> Option<State> {
     let mut after = state.clone();
     let none = Vec::new();
     for op in &transaction.ops {
         match op {
-            Op::Read { key, seen } => {
+            HistoryOp::Read { key, seen } => {
                 let place = after.get(key.as_str()).copied().unwrap_or(0);
                 let newest = place.checked_sub(1).map(|place| orders[key.as_str()][place]);
                 if newest != seen.map(|seen| seen.value) {
                     return None;
                 }
             }
-            Op::Write { key, value, .. } => {
+            HistoryOp::Write { key, value, .. } => {
                 let key = known(key);
                 let place = after.entry(key).or_insert(0);
                 if orders[key].get(*place) != Some(value) {
@@ -47,8 +49,8 @@ fn runs(transaction: &Transaction, state: &State, orders: &Orders) -> Option<Sta
                 }
                 *place += 1;
             }
-            Op::ReadWhere { predicate, matched, unmatched } => {
-                for key in KEYS.into_iter().filter(|key| predicate.looks_at(key)) {
+            HistoryOp::ReadWhere { predicate, matched, unmatched } => {
+                for key in KEYS.into_iter().filter(|key| predicate.is_in_range(key)) {
                     let order = orders.get(key).unwrap_or(&none);
                     let place = after.get(key).copied().unwrap_or(0);
                     let found = matched.iter().find(|(found, _)| found == key);
@@ -72,33 +74,33 @@ fn runs(transaction: &Transaction, state: &State, orders: &Orders) -> Option<Sta
                     }
                 }
             }
-            Op::Append { .. } | Op::ReadList { .. } => return None,
+            HistoryOp::Append { .. } | HistoryOp::ReadList { .. } => return None,
         }
     }
     Some(after)
 }
 
 /// Returns true if a serial order explains the history.
-fn has_serial_order(history: &History, orders: &Orders, in_time: bool) -> bool {
-    fn go(left: &[&Transaction], state: &State, orders: &Orders, in_time: bool) -> bool {
+fn has_serial_order(history: &TxnHistory, orders: &Orders, in_time: bool) -> bool {
+    fn go(left: &[&RecordedTxn], state: &State, orders: &Orders, in_time: bool) -> bool {
         left.is_empty()
             || left.iter().enumerate().any(|(place, next)| {
                 let mut rest = left.to_vec();
                 rest.remove(place);
-                let began = |one: &Transaction| one.span.map_or(0, |span| span.0);
-                let ended = |one: &Transaction| one.span.map_or(0, |span| span.1);
+                let began = |one: &RecordedTxn| one.span.map_or(0, |span| span.0);
+                let ended = |one: &RecordedTxn| one.span.map_or(0, |span| span.1);
                 let too_early = in_time && rest.iter().any(|other| ended(other) < began(next));
                 !too_early
                     && runs(next, state, orders)
                         .is_some_and(|after| go(&rest, &after, orders, in_time))
             })
     }
-    let all: Vec<&Transaction> = history.transactions.iter().collect();
+    let all: Vec<&RecordedTxn> = history.transactions.iter().collect();
     go(&all, &State::new(), orders, in_time)
 }
 
 /// Returns a few transactions whose reads return arbitrary versions.
-fn any_history(dice: &mut Dice) -> History {
+fn any_history(dice: &mut Dice) -> TxnHistory {
     let count = 2 + dice.below(4);
     let mut writes: Vec<(usize, &str)> = Vec::new();
     for index in 0..count {
@@ -112,29 +114,29 @@ fn any_history(dice: &mut Dice) -> History {
     for place in (1..writes.len()).rev() {
         writes.swap(place, dice.below(place + 1));
     }
-    let mut known: BTreeMap<&str, Vec<(usize, Seen)>> = BTreeMap::new();
+    let mut known: BTreeMap<&str, Vec<(usize, ObservedVersion)>> = BTreeMap::new();
     for (index, key) in &writes {
         let versions = known.entry(key).or_default();
         let version = versions.len() as u64 + 1;
         let value = (dice.below(4) * 100 + writes.len() * 4 + version as usize) as i64;
-        versions.push((*index, Seen { value, version }));
+        versions.push((*index, ObservedVersion { value, version }));
     }
-    let mut history = History::default();
+    let mut history = TxnHistory::default();
     for index in 0..count {
         let mut ops = Vec::new();
         let mut last = Vec::new();
         for key in KEYS {
             let versions = known.get(key).map_or(&[][..], Vec::as_slice);
-            let foreign: Vec<Seen> =
+            let foreign: Vec<ObservedVersion> =
                 versions.iter().filter(|(by, _)| *by != index).map(|(_, seen)| *seen).collect();
             if dice.below(3) == 0 {
                 let seen = foreign.get(dice.below(foreign.len() + 1)).copied();
-                ops.push(Op::Read { key: key.to_owned(), seen });
+                ops.push(HistoryOp::Read { key: key.to_owned(), seen });
             }
             for (_, seen) in versions.iter().filter(|(by, _)| *by == index) {
                 let value = seen.value;
                 let version = Some(seen.version);
-                last.push(Op::Write { key: key.to_owned(), value, version });
+                last.push(HistoryOp::Write { key: key.to_owned(), value, version });
             }
         }
         if dice.below(3) == 0 {
@@ -143,26 +145,30 @@ fn any_history(dice: &mut Dice) -> History {
         ops.append(&mut last);
         let began = dice.below(20) as u64;
         let span = Some((began, began + dice.below(12) as u64));
-        history.transactions.push(Transaction {
+        history.transactions.push(RecordedTxn {
             id: index as u64,
             process: index as u64,
             ops,
-            end: End::Committed,
+            end: TxnEnd::Committed,
             span,
         });
     }
     history
 }
 
-fn any_scan(dice: &mut Dice, index: usize, known: &BTreeMap<&str, Vec<(usize, Seen)>>) -> Op {
+fn any_scan(
+    dice: &mut Dice,
+    index: usize,
+    known: &BTreeMap<&str, Vec<(usize, ObservedVersion)>>,
+) -> HistoryOp {
     let from = dice.below(KEYS.len());
     let least = dice.below(3) as i64 * 100;
     let (from, to) = (KEYS[from].to_owned(), "x".to_owned());
-    let predicate = Predicate::values(&from, &to, least, least + 199);
+    let predicate = ReadPredicate::values(&from, &to, least, least + 199);
     let mut matched = Vec::new();
     let mut unmatched = Vec::new();
-    for (key, versions) in known.iter().filter(|(key, _)| predicate.looks_at(key)) {
-        let foreign: Vec<Seen> =
+    for (key, versions) in known.iter().filter(|(key, _)| predicate.is_in_range(key)) {
+        let foreign: Vec<ObservedVersion> =
             versions.iter().filter(|(by, _)| *by != index).map(|(_, seen)| *seen).collect();
         match foreign.get(dice.below(foreign.len() + 1)) {
             Some(seen) if predicate.selects(key, seen.value) => {
@@ -172,7 +178,7 @@ fn any_scan(dice: &mut Dice, index: usize, known: &BTreeMap<&str, Vec<(usize, Se
             _ => {}
         }
     }
-    Op::ReadWhere { predicate, matched, unmatched }
+    HistoryOp::ReadWhere { predicate, matched, unmatched }
 }
 
 #[test]
@@ -193,7 +199,7 @@ fn a_small_history_is_clean_exactly_if_some_serial_order_explains_it() {
             assert!(!in_time || report.is_clean(), "{}", told());
             continue;
         }
-        match report.timed {
+        match report.decided_by_time {
             0 => assert_eq!(report.is_serializable(), any, "{}", told()),
             _ => assert!(report.is_serializable() || !any, "{}", told()),
         }
@@ -209,23 +215,23 @@ fn a_small_history_is_clean_exactly_if_some_serial_order_explains_it() {
 }
 
 /// The values of all keys at one point of a serial order.
-type Held = BTreeMap<String, Seen>;
+type Held = BTreeMap<String, ObservedVersion>;
 
 /// Returns the values after `transaction`, or `None` if it cannot run at this point. Unknown versions get the next
 /// number.
-fn runs_on(transaction: &Transaction, held: &Held) -> Option<Held> {
+fn runs_on(transaction: &RecordedTxn, held: &Held) -> Option<Held> {
     let mut held = held.clone();
     for op in &transaction.ops {
         match op {
-            Op::Write { key, value, version } => {
+            HistoryOp::Write { key, value, version } => {
                 let next = held.get(key).map_or(1, |seen| seen.version + 1);
                 if version.is_some_and(|version| version != next) {
                     return None;
                 }
-                held.insert(key.clone(), Seen { value: *value, version: next });
+                held.insert(key.clone(), ObservedVersion { value: *value, version: next });
             }
-            Op::Read { key, seen } if held.get(key) != seen.as_ref() => return None,
-            Op::ReadWhere { predicate, matched, .. } => {
+            HistoryOp::Read { key, seen } if held.get(key) != seen.as_ref() => return None,
+            HistoryOp::ReadWhere { predicate, matched, .. } => {
                 let selected = held.iter().filter(|(key, seen)| predicate.selects(key, seen.value));
                 if !selected.eq(matched.iter().map(|(key, seen)| (key, seen))) {
                     return None;
@@ -239,14 +245,14 @@ fn runs_on(transaction: &Transaction, held: &Held) -> Option<Held> {
 
 /// Returns true if a serial order explains the history. The order contains all committed transactions and any of the
 /// unanswered ones.
-fn has_order_with_unanswered(left: &[&Transaction], held: &Held, in_time: bool) -> bool {
-    let committed = |one: &&&Transaction| one.end == End::Committed;
+fn has_order_with_unanswered(left: &[&RecordedTxn], held: &Held, in_time: bool) -> bool {
+    let committed = |one: &&&RecordedTxn| one.end == TxnEnd::Committed;
     left.iter().filter(committed).count() == 0
         || left.iter().enumerate().any(|(place, next)| {
             let mut rest = left.to_vec();
             rest.remove(place);
-            let late = |other: &&Transaction| {
-                other.end == End::Committed
+            let late = |other: &&RecordedTxn| {
+                other.end == TxnEnd::Committed
                     && other.span.zip(next.span).is_some_and(|(o, n)| o.1 < n.0)
             };
             !(in_time && rest.iter().any(late))
@@ -263,19 +269,21 @@ fn unanswered_transactions_cause_no_false_anomalies() {
         let mut history = any_history(&mut dice);
         for transaction in &mut history.transactions {
             if dice.below(3) == 0 {
-                transaction.end = End::Unknown;
+                transaction.end = TxnEnd::Unknown;
             }
             for op in &mut transaction.ops {
                 match op {
-                    Op::Write { version, .. } if transaction.end == End::Unknown => *version = None,
-                    Op::ReadWhere { unmatched, .. } => unmatched.clear(),
+                    HistoryOp::Write { version, .. } if transaction.end == TxnEnd::Unknown => {
+                        *version = None
+                    }
+                    HistoryOp::ReadWhere { unmatched, .. } => unmatched.clear(),
                     _ => {}
                 }
             }
         }
         let report = history.check();
         let told = || format!("{}\n{history:?}", history.explain(&report));
-        let all: Vec<&Transaction> = history.transactions.iter().collect();
+        let all: Vec<&RecordedTxn> = history.transactions.iter().collect();
         let [any, in_time] =
             [false, true].map(|in_time| has_order_with_unanswered(&all, &Held::new(), in_time));
         assert!(report.is_serializable() || !any, "{}", told());

@@ -4,8 +4,10 @@
 
 use std::time::Duration;
 
-use blockdb_tests::history::Kind::GSingle;
-use blockdb_tests::history::{End, History, Op, Predicate, Report, Seen, Transaction};
+use blockdb_tests::history::AnomalyKind::GSingle;
+use blockdb_tests::history::{
+    AnomalyReport, HistoryOp, ObservedVersion, ReadPredicate, RecordedTxn, TxnEnd, TxnHistory,
+};
 use blockdb_tests::is_debug_build;
 
 const TRANSACTIONS: u64 = 10_000;
@@ -25,7 +27,7 @@ fn thread_time() -> Duration {
     Duration::from_millis(10 * ticks)
 }
 
-fn judged(what: &str, history: &History) -> Report {
+fn judged(what: &str, history: &TxnHistory) -> AnomalyReport {
     let before = thread_time();
     let report = history.check();
     let took = thread_time() - before;
@@ -36,25 +38,25 @@ fn judged(what: &str, history: &History) -> Report {
 }
 
 /// Appends one transaction. `at_once` consecutive transactions overlap in time.
-fn push(history: &mut History, at_once: u64, ops: Vec<Op>) {
+fn push(history: &mut TxnHistory, at_once: u64, ops: Vec<HistoryOp>) {
     let id = history.transactions.len() as u64;
     let span = Some((2 * id, 2 * (id + at_once) - 1));
     let process = id % at_once;
-    history.transactions.push(Transaction { id, process, ops, end: End::Committed, span });
+    history.transactions.push(RecordedTxn { id, process, ops, end: TxnEnd::Committed, span });
 }
 
-fn read(key: String, version: u64) -> Op {
-    let seen = (version > 0).then_some(Seen { value: version as i64, version });
-    Op::Read { key, seen }
+fn read(key: String, version: u64) -> HistoryOp {
+    let seen = (version > 0).then_some(ObservedVersion { value: version as i64, version });
+    HistoryOp::Read { key, seen }
 }
 
-fn write(key: String, version: u64) -> Op {
-    Op::Write { key, value: version as i64, version: Some(version) }
+fn write(key: String, version: u64) -> HistoryOp {
+    HistoryOp::Write { key, value: version as i64, version: Some(version) }
 }
 
 /// Each transaction increments one of a hundred counters and reads another one, `back` versions too old.
-fn counters(at_once: u64, back: u64) -> History {
-    let mut history = History::default();
+fn counters(at_once: u64, back: u64) -> TxnHistory {
+    let mut history = TxnHistory::default();
     let key = |counter: u64| format!("{counter:02}");
     for id in 0..TRANSACTIONS {
         let own = id % 100;
@@ -98,7 +100,7 @@ fn ten_thousand_transactions_in_one_tangle_are_judged_within_two_seconds() {
         judged("the same without real time", &timeless);
     }
     // All transactions overwrite each other.
-    let mut history = History::default();
+    let mut history = TxnHistory::default();
     for id in 0..TRANSACTIONS {
         let ops = (0..4u64).map(|key| {
             let mixed = (id.wrapping_mul(0x9e37_79b9).wrapping_add(key * 7919)) % TRANSACTIONS;
@@ -115,16 +117,19 @@ fn ten_thousand_transactions_in_one_tangle_are_judged_within_two_seconds() {
 #[test]
 fn ten_thousand_inserts_and_filters_are_judged_within_two_seconds() {
     const GROUPS: i64 = 500;
-    let mut history = History::default();
+    let mut history = TxnHistory::default();
     let group_of = |value: i64| value % GROUPS;
     let filter = |group: i64| {
         let test = move |_: &str, value: i64| group_of(value) == group;
-        Predicate::new(format!("group = {group}"), "", None, test)
+        ReadPredicate::new(format!("group = {group}"), "", None, test)
     };
     for id in 0..TRANSACTIONS as i64 {
         let key = |value: i64| format!("{value:05}");
-        let found = |values: Vec<i64>| -> Vec<(String, Seen)> {
-            values.into_iter().map(|value| (key(value), Seen { value, version: 1 })).collect()
+        let found = |values: Vec<i64>| -> Vec<(String, ObservedVersion)> {
+            values
+                .into_iter()
+                .map(|value| (key(value), ObservedVersion { value, version: 1 }))
+                .collect()
         };
         let mut ops = match id % 3 {
             0 => Vec::new(),
@@ -133,28 +138,28 @@ fn ten_thousand_inserts_and_filters_are_judged_within_two_seconds() {
                 let values = (0..id).filter(|value| group_of(*value) == group).collect();
                 let predicate = filter(group);
                 let matched = found(values);
-                vec![Op::ReadWhere { predicate, matched, unmatched: Vec::new() }]
+                vec![HistoryOp::ReadWhere { predicate, matched, unmatched: Vec::new() }]
             }
             _ => {
                 let from = id * 31 % TRANSACTIONS as i64;
                 let to = from + 20;
                 let test = |_: &str, _: i64| true;
                 let name = format!("{from}..{to}");
-                let predicate = Predicate::new(name, key(from), Some(key(to)), test);
+                let predicate = ReadPredicate::new(name, key(from), Some(key(to)), test);
                 let matched = found((from..to.min(id)).collect());
-                vec![Op::ReadWhere { predicate, matched, unmatched: Vec::new() }]
+                vec![HistoryOp::ReadWhere { predicate, matched, unmatched: Vec::new() }]
             }
         };
-        ops.push(Op::Write { key: key(id), value: id, version: Some(1) });
+        ops.push(HistoryOp::Write { key: key(id), value: id, version: Some(1) });
         push(&mut history, 8, ops);
     }
     let report = judged("inserts and filters", &history);
     assert!(report.is_clean() && report.undecided == 0, "{report}");
     // A filter at the end misses the first matching record.
     let selected = (1..TRANSACTIONS as i64).filter(|value| group_of(*value) == 0);
-    let seen = |value: i64| (format!("{value:05}"), Seen { value, version: 1 });
+    let seen = |value: i64| (format!("{value:05}"), ObservedVersion { value, version: 1 });
     let matched = selected.map(seen).collect();
-    let missing = Op::ReadWhere { predicate: filter(0), matched, unmatched: Vec::new() };
+    let missing = HistoryOp::ReadWhere { predicate: filter(0), matched, unmatched: Vec::new() };
     push(&mut history, 8, vec![missing]);
     let report = judged("one record missed", &history);
     assert!(report.kinds().contains(&GSingle), "{report}");
@@ -167,11 +172,11 @@ fn ten_thousand_inserts_and_filters_are_judged_within_two_seconds() {
 /// Records enter and leave groups while transactions query the groups.
 #[test]
 fn ten_thousand_moves_between_groups_are_judged_within_two_seconds() {
-    let mut history = History::default();
-    let mut newest: Vec<Seen> = Vec::new();
+    let mut history = TxnHistory::default();
+    let mut newest: Vec<ObservedVersion> = Vec::new();
     let filter = |group: i64| {
         let test = move |_: &str, value: i64| value % 8 == group;
-        Predicate::new(format!("group = {group}"), "", None, test)
+        ReadPredicate::new(format!("group = {group}"), "", None, test)
     };
     for id in 0..TRANSACTIONS {
         let place = (id * 17 % 100) as usize;
@@ -179,18 +184,23 @@ fn ten_thousand_moves_between_groups_are_judged_within_two_seconds() {
         let group = (id % 8) as i64;
         let selected = newest.iter().enumerate().filter(|(_, seen)| seen.value % 8 == group);
         let matched = selected.map(|(key, seen)| (key.to_string(), *seen)).collect();
-        let found = Op::ReadWhere { predicate: filter(group), matched, unmatched: Vec::new() };
+        let found =
+            HistoryOp::ReadWhere { predicate: filter(group), matched, unmatched: Vec::new() };
         let version = newest.get(place).map_or(1, |seen| seen.version + 1);
         let key = if version == 1 { newest.len().min(place) } else { place };
         let version = newest.get(key).map_or(1, |seen| seen.version + 1);
         match newest.get_mut(key) {
-            Some(seen) => *seen = Seen { value, version },
-            None => newest.push(Seen { value, version }),
+            Some(seen) => *seen = ObservedVersion { value, version },
+            None => newest.push(ObservedVersion { value, version }),
         }
-        let written = Op::Write { key: key.to_string(), value, version: Some(version) };
+        let written = HistoryOp::Write { key: key.to_string(), value, version: Some(version) };
         push(&mut history, 8, vec![found, written]);
     }
     let report = judged("moves between groups", &history);
     assert!(report.is_clean(), "{}", history.explain(&report));
-    assert!(report.undecided * 10 < report.timed, "{} decided: {report}", report.timed);
+    assert!(
+        report.undecided * 10 < report.decided_by_time,
+        "{} decided: {report}",
+        report.decided_by_time
+    );
 }

@@ -3,7 +3,7 @@
 
 use blockdb::{
     Aggregate, Code, Collection, CollectionOptions, Db, Document, EraseOptions, ErasedRevisions,
-    Period, Tally, Value, doc,
+    Period, QueryWarnings, Value, doc,
 };
 
 fn json(text: &str) -> Document {
@@ -25,7 +25,7 @@ fn of_values(db: &Db, values: &str, settings: &[(&str, &str)]) -> Collection {
 
 /// The keys of the matches, and the number of records that were left out.
 fn found(records: &Collection, filter: &str, sort: &str) -> (String, u64) {
-    let tally = Tally::default();
+    let tally = QueryWarnings::default();
     let find = records.find(json(filter)).unwrap().sort(sort).unwrap().tallying(&tally);
     let keys = find.all().unwrap().into_iter().map(|record| record.key).collect();
     (keys, tally.take().iter().inspect(|it| assert!(it.is_exact)).map(|it| it.count).sum())
@@ -83,7 +83,7 @@ fn values_that_a_condition_cannot_compare_are_counted_with_and_without_an_index(
         let records = of_values(&db, values, &[]);
         assert_eq!(found(&records, filter, "$seq"), (keys.into(), left_out), "{values} {filter}");
         records.create_index("v", &["v"], Default::default()).unwrap();
-        let tally = Tally::default();
+        let tally = QueryWarnings::default();
         records.find(json(filter)).unwrap().tallying(&tally).count().unwrap();
         assert_eq!(
             tally.take().iter().map(|it| it.count).sum::<u64>(),
@@ -124,7 +124,7 @@ fn a_boolean_as_text_gets_advice_and_is_held() {
 fn a_missing_field_is_reported_only_if_another_has_nearly_its_name() {
     let db = Db::open(":memory:").unwrap();
     let events = of_values(&db, "[]", &[]);
-    let tally = Tally::default();
+    let tally = QueryWarnings::default();
     let messages = || Vec::from_iter(tally.take().into_iter().map(|it| it.message)).join("\n");
     let of_find = |filter: &str, sort: &str| {
         events.find(json(filter)).unwrap().sort(sort).unwrap().tallying(&tally).all().unwrap();
@@ -175,7 +175,7 @@ fn a_query_with_an_index_gives_a_lower_bound_instead_of_reading_a_large_collecti
     let records = of_values(&db, "[1]", &[]);
     records.insert_many((0..25_000).map(|_| doc! { "v": "NA" })).unwrap();
     let count = || {
-        let tally = Tally::default();
+        let tally = QueryWarnings::default();
         records.find(doc! { "v": { "$gt": 0 } }).unwrap().tallying(&tally).count().unwrap();
         tally.take().remove(0)
     };
@@ -193,7 +193,7 @@ fn sorts_and_functions_count_the_values_that_they_cannot_use() {
     assert_eq!(found(&records, "{}", "-v"), ("2031".into(), 3));
     assert_eq!(found(&records, "{}", "-$number(v)"), ("1032".into(), 1));
     for groups in [Aggregate::new().sum("$number(v)"), Aggregate::new().max("v")] {
-        let tally = Tally::default();
+        let tally = QueryWarnings::default();
         records.aggregate_tallying(&groups, &tally).unwrap();
         let left_out = tally.take();
         assert!(left_out[0].count == 1 && left_out[0].message.contains("\"NA\""), "{left_out:?}");
@@ -296,7 +296,7 @@ fn hours_count_the_event_times_that_are_only_days() {
     let settings = [("time_field", "v"), ("time_zone", "Europe/Zurich")];
     let records = of_values(&db, r#"["2026-03-14", "2026-07-01", "2026-07-01 00:10"]"#, &settings);
     for (period, count) in [(Period::Hour, 2), (Period::Day, 0)] {
-        let tally = Tally::default();
+        let tally = QueryWarnings::default();
         records.aggregate_tallying(&Aggregate::new().per(period), &tally).unwrap();
         assert_eq!(tally.take().iter().map(|it| it.count).sum::<u64>(), count, "{period:?}");
     }

@@ -1,6 +1,6 @@
 //! Fields whose names contain dots, spaces, `$` or backslashes, readings of fields, and groups of elements.
 
-use blockdb::internals::query::{FieldPath, Projection, Reached};
+use blockdb::internals::query::{FieldPath, PathValues, Projection};
 use blockdb::internals::schema::SubjectMarks;
 use blockdb::{Aggregate, Code, EraseOptions, ErasedRevisions, Result, doc};
 
@@ -48,8 +48,8 @@ fn every_pair_of_names_has_a_spelling_that_reaches_it() -> Result<()> {
             let path = FieldPath::parse(&text)?;
             let object = document.to_object();
             for reached in [
-                Reached::in_object(&object, &path),
-                Reached::in_document(document.borrowed(), &path)?,
+                PathValues::in_object(&object, &path),
+                PathValues::in_document(document.borrowed(), &path)?,
             ] {
                 assert_eq!(*reached.into_value(), Value::Int(7), "{text} in {document:?}");
             }
@@ -147,7 +147,7 @@ fn settings_take_names_with_dots_and_refuse_readings() -> Result<()> {
 #[test]
 fn a_personal_key_is_recognised_in_every_spelling() -> Result<()> {
     let marked = json(r#"{"properties":{"user.of":{"properties":{"e.mail":{"x-subject":true}}}}}"#);
-    let marks = SubjectMarks::of(&marked).expect("a field is marked");
+    let marks = SubjectMarks::from_schema(&marked).expect("a field is marked");
     assert!(marks.covers("user.of.e.mail") && marks.covers(r"user\.of.e\.mail"));
     assert!(!marks.covers("user.of.e") && !marks.covers(r"user.of\.e.mail"));
     let db = Db::open(":memory:")?;

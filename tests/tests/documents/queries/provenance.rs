@@ -1,7 +1,7 @@
 //! Queries by actor, revision and transaction, queries in all revisions, and differences between moments. The expected
 //! results come from the list of all written records.
 
-use blockdb::internals::limits::DIFF_RECORDS_AT_ONCE;
+use blockdb::internals::limits::DIFF_BATCH_RECORDS;
 use blockdb::internals::query::{Filter, Sort};
 use blockdb::{
     Aggregate, Change, Code, EraseOptions, ErasedRevisions, LogBound, Record, Result, doc,
@@ -74,7 +74,7 @@ fn compare(people: &Collection, as_of: LogBound) -> Result<()> {
         assert_eq!(find.explain()?.records_found, expected.len() as u64, "{claim}");
         for sort in sorts.split(' ') {
             let order = Sort::parse(&sort.split(',').map(str::to_owned).collect::<Vec<_>>())?;
-            expected.sort_by_cached_key(|record| order.key_of(&record.encoded()).expect("a key"));
+            expected.sort_by_cached_key(|record| order.sort_key(&record.encoded()).expect("a key"));
             let find = find.clone().sort(sort)?;
             assert_eq!(find.all()?, expected, "{claim}, {sort}");
             let mut page = find.page(7, None)?;
@@ -241,10 +241,10 @@ fn a_diff_does_not_name_erased_personal_keys() -> Result<()> {
 fn a_large_diff_has_each_key_once() -> Result<()> {
     let db = Db::open(":memory:")?;
     let people = people(&db, false)?;
-    let keys: Vec<String> = (0..DIFF_RECORDS_AT_ONCE + 1501).map(|n| format!("k{n:06}")).collect();
+    let keys: Vec<String> = (0..DIFF_BATCH_RECORDS + 1501).map(|n| format!("k{n:06}")).collect();
     people.insert_many(keys.iter().map(|key| (key.clone(), doc! {})))?;
     // The first query ends between the revisions of this key.
-    people.put(&keys[DIFF_RECORDS_AT_ONCE as usize - 1], doc! { "n": 1 }, None)?;
+    people.put(&keys[DIFF_BATCH_RECORDS as usize - 1], doc! { "n": 1 }, None)?;
     let erased: Vec<&str> = keys[keys.len() - 1500..].iter().map(String::as_str).collect();
     let revisions = ErasedRevisions::of(None, true);
     people.erase(
@@ -253,6 +253,6 @@ fn a_large_diff_has_each_key_once() -> Result<()> {
     )?;
     let changes: Vec<Change> = people.diff(None, None)?.collect::<Result<_>>()?;
     assert!(changes.iter().map(|change| change.key.as_ref()).eq(keys.iter().map(Some)));
-    assert_eq!(changes[DIFF_RECORDS_AT_ONCE as usize - 1].revision, Some(2));
+    assert_eq!(changes[DIFF_BATCH_RECORDS as usize - 1].revision, Some(2));
     Ok(())
 }

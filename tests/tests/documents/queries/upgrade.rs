@@ -12,7 +12,7 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use blockdb::internals::disk::simulated::{CrashMode, Fault, SimDisk};
+use blockdb::internals::disk::simulated::{CrashMode, DiskFault, SimDisk};
 use blockdb::internals::host::Host;
 use blockdb::internals::host::simulated::SimClock;
 use blockdb::{Code, EraseOptions, ErasedRevisions, Options, Result, doc};
@@ -97,12 +97,12 @@ fn a_crash_at_every_step_of_the_rebuild_leaves_right_results() -> Result<()> {
     let disk = golden();
     let images = Arc::new(Mutex::new(Vec::new()));
     let into = images.clone();
-    disk.observe(Some(Arc::new(move |disk: &SimDisk, _| {
+    disk.set_observer(Some(Arc::new(move |disk: &SimDisk, _| {
         let lost = disk.crash_image(CrashMode::M3, disk.ops());
         into.lock().expect("no panic").extend([disk.process_crash_image(), lost]);
     })));
     let _db = options(&disk).open("/db")?;
-    disk.observe(None);
+    disk.set_observer(None);
     let images = std::mem::take(&mut *images.lock().expect("no panic"));
     let stride = if blockdb_tests::is_debug_build() { 3 } else { 1 };
     let mut states = Vec::new();
@@ -126,7 +126,10 @@ fn a_full_disk_postpones_the_rebuild() -> Result<()> {
     let trace = traced.trace();
     let first = trace.iter().find(|op| op.path.extension().is_some_and(|end| end == "idx"));
     let disk = golden();
-    disk.fail_at(first.expect("a new table").index, Fault::Once(std::io::ErrorKind::StorageFull));
+    disk.fail_at(
+        first.expect("a new table").index,
+        DiskFault::Once(std::io::ErrorKind::StorageFull),
+    );
     let db = options(&disk).open("/db")?;
     assert!(!check(&db)?);
     // The old tables have another key for this record, which contains its tag.
@@ -222,7 +225,10 @@ fn an_erasure_finds_the_entries_that_lack_names_with_dots() -> Result<()> {
     let first = trace.iter().find(|op| op.path.extension().is_some_and(|end| end == "idx"));
     // The full disk postpones the rebuild.
     let disk = disk_with("dotted-names");
-    disk.fail_at(first.expect("a new table").index, Fault::Once(std::io::ErrorKind::StorageFull));
+    disk.fail_at(
+        first.expect("a new table").index,
+        DiskFault::Once(std::io::ErrorKind::StorageFull),
+    );
     let db = options(&disk).open("/db")?;
     assert!(!check_dotted(&db)?);
     let has_tag = || {

@@ -43,7 +43,7 @@ fn alone(site: &Site) -> Site {
 fn a_backup_is_restored_without_the_archive_and_loses_erased_documents_with_its_next_run() {
     for site in [Site::new(21), Site::encrypted(22)] {
         let db = site.archived(200);
-        let is_plain = site.machine.masters.is_empty();
+        let is_plain = site.machine.master_keys.is_empty();
         assert_eq!(db.backup(BACKUP).unwrap().referred, 0);
         let requests = site.requests();
         assert_eq!((db.backup(BACKUP).unwrap().bytes, site.requests()), (0, requests));
@@ -122,7 +122,7 @@ fn a_backup_that_a_restored_database_continues_does_not_need_the_objects_of_the_
     let again = site.options().archive(referring()).open("/again").unwrap();
     archive(&again);
     assert!(again.backup(BACKUP).unwrap().referred > 0);
-    site.stores.held().objects.retain(|name, _| !given_up.contains(name));
+    site.stores.state().objects.retain(|name, _| !given_up.contains(name));
     assert_eq!(records(&restored(&site, "/third")).unwrap().len(), 150);
 }
 
@@ -138,8 +138,8 @@ fn a_backup_keeps_the_last_copy_of_a_lost_or_changed_object() {
         let db = site.open_with(referring());
         archive(&db);
         let name = site.names().remove(0);
-        let zeros = vec![0; site.stores.held().objects.remove(&name).unwrap().len()];
-        site.stores.held().objects.extend((!is_lost).then(|| (name.clone(), zeros.into())));
+        let zeros = vec![0; site.stores.state().objects.remove(&name).unwrap().len()];
+        site.stores.state().objects.extend((!is_lost).then(|| (name.clone(), zeros.into())));
         let error = db.backup(BACKUP).unwrap_err();
         assert!(error.to_string().contains(&name), "{error}");
         assert_eq!(records(&restored(&site, "/restored")).unwrap().len(), 200);
@@ -150,10 +150,10 @@ fn a_backup_keeps_the_last_copy_of_a_lost_or_changed_object() {
 fn a_backup_with_references_fetches_no_archived_segment_and_drops_the_copies_that_it_has() {
     for site in [Site::new(1), Site::encrypted(2)] {
         let db = archived_referring(&site, 200);
-        let is_plain = site.machine.masters.is_empty();
-        let read_bytes = site.stores.held().read_bytes;
+        let is_plain = site.machine.master_keys.is_empty();
+        let read_bytes = site.stores.state().read_bytes;
         assert!(db.backup(BACKUP).unwrap().referred > 150);
-        assert_eq!(site.stores.held().read_bytes, read_bytes);
+        assert_eq!(site.stores.state().read_bytes, read_bytes);
         assert!(!in_backup(&site, 17));
 
         add(&db, 200..300);
@@ -177,7 +177,7 @@ fn a_restore_with_an_archive_gets_objects_of_its_own() {
     let db = site.archived(200);
     db.backup(BACKUP).unwrap();
     let before = records(&db).unwrap();
-    let objects = site.stores.held().objects.clone();
+    let objects = site.stores.state().objects.clone();
     site.options().archive(at_once()).restore(BACKUP, "/restored", &[]).unwrap();
     let copy = site.options().archive(at_once()).open("/restored").unwrap();
     assert!(part(&copy).unwrap().segments + 1 >= part(&db).unwrap().segments);
@@ -185,7 +185,7 @@ fn a_restore_with_an_archive_gets_objects_of_its_own() {
     erase(&copy, "k17");
     assert_clean(&copy);
     copy.drop_collection("things", true).unwrap();
-    let now = site.stores.held().objects.clone();
+    let now = site.stores.state().objects.clone();
     assert!(objects.iter().all(|(name, bytes)| now.get(name) == Some(bytes)));
     assert_eq!(records(&db).unwrap(), before);
 }
@@ -237,12 +237,12 @@ fn a_backup_copies_the_segments_that_were_brought_back() {
     let db = site.options().open(FOLDER).unwrap();
     erase(&db, "k17");
 
-    let objects = std::mem::take(&mut site.stores.held().objects);
+    let objects = std::mem::take(&mut site.stores.state().objects);
     let error = db.backup(BACKUP).unwrap_err();
     assert!(error.detail().contains("back up to a new destination"), "{error}");
-    site.stores.held().objects = objects;
+    site.stores.state().objects = objects;
     db.backup(BACKUP).unwrap();
-    site.stores.held().objects.clear();
+    site.stores.state().objects.clear();
     assert!(in_backup(&site, 18) && !in_backup(&site, 17));
     assert_eq!(records(&restored(&site, "/restored")).unwrap(), records(&db).unwrap());
 }
@@ -282,7 +282,7 @@ fn all_records_around_a_lost_object_are_restored() {
     let file = db.erasures().unwrap();
     let name = site.names().remove(3);
     db.backup(BACKUP).unwrap();
-    site.stores.held().objects.remove(&name);
+    site.stores.state().objects.remove(&name);
     db.close().unwrap();
     let db = site.open_with(referring());
     assert!(db.backup(BACKUP).unwrap_err().to_string().contains(&name));
@@ -307,7 +307,7 @@ fn all_records_around_a_lost_object_are_restored() {
     site.options().apply_erasures(Some(&file)).restore(BACKUP, "/listed", &[]).unwrap_err();
     site.options().open("/listed").unwrap().collection("others").get("o").unwrap().unwrap();
 
-    site.stores.held().away_from = Some(0);
+    site.stores.state().fail_from_request = Some(0);
     assert_eq!(site.options().restore(BACKUP, "/away", &[]).unwrap_err().code(), Code::Unavailable);
     site.options().accept_partial(true).restore(BACKUP, "/away", &[]).unwrap_err();
     site.options().open("/away").unwrap().collection("others").get("o").unwrap().unwrap();
@@ -322,8 +322,8 @@ fn all_records_around_a_lost_object_are_restored() {
 fn the_database_and_its_next_backup_follow_objects_to_another_place() {
     let site = Site::new(12);
     archived_referring(&site, 150).backup(BACKUP).unwrap();
-    let objects = std::mem::take(&mut site.stores.held().objects).into_iter();
-    site.stores.held().objects =
+    let objects = std::mem::take(&mut site.stores.state().objects).into_iter();
+    site.stores.state().objects =
         objects.map(|(name, it)| (name.replace(PLACE, "s3://new"), it)).collect();
     let db = site.open_with(ArchiveSettings { place: "s3://new".into(), ..referring() });
     archive(&db);
@@ -358,9 +358,9 @@ fn a_new_backup_leaves_out_a_purged_log_that_has_lost_an_object() {
         site.archived(100).close().unwrap();
         let db = site.open_with(settings);
         let lost = site.names().remove(1);
-        site.stores.held().objects.remove(&lost);
+        site.stores.state().objects.remove(&lost);
         assert_eq!(db.backup("/early").unwrap_err().code(), Code::Corrupt);
-        site.stores.held().away_from = is_gone.then_some(0);
+        site.stores.state().fail_from_request = is_gone.then_some(0);
         assert_eq!(db.drop_collection("things", true).is_err(), is_gone);
         create(&db);
         add(&db, 500..510);
@@ -385,7 +385,7 @@ fn a_partial_restore_applies_a_file_of_erasures_although_the_archive_is_gone() {
     erase(&db, "k5");
     erase(&db, "k165");
     let file = db.erasures().unwrap();
-    site.stores.held().away_from = Some(0);
+    site.stores.state().fail_from_request = Some(0);
     let options = site.options().accept_partial(true).apply_erasures(Some(&file));
     let error = options.restore(BACKUP, "/restored", &[]).unwrap_err();
     assert!(error.detail().contains("can be used"), "{error}");

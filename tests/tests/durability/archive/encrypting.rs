@@ -1,12 +1,15 @@
 //! `encrypt` reaches the objects, also those that no stub names.
 
-use blockdb_tests::simulation::{Machine, master_key};
+use blockdb_tests::simulation::{SimMachine, master_key};
 
 use super::erasing::erase;
 use super::{Site, archive, assert_clean, back, records, text_of};
 
 fn with_masters(site: &Site, masters: &[u8]) -> Site {
-    Site { machine: Machine { masters: masters.to_vec(), ..site.machine.clone() }, ..site.clone() }
+    Site {
+        machine: SimMachine { master_keys: masters.to_vec(), ..site.machine.clone() },
+        ..site.clone()
+    }
 }
 
 #[test]
@@ -31,7 +34,7 @@ fn no_object_needs_the_earlier_master_key_after_a_rotation() {
     let last = with_masters(&first, &[2]);
     let db = first.open();
     db.database().encryptor().rotate_master_key(master_key(2)).unwrap();
-    last.stores.held().away_from = Some(0);
+    last.stores.state().fail_from_request = Some(0);
     db.encrypt().unwrap_err();
     assert_eq!(db.encryption().unwrap().files_left, names.len() as u64);
     db.close().unwrap();

@@ -3,9 +3,9 @@
 use std::sync::{Arc, mpsc};
 
 use blockdb::internals::disk::simulated::SimDisk;
-use blockdb::internals::shard::incarnation::renewal::renew_logs;
-use blockdb::internals::shard::state::View;
-use blockdb::internals::shard::state::directory::Directory;
+use blockdb::internals::shard::log_generation::forced_recovery::begin_new_generation;
+use blockdb::internals::shard::state::CollectionView;
+use blockdb::internals::shard::state::directory::ShardDirectory;
 use blockdb::proof::Positions;
 use blockdb::{Code, CollectionOptions, Db, EraseOptions, doc};
 
@@ -24,15 +24,15 @@ pub(super) fn erase(db: &Db, key: &str) {
 fn an_object_that_comes_back_with_an_erased_document_is_named() {
     let site = Site::new(11);
     let db = site.archived(100);
-    let copy = site.stores.held().objects.clone();
+    let copy = site.stores.state().objects.clone();
     erase(&db, "k17");
     let names = site.names();
     let old =
         copy.keys().find(|name| name.ends_with(".1") && !names.contains(name)).unwrap().clone();
-    site.stores.held().objects.insert(old.clone(), copy[&old].clone());
+    site.stores.state().objects.insert(old.clone(), copy[&old].clone());
     let faults = super::verify(&db).unwrap().faults;
     assert!(faults.len() == 1 && faults[0].file.to_str() == Some(&old), "{faults:?}");
-    site.stores.held().objects.remove(&old);
+    site.stores.state().objects.remove(&old);
     assert_clean(&db);
 }
 
@@ -41,9 +41,9 @@ fn an_erasure_replaces_one_object_and_keeps_all_proofs() {
     for site in [Site::new(1), Site::encrypted(2)] {
         let db = site.archived(200);
         let names = site.names();
-        let created = site.stores.held().created;
+        let created = site.stores.state().objects_created;
         erase(&db, "k17");
-        assert_eq!(site.stores.held().created, created + 1);
+        assert_eq!(site.stores.state().objects_created, created + 1);
         assert_eq!(site.names().iter().filter(|name| !names.contains(name)).count(), 1);
         assert_eq!(site.names().len(), names.len());
         assert_eq!(site.traces_of(&text_of(17)), [""; 0]);
@@ -68,16 +68,16 @@ fn a_crash_at_every_step_of_an_erasure_is_completed_by_the_next_opening() {
     let db = site.archived(80);
     let (sender, moments) = mpsc::channel();
     let stores = site.stores.clone();
-    site.machine.disk.observe(Some(Arc::new(move |disk: &SimDisk, _| {
-        sender.send((disk.process_crash_image(), stores.held().objects.clone())).unwrap();
+    site.machine.disk.set_observer(Some(Arc::new(move |disk: &SimDisk, _| {
+        sender.send((disk.process_crash_image(), stores.state().objects.clone())).unwrap();
     })));
     erase(&db, "k17");
-    site.machine.disk.observe(None);
+    site.machine.disk.set_observer(None);
     let (disks, objects): (Vec<_>, Vec<_>) = moments.try_iter().unzip();
     for (at, machine) in images(&site.machine, disks) {
         // Both generations exist between the upload and the deletion.
         let left = Site { machine, stores: Default::default() };
-        left.stores.held().objects = objects[at..].iter().take(2).flat_map(Clone::clone).collect();
+        left.stores.state().objects = objects[at..].iter().take(2).flat_map(Clone::clone).collect();
         let db = left.open();
         if db.collection("things").get("k17").is_err() {
             assert_eq!(left.traces_of(&text_of(17)), [""; 0], "moment {at}");
@@ -89,8 +89,8 @@ fn a_crash_at_every_step_of_an_erasure_is_completed_by_the_next_opening() {
 /// Continues the logs under new origins, and opens the database again.
 fn recovered(site: &Site) -> Db {
     let db = site.open();
-    let none = &mut |_: &View| Ok(Positions::default());
-    renew_logs(&db.database().shard, 5, &Directory::default(), none).unwrap();
+    let none = &mut |_: &CollectionView| Ok(Positions::default());
+    begin_new_generation(&db.database().shard, 5, &ShardDirectory::default(), none).unwrap();
     db.close().unwrap();
     site.open()
 }
@@ -203,7 +203,7 @@ fn a_purge_reaches_the_archive_also_after_an_outage() {
     for is_away in [false, true] {
         let site = Site::new(6);
         let db = site.archived(100);
-        site.stores.held().away_from = is_away.then_some(0);
+        site.stores.state().fail_from_request = is_away.then_some(0);
         assert_eq!(db.drop_collection("things", true).is_err(), is_away);
         db.close().unwrap();
         site.reconnect();
@@ -248,11 +248,11 @@ fn expiry_on_request_fails_if_it_cannot_read_expired_records() {
     archive(&db);
     db.close().unwrap();
     let lost = site.names().remove(0);
-    let bytes = site.stores.held().objects.remove(&lost).unwrap();
+    let bytes = site.stores.state().objects.remove(&lost).unwrap();
     site.machine.clock.advance_us(30 * 3_600_000_000);
     let db = site.open();
     assert_eq!(db.expire(true).unwrap_err().code(), Code::Corrupt);
-    site.stores.held().objects.insert(lost, bytes);
+    site.stores.state().objects.insert(lost, bytes);
     assert!(db.expire(true).unwrap().is_done);
     assert_eq!(site.traces_of(&text_of(5)), [""; 0]);
 }
@@ -261,9 +261,10 @@ fn expiry_on_request_fails_if_it_cannot_read_expired_records() {
 fn a_recovery_refuses_an_empty_mount_point() {
     let site = Site::new(32);
     site.archived(100).close().unwrap();
-    site.stores.held().objects.clear();
+    site.stores.state().objects.clear();
     let db = site.open();
-    let none = &mut |_: &View| Ok(Positions::default());
-    let error = renew_logs(&db.database().shard, 5, &Directory::default(), none).unwrap_err();
+    let none = &mut |_: &CollectionView| Ok(Positions::default());
+    let error = begin_new_generation(&db.database().shard, 5, &ShardDirectory::default(), none)
+        .unwrap_err();
     assert!(error.detail().contains("mount it"), "{error}");
 }

@@ -15,7 +15,7 @@ use crate::backup::{images, moments};
 fn writes_and_new_records_work_while_the_archive_is_away() {
     let site = Site::new(1);
     site.archived(200).close().unwrap();
-    site.stores.held().away_from = Some(0);
+    site.stores.state().fail_from_request = Some(0);
     let db = site.open();
     let things = db.collection("things");
     let since = things.put("k1", doc! { "n": -1 }, None).unwrap();
@@ -58,7 +58,7 @@ fn an_outage_from_any_request_on_loses_nothing_and_leaves_nothing() {
     for request in 1.. {
         let machine = filled.machine.with_disk(filled.machine.disk.process_crash_image(), request);
         let site = Site { machine, ..filled.with_own_archive() };
-        site.stores.held().away_from = Some(request);
+        site.stores.state().fail_from_request = Some(request);
         let erase = |db: &blockdb::Db| {
             db.collection("things")
                 .erase(&["k3"], &EraseOptions { reason: "asked".into(), ..Default::default() })
@@ -101,14 +101,18 @@ fn a_crash_at_every_step_of_a_move_leaves_the_segment_or_its_stub() {
         take_over(&db);
         archive(&db);
         assert_clean(&db);
-        assert_eq!(left.stores.held().created, 0, "moment {at}: the objects are used again");
+        assert_eq!(
+            left.stores.state().objects_created,
+            0,
+            "moment {at}: the objects are used again"
+        );
     }
 }
 
 #[test]
 fn a_full_disk_is_freed_when_the_archive_is_back() {
     let site = Site::new(4);
-    site.stores.held().away_from = Some(0);
+    site.stores.state().fail_from_request = Some(0);
     let db = site.open();
     create(&db);
     add(&db, 0..200);
@@ -142,7 +146,7 @@ fn a_changed_swapped_or_missing_object_is_named() {
     for site in [Site::new(5), Site::encrypted(6)] {
         site.archived(150).close().unwrap();
         let names = site.names();
-        let sound = site.stores.held().objects.clone();
+        let sound = site.stores.state().objects.clone();
         let name = &names[2];
         let other = &names[3];
         let object = &sound[name];
@@ -156,8 +160,8 @@ fn a_changed_swapped_or_missing_object_is_named() {
         let others = [Some(sound[other].clone()), Some(object.slice(..100)), Some(longer), None];
         for (case, content) in flipped.chain(others).enumerate() {
             match content {
-                Some(bytes) => site.stores.held().objects.insert(name.clone(), bytes),
-                None => site.stores.held().objects.remove(name),
+                Some(bytes) => site.stores.state().objects.insert(name.clone(), bytes),
+                None => site.stores.state().objects.remove(name),
             };
             let db = site.options().read_only(true).open(FOLDER).unwrap();
             let error = records(&db).unwrap_err();
@@ -182,7 +186,7 @@ fn an_open_database_finds_the_loss_of_an_object_that_it_has_read() {
     let db = site.archived(150);
     assert_clean(&db);
     let name = site.names().remove(2);
-    site.stores.held().objects.remove(&name);
+    site.stores.state().objects.remove(&name);
     let before = site.requests();
     let faults = verify(&db).unwrap().faults;
     let requests = site.requests() - before;
@@ -198,7 +202,7 @@ fn an_outage_that_only_a_reader_has_met_is_a_problem_until_it_ends() {
     site.archived(100).close().unwrap();
     let db = site.open();
     archive(&db);
-    site.stores.held().away_from = Some(0);
+    site.stores.state().fail_from_request = Some(0);
     let outage = db.collection("things").get("k17").unwrap_err();
     assert_eq!(outage.reason(), Some(blockdb::Reason::ArchiveUnavailable));
     let error = verify(&db).unwrap_err();
@@ -223,7 +227,7 @@ fn a_damaged_byte_of_a_stub_is_reported_and_repaired() {
     let path = site.machine.disk.files().into_iter().find(is_stub).unwrap();
     let length = site.machine.disk.read_file(&path).len() as u64;
     for offset in (20..length).step_by(length as usize / 7).chain([length - 1]) {
-        site.machine.disk.flip(&path, offset, 4);
+        site.machine.disk.flip_bits(&path, offset, 4);
         let db = site.options().read_only(true).open(FOLDER).unwrap();
         assert!(
             verify(&db).unwrap().faults.iter().any(|fault| fault.file == path),

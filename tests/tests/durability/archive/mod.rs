@@ -22,15 +22,15 @@ use blockdb::{
     ArchiveInfo, ArchiveOptions, ArchiveSettings, CollectionOptions, Db, Durability, IndexOptions,
     Options, Record, Result, VerifyOptions, VerifyReport, check, doc,
 };
-use blockdb_tests::simulation::search::files_with;
-use blockdb_tests::simulation::{FOLDER, Machine, mixed, tiny};
+use blockdb_tests::simulation::file_search::files_with;
+use blockdb_tests::simulation::{FOLDER, SimMachine, mix_seeds, tiny_tuning};
 
 const PLACE: &str = "s3://old/shop";
 
 /// A machine, and the archive that it reaches.
 #[derive(Clone)]
 struct Site {
-    machine: Machine,
+    machine: SimMachine,
     stores: MemoryStores,
 }
 
@@ -46,21 +46,21 @@ fn back() -> ArchiveSettings {
 impl Site {
     fn new(seed: u64) -> Site {
         Site {
-            machine: Machine::new(tiny(), Durability::Sync, seed),
+            machine: SimMachine::new(tiny_tuning(), Durability::Sync, seed),
             stores: MemoryStores::default(),
         }
     }
 
     fn encrypted(seed: u64) -> Site {
         let site = Site::new(seed);
-        Site { machine: Machine { masters: vec![1], ..site.machine }, ..site }
+        Site { machine: SimMachine { master_keys: vec![1], ..site.machine }, ..site }
     }
 
     /// Options without settings for an archive.
     fn options(&self) -> Options {
         // With the same seed, a new collection would get the id of the database.
-        let seed = mixed(self.machine.seed, self.machine.disk.ops());
-        Machine { seed, ..self.machine.clone() }
+        let seed = mix_seeds(self.machine.seed, self.machine.disk.ops());
+        SimMachine { seed, ..self.machine.clone() }
             .options()
             .archive_stores(Arc::new(self.stores.clone()))
     }
@@ -85,7 +85,7 @@ impl Site {
     /// The same machine with a copy of the archive as it is now.
     fn with_own_archive(&self) -> Site {
         let stores = MemoryStores::default();
-        stores.held().objects = self.stores.held().objects.clone();
+        stores.state().objects = self.stores.state().objects.clone();
         Site { stores, ..self.clone() }
     }
 
@@ -104,24 +104,24 @@ impl Site {
 
     /// The addresses of the objects with blocks.
     fn names(&self) -> Vec<String> {
-        self.stores.held().objects.keys().filter(|it| is_object(it.as_ref())).cloned().collect()
+        self.stores.state().objects.keys().filter(|it| is_object(it.as_ref())).cloned().collect()
     }
 
     fn requests(&self) -> u64 {
-        self.stores.held().requests
+        self.stores.state().requests
     }
 
     /// Ends an outage, and lets the time pass in which the database does not ask again.
     fn reconnect(&self) {
-        self.stores.held().away_from = None;
+        self.stores.state().fail_from_request = None;
         self.machine.clock.advance_us(10_000_000);
     }
 
     /// The objects and local files that contain `text`.
     fn traces_of(&self, text: &str) -> Vec<String> {
         let objects = SimDisk::new();
-        let held = self.stores.held();
-        for (name, bytes) in held.objects.iter().chain(&held.remains) {
+        let held = self.stores.state();
+        for (name, bytes) in held.objects.iter().chain(&held.leftovers) {
             objects.write_file(name.replace('/', "_"), bytes);
         }
         let found = [&objects, &self.machine.disk].map(|disk| files_with(disk, text)).concat();
@@ -220,14 +220,14 @@ fn archived_segments_give_the_same_answers_and_proofs_and_come_back() {
         for n in (0..300).filter(|n| n % 10 != 9).step_by(7) {
             check(&db.collection("things").prove(&format!("k{n}")).unwrap(), &keys).unwrap();
         }
-        let is_plain = site.machine.masters.is_empty();
+        let is_plain = site.machine.master_keys.is_empty();
         assert_eq!(!site.traces_of(&text_of(17)).is_empty(), is_plain);
         db.close().unwrap();
 
         let db = site.open_with(back());
         archive(&db);
         assert_eq!(part(&db), None);
-        site.stores.held().objects.clear();
+        site.stores.state().objects.clear();
         assert_eq!(answers(&db), before);
         assert_clean(&db);
     }
@@ -267,9 +267,9 @@ fn each_rule_moves_only_the_segments_that_are_due() {
 
     let db = site.open_with(ArchiveSettings { after: String::new(), local_mb: 1, ..at_once() });
     let things = db.collection("things");
-    let mut dice = blockdb::internals::host::simulated::Dice::new(4);
+    let mut dice = blockdb::internals::host::simulated::SeededRng::new(4);
     for n in 0..80 {
-        let noise: String = (0..1500).map(|_| format!("{:016x}", dice.bits())).collect();
+        let noise: String = (0..1500).map(|_| format!("{:016x}", dice.next_u64())).collect();
         things.put(&format!("large{n}"), doc! { "noise": noise }, None).unwrap();
     }
     archive(&db);
@@ -297,8 +297,8 @@ fn the_file_in_the_folder_names_the_archive_and_objects_can_move_to_another_plac
 
     let elsewhere = || ArchiveSettings { place: "s3://new".into(), ..at_once() };
     assert_eq!(records(&site.open_with(elsewhere())).unwrap(), before);
-    let objects = std::mem::take(&mut site.stores.held().objects).into_iter();
-    site.stores.held().objects =
+    let objects = std::mem::take(&mut site.stores.state().objects).into_iter();
+    site.stores.state().objects =
         objects.map(|(name, it)| (name.replace(PLACE, "s3://new"), it)).collect();
     assert_eq!(records(&site.open_with(elsewhere())).unwrap(), before);
 }
@@ -324,7 +324,7 @@ fn answers_include_archived_records_and_totals_need_no_request() {
     assert_eq!(site.traces_of(&text_of(33)), [""; 0]);
     assert_clean(&db);
 
-    site.stores.held().away_from = Some(0);
+    site.stores.state().fail_from_request = Some(0);
     assert_eq!(ask(doc! {}, true).unwrap().count, all.len() as u64 - 1);
     assert_eq!(ask(doc! { "$key": "k33b" }, false).unwrap().count, 0);
 }

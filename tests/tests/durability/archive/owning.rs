@@ -30,9 +30,9 @@ fn unused(report: &ArchiveReport) -> usize {
 
 /// Copies all objects to `place`, as an operator does.
 pub(super) fn copy_objects(site: &Site, place: &str) {
-    let objects = site.stores.held().objects.clone();
+    let objects = site.stores.state().objects.clone();
     site.stores
-        .held()
+        .state()
         .objects
         .extend(objects.into_iter().map(|(name, it)| (name.replace(PLACE, place), it)));
 }
@@ -42,7 +42,7 @@ fn a_copy_of_the_folder_changes_no_object_until_it_takes_over() {
     let site = Site::new(1);
     site.archived(100).close().unwrap();
     let copy = site.copy();
-    let objects = site.stores.held().objects.clone();
+    let objects = site.stores.state().objects.clone();
     let staging = copy.open();
     add(&staging, 100..200);
     for error in [try_erase(&staging, "k17").unwrap_err(), moving_error(&staging)] {
@@ -54,7 +54,7 @@ fn a_copy_of_the_folder_changes_no_object_until_it_takes_over() {
     let purging = site.copy().open();
     purging.drop_collection("things", true).unwrap_err();
     purging.close().unwrap();
-    assert_eq!(site.stores.held().objects, objects);
+    assert_eq!(site.stores.state().objects, objects);
     let db = site.open();
     assert_eq!(records(&db).unwrap().len(), 100);
     erase(&db, "k33");
@@ -99,15 +99,15 @@ fn a_copy_with_another_place_has_nothing_to_do_with_that_of_its_original() {
     let site = Site::new(13);
     site.archived(100).close().unwrap();
     let copy = site.copy();
-    let objects = site.stores.held().objects.clone();
+    let objects = site.stores.state().objects.clone();
     archive(&copy.open_with(back()));
     let db = copy.open_with(ArchiveSettings { place: "s3://new".into(), ..at_once() });
     archive(&db);
     erase(&db, "k17");
     take_over(&db);
     clean(&db, true).unwrap();
-    site.stores.held().objects.retain(|name, _| name.starts_with(PLACE));
-    assert_eq!(site.stores.held().objects, objects);
+    site.stores.state().objects.retain(|name, _| name.starts_with(PLACE));
+    assert_eq!(site.stores.state().objects, objects);
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn a_copy_with_its_own_copy_of_the_objects_takes_over_only_these() {
     let site = Site::new(20);
     site.archived(100).close().unwrap();
     let copy = site.copy();
-    let objects = site.stores.held().objects.clone();
+    let objects = site.stores.state().objects.clone();
     copy_objects(&site, "s3://new");
     let db = copy.open_with(ArchiveSettings { place: "s3://new".into(), ..at_once() });
     take_over(&db);
@@ -124,8 +124,8 @@ fn a_copy_with_its_own_copy_of_the_objects_takes_over_only_these() {
     archive(&db);
     clean(&db, true).unwrap();
     assert_clean(&db);
-    site.stores.held().objects.retain(|name, _| name.starts_with(PLACE));
-    assert_eq!(site.stores.held().objects, objects);
+    site.stores.state().objects.retain(|name, _| name.starts_with(PLACE));
+    assert_eq!(site.stores.state().objects, objects);
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn an_object_that_was_lost_before_a_purge_does_not_stop_a_clean_up() {
     let site = Site::new(21);
     let db = site.archived(100);
     let lost = site.names().remove(0);
-    site.stores.held().objects.remove(&lost);
+    site.stores.state().objects.remove(&lost);
     db.drop_collection("things", true).unwrap();
     let left = site.names().len() as u64;
     assert_eq!(clean(&db, true).unwrap().checked, left);
@@ -159,13 +159,13 @@ fn an_object_from_before_an_erasure_replaces_a_lost_one() {
     for site in [Site::new(15), Site::encrypted(16)] {
         let db = site.archived(100);
         let name = site.names().remove(0);
-        let old = site.stores.held().objects.clone();
+        let old = site.stores.state().objects.clone();
         erase(&db, "k5");
         erase(&db, "k6");
         let before = records(&db).unwrap();
         let lost = site.names().remove(0);
-        site.stores.held().objects.remove(&lost);
-        site.stores.held().objects.insert(name.clone(), old[&name].clone());
+        site.stores.state().objects.remove(&lost);
+        site.stores.state().objects.insert(name.clone(), old[&name].clone());
         assert!(try_erase(&db, "k5").unwrap_err().detail().contains("--clean --yes"));
         assert!(clean(&db, false).unwrap_err().detail().contains("--clean --yes"));
         clean(&db, true).unwrap();
@@ -183,16 +183,16 @@ fn the_same_bucket_in_an_earlier_service_is_a_former_place() {
     add(&db, 0..100);
     archive(&db);
     db.close().unwrap();
-    let objects = site.stores.held().objects.clone();
+    let objects = site.stores.state().objects.clone();
     site.stores
-        .held()
+        .state()
         .objects
         .extend(objects.into_iter().map(|(name, it)| (name.replace("one/", "two/"), it)));
     let db = site.open_with(at("two/"));
     erase(&db, "k17");
     assert_eq!(site.traces_of(&text_of(17)), [""; 0]);
     clean(&db, true).unwrap();
-    assert!(site.stores.held().objects.keys().all(|name| name.starts_with("two/")));
+    assert!(site.stores.state().objects.keys().all(|name| name.starts_with("two/")));
     assert_clean(&db);
 }
 
@@ -202,9 +202,9 @@ fn an_empty_mount_point_does_not_confirm_a_removal() {
     site.archived(100).close().unwrap();
     let db = site.open_with(back());
     archive(&db);
-    let share = std::mem::take(&mut site.stores.held().objects);
+    let share = std::mem::take(&mut site.stores.state().objects);
     assert!(try_erase(&db, "k17").unwrap_err().detail().contains("mounted"));
-    site.stores.held().objects = share;
+    site.stores.state().objects = share;
     site.machine.clock.advance_us(10_000_000);
     db.database().shard.run_background().unwrap();
     assert_eq!(site.traces_of(&text_of(17)), [""; 0]);
@@ -250,8 +250,8 @@ fn an_unfit_place_stops_moves_and_nothing_else() {
     for cause in ["If-None-Match", "object lock"] {
         let site = Site::new(5);
         let db = site.open();
-        site.stores.held().overwrites = cause == "If-None-Match";
-        site.stores.held().is_locked = cause == "object lock";
+        site.stores.state().allows_overwrite = cause == "If-None-Match";
+        site.stores.state().is_locked = cause == "object lock";
         create(&db);
         add(&db, 0..100);
         assert!(moving_error(&db).detail().contains(cause));
@@ -267,11 +267,11 @@ fn an_unfit_place_stops_moves_and_nothing_else() {
 fn no_segment_moves_to_a_place_that_is_not_mounted() {
     let site = Site::new(7);
     let db = site.archived(100);
-    let share = std::mem::take(&mut site.stores.held().objects);
+    let share = std::mem::take(&mut site.stores.state().objects);
     add(&db, 100..200);
     assert!(moving_error(&db).detail().contains("mounted"));
-    assert!(site.stores.held().objects.is_empty());
-    site.stores.held().objects = share;
+    assert!(site.stores.state().objects.is_empty());
+    site.stores.state().objects = share;
     archive(&db);
     assert_eq!(records(&db).unwrap().len(), 200);
 }
@@ -281,12 +281,12 @@ fn an_erasure_removes_interrupted_writes_and_the_versions_of_deleted_objects() {
     let site = Site::new(8);
     site.archived(100).close().unwrap();
     let name = site.names().remove(0);
-    let content = site.stores.held().objects[&name].clone();
+    let content = site.stores.state().objects[&name].clone();
     let shelf = name.rsplit_once('/').unwrap().0;
-    site.stores.held().remains.insert(format!("{shelf}/.blockdb-put-1"), content);
+    site.stores.state().leftovers.insert(format!("{shelf}/.blockdb-put-1"), content);
     let db = site.open();
     erase(&db, "k5");
-    assert!(site.stores.held().remains.is_empty());
+    assert!(site.stores.state().leftovers.is_empty());
     db.close().unwrap();
 
     let db = site.open_with(back());
@@ -294,9 +294,9 @@ fn an_erasure_removes_interrupted_writes_and_the_versions_of_deleted_objects() {
     let deleted = site
         .names()
         .into_iter()
-        .map(|name| site.stores.held().objects.remove_entry(&name).unwrap());
+        .map(|name| site.stores.state().objects.remove_entry(&name).unwrap());
     let deleted = deleted.collect();
-    site.stores.held().remains = deleted;
+    site.stores.state().leftovers = deleted;
     assert!(!site.traces_of(&text_of(33)).is_empty());
     erase(&db, "k33");
     assert_eq!(site.traces_of(&text_of(33)), [""; 0]);
@@ -306,11 +306,11 @@ fn an_erasure_removes_interrupted_writes_and_the_versions_of_deleted_objects() {
 fn only_unused_objects_are_deleted_and_only_after_a_confirmation() {
     let site = Site::new(9);
     let db = site.archived(100);
-    let old = site.stores.held().objects.clone();
+    let old = site.stores.state().objects.clone();
     erase(&db, "k17");
     let used = site.names();
     let replaced = old.into_iter().filter(|(name, _)| name.ends_with(".1"));
-    site.stores.held().objects.extend(replaced);
+    site.stores.state().objects.extend(replaced);
     let report = clean(&db, false).unwrap();
     assert_eq!(
         (unused(&report), report.checked, site.names().len()),
@@ -318,9 +318,9 @@ fn only_unused_objects_are_deleted_and_only_after_a_confirmation() {
     );
     assert!(report.notes.concat().contains("older backups"), "{report:?}");
 
-    let (name, sound) = site.stores.held().objects.remove_entry(&used[1]).unwrap();
+    let (name, sound) = site.stores.state().objects.remove_entry(&used[1]).unwrap();
     assert_eq!(clean(&db, true).unwrap_err().code(), Code::Corrupt);
-    site.stores.held().objects.insert(name, sound);
+    site.stores.state().objects.insert(name, sound);
     assert_eq!(site.names().len(), used.len() + 1);
     assert!(clean(&db, true).unwrap().is_deleted);
     assert_eq!(site.names(), used);
@@ -329,7 +329,7 @@ fn only_unused_objects_are_deleted_and_only_after_a_confirmation() {
     let db = site.open_with(back());
     archive(&db);
     assert_eq!(unused(&clean(&db, true).unwrap()), used.len());
-    assert!(site.stores.held().objects.is_empty());
+    assert!(site.stores.state().objects.is_empty());
     assert_clean(&db);
 }
 
@@ -340,20 +340,20 @@ fn a_new_place_is_compared_before_the_old_one_counts_as_unused() {
     let count = site.names().len();
     copy_objects(&site, "s3://new");
     let name = site.names().into_iter().filter(|it| it.starts_with("s3://new")).nth(2).unwrap();
-    let whole = site.stores.held().objects[&name].clone();
-    site.stores.held().objects.insert(name.clone(), whole.slice(..100));
+    let whole = site.stores.state().objects[&name].clone();
+    site.stores.state().objects.insert(name.clone(), whole.slice(..100));
     let db = site.open_with(ArchiveSettings { place: "s3://new".into(), ..at_once() });
     assert!(moving_error(&db).to_string().contains(&name));
     assert!(unused(&clean(&db, false).unwrap()) < count);
     assert_eq!(part(&db).unwrap().place, PLACE);
     assert_clean(&db);
 
-    site.stores.held().objects.insert(name, whole);
+    site.stores.state().objects.insert(name, whole);
     archive(&db);
     erase(&db, "k17");
     assert_eq!(site.traces_of(&text_of(17)), [""; 0], "erasures reach the former place");
     assert_eq!(unused(&clean(&db, true).unwrap()), count);
-    assert!(site.stores.held().objects.keys().all(|name| name.starts_with("s3://new")));
+    assert!(site.stores.state().objects.keys().all(|name| name.starts_with("s3://new")));
     assert_clean(&db);
 }
 

@@ -27,9 +27,9 @@ fn a_repair_keeps_the_erasures_that_it_cannot_read() {
     let file = db.erasures().unwrap();
     db.close().unwrap();
 
-    let share = std::mem::take(&mut site.stores.held().objects);
+    let share = std::mem::take(&mut site.stores.state().objects);
     site.options().repair(FOLDER, None).unwrap();
-    site.stores.held().objects = share;
+    site.stores.state().objects = share;
     let db = site.open();
     assert_eq!((db.collection("things").count().unwrap(), db.erasures().unwrap()), (count, file));
     db.backup("/backup").unwrap();
@@ -85,9 +85,9 @@ fn an_object_that_comes_back_after_a_purge_is_named() {
     let site = Site::new(53);
     let db = site.archived(100);
     let name = site.names().remove(0);
-    let bytes = site.stores.held().objects[&name].clone();
+    let bytes = site.stores.state().objects[&name].clone();
     db.drop_collection("things", true).unwrap();
     assert_clean(&db);
-    site.stores.held().objects.insert(name, bytes);
+    site.stores.state().objects.insert(name, bytes);
     assert_eq!(super::verify(&db).unwrap().faults.len(), 1);
 }

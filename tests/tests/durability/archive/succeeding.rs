@@ -30,7 +30,7 @@ fn an_independent_copy_that_is_moved_leaves_its_original_alone() {
     db.backup("/original").unwrap();
     db.close().unwrap();
     let copy = site.copy();
-    let objects = site.stores.held().objects.clone();
+    let objects = site.stores.state().objects.clone();
     archive(&copy.open_with(back()));
     let db = copy.open_with(new_place());
     archive(&db);
@@ -45,8 +45,8 @@ fn an_independent_copy_that_is_moved_leaves_its_original_alone() {
     clean(&db, true).unwrap();
     db.backup("/own").unwrap();
     assert_eq!(db.backup("/original").unwrap_err().code(), Code::PreconditionFailed);
-    site.stores.held().objects.retain(|name, _| name.starts_with(PLACE));
-    assert_eq!(site.stores.held().objects, objects);
+    site.stores.state().objects.retain(|name, _| name.starts_with(PLACE));
+    assert_eq!(site.stores.state().objects, objects);
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn a_folder_that_moves_with_its_archive_gets_the_old_place_and_the_backup_when_i
         db.backup("/backup").unwrap();
         db.close().unwrap();
         copy_objects(&site, "s3://new");
-        site.stores.held().objects.retain(|name, _| !is_gone || !name.starts_with(PLACE));
+        site.stores.state().objects.retain(|name, _| !is_gone || !name.starts_with(PLACE));
         let moved = site.copy();
         let db = moved.open_with(new_place());
         take_over(&db);

@@ -2,8 +2,10 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use blockdb::internals::maps::audit::{Audit, Finding};
-use blockdb::proof::answer::{Amount, Definition, Form, Kinds, LogFacts, Question, Statement};
+use blockdb::internals::maps::audit::{MapAudit, MapAuditResult};
+use blockdb::proof::answer::{
+    Amount, Definition, Form, LogFacts, ProvenQuery, Statement, ValueKinds,
+};
 use blockdb::proof::{Erasure, LeafKind, Signer, VerifierKeys};
 use blockdb::{AnswerOptions, Auditor, Code, Timestamp, Value, doc};
 use serde_json::json;
@@ -125,13 +127,15 @@ const LOGS: &[Log] = &[
     ("an erased newest revision", &["right"], |it| (it.erase(&[7]), tell(it)).1),
     ("personal keys", &["right"], |it| personal(it, &[1, 3])),
     ("28 an omitted key", WRONG, |it| lie(it, 0, |all| drop(all.remove(3)))),
-    ("28 an omitted ending", WRONG, |it| lie(it, 1, |all| all.retain(|entry| entry.1.by == 0))),
+    ("28 an omitted ending", WRONG, |it| {
+        lie(it, 1, |all| all.retain(|entry| entry.1.replaced_by == 0))
+    }),
     ("28 a repeated entry", WRONG, |it| lie(it, 1, |all| all.insert(0, all[0].clone()))),
     ("28 an added entry", WRONG, |it| {
         lie(it, 0, |all| {
             all.push((
                 b"\x20z\0".to_vec(),
-                blockdb::internals::maps::Facts { chain: [0; 32], ..all[0].1 },
+                blockdb::internals::maps::MapEntryMeta { chain_hash: [0; 32], ..all[0].1 },
             ))
         })
     }),
@@ -146,7 +150,7 @@ const LOGS: &[Log] = &[
         lie(it, 1, |all| all[0].1.amount = Amount { digits: 7, power: 30 })
     }),
     ("30 wrong kinds", WRONG, |it| {
-        misstate(it, |statement| statement.maps[1].kinds[0] = Kinds(Kinds::TEXT))
+        misstate(it, |statement| statement.maps[1].kinds[0] = ValueKinds(ValueKinds::TEXT))
     }),
     ("31 the ending of another key", WRONG, |it| {
         it.put("k9", doc! {});
@@ -212,20 +216,20 @@ const LOGS: &[Log] = &[
 ];
 
 /// The result for a whole statement.
-fn word(finding: &Finding) -> Option<&'static str> {
+fn word(finding: &MapAuditResult) -> Option<&'static str> {
     match finding {
-        Finding::Right(audited) => audited.map.is_none().then_some("right"),
-        Finding::Wrong(..) => Some("wrong"),
-        Finding::Unchecked(..) => Some("unchecked"),
+        MapAuditResult::Valid(audited) => audited.map.is_none().then_some("right"),
+        MapAuditResult::Invalid(..) => Some("wrong"),
+        MapAuditResult::Unchecked(..) => Some("unchecked"),
     }
 }
 
 /// One round of an audit that continues.
-fn round(forge: &Forge) -> Vec<Finding> {
+fn round(forge: &Forge) -> Vec<MapAuditResult> {
     let folder = forge.scratch();
-    let mut audit = Audit::resume(&forge.ledger, &folder, &|| Ok(())).unwrap();
+    let mut audit = MapAudit::resume(&forge.ledger, &folder, &|| Ok(())).unwrap();
     let findings = audit.run(&|_| true).unwrap();
-    audit.store().map(|()| findings).unwrap()
+    audit.save_progress().map(|()| findings).unwrap()
 }
 
 #[test]
@@ -234,7 +238,7 @@ fn the_audit_reports_every_false_statement() {
         let mut forge = small();
         write(&mut forge);
         let findings =
-            Audit::new(&forge.ledger, &forge.scratch(), &|| Ok(())).run(&|_| true).unwrap();
+            MapAudit::new(&forge.ledger, &forge.scratch(), &|| Ok(())).run(&|_| true).unwrap();
         assert_eq!(
             findings.iter().filter_map(word).collect::<Vec<_>>(),
             *expected,
@@ -279,7 +283,9 @@ fn the_signature_of_an_auditor_holds_only_for_its_statement_and_its_log() {
     let mut fork = small();
     fork.open[2].prev_seq = Some(1);
     let first = forge.state(&definitions(), &[]);
-    let [Finding::Right(audited)] = round(&forge)[..] else { panic!("the statement is right") };
+    let [MapAuditResult::Valid(audited)] = round(&forge)[..] else {
+        panic!("the statement is right")
+    };
     let second = forge.state(&definitions(), &[]);
     let auditor = &forge.signers.older;
     let other = &forge.signers.log;
@@ -287,7 +293,7 @@ fn the_signature_of_an_auditor_holds_only_for_its_statement_and_its_log() {
     let keys = VerifierKeys::parse(&forge.signers.file()).unwrap();
     let check = |forge: &Forge, stated, signer: &dyn Signer| {
         let question =
-            Question { filter: doc! { "$key": "k1" }, form: Form::Records, as_of_seq: None };
+            ProvenQuery { filter: doc! { "$key": "k1" }, form: Form::Records, as_of_seq: None };
         let key = signer.verifier().to_string();
         let options = AnswerOptions {
             auditor: Some(Auditor { key: &key, audits: &audits }),

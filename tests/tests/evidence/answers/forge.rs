@@ -11,10 +11,11 @@ use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::ledger::{Ledger, LedgerOptions, LedgerPosition, PendingLeaf};
 use blockdb::internals::lsm::BlockCache;
 use blockdb::internals::maps::{
-    Batch, Builder, Facts, Folder, Footer, MapProver, Run, Scan, Writer, show, stated,
+    MapEntryBatch, MapEntryMeta, MapProver, MapRun, MapRunBuilder, MapRunWriter, RunFolder,
+    RunFooter, RunScan, map_commitment, prove_leaves,
 };
 use blockdb::proof::answer::{
-    Answer, Bound, Checker, Definition, Head, Page, Question, ShownLeaf, Statement,
+    Answer, Bound, Checker, Definition, Head, Page, ProvenQuery, ShownLeaf, Statement,
 };
 use blockdb::proof::{Checkpoint, Erasure, Erasures, Hash, LeafKind, commitment, root_at};
 use blockdb::{Document, doc};
@@ -30,14 +31,14 @@ pub struct Draft {
 }
 
 /// The entries of a run without its sentinels.
-pub type Entries = Vec<(Vec<u8>, Facts)>;
+pub type Entries = Vec<(Vec<u8>, MapEntryMeta)>;
 
 /// A statement in the log, with the runs of each map.
 #[derive(Clone)]
 pub struct Stated {
     pub seq: u64,
     pub statement: Statement,
-    pub runs: Vec<Vec<Arc<Run>>>,
+    pub runs: Vec<Vec<Arc<MapRun>>>,
 }
 
 pub struct Forge {
@@ -47,7 +48,7 @@ pub struct Forge {
     pub signers: Signers,
     pub has_personal_keys: bool,
     pool: Arc<FilePool>,
-    folder: Folder,
+    folder: RunFolder,
     chance: Chance,
     newest: BTreeMap<String, u64>,
 }
@@ -61,7 +62,7 @@ impl Forge {
         disk.create_dir(&dir).unwrap();
         let pool = Arc::new(FilePool::new(disk, 64));
         let cache = Arc::new(BlockCache::new(1 << 20));
-        let folder = Folder::new(pool.clone(), dir.join("maps"), [collection; 16]);
+        let folder = RunFolder::new(pool.clone(), dir.join("maps"), [collection; 16]);
         let ledger = Ledger::open(
             pool.clone(),
             cache,
@@ -70,7 +71,7 @@ impl Forge {
             LedgerOptions::default(),
             LedgerPosition::default(),
         );
-        ledger.cut().unwrap();
+        ledger.truncate().unwrap();
         let signers = Signers::new(&mut chance);
         let (open, erasures, newest) = Default::default();
         let mut forge = Forge {
@@ -89,8 +90,8 @@ impl Forge {
     }
 
     /// An empty folder for an audit.
-    pub fn scratch(&self) -> Folder {
-        Folder::new(self.pool.clone(), PathBuf::from("log/audit"), self.ledger.collection())
+    pub fn scratch(&self) -> RunFolder {
+        RunFolder::new(self.pool.clone(), PathBuf::from("log/audit"), self.ledger.collection())
     }
 
     /// The number of leaves in blocks.
@@ -141,7 +142,7 @@ impl Forge {
         let positions = [seq].into_iter().collect();
         self.ledger.hide(&positions);
         self.ledger.erase(&positions, &|| {}).unwrap();
-        self.ledger.show(&positions);
+        self.ledger.unhide(&positions);
     }
 
     /// Ends the block, and returns the size of the log.
@@ -173,30 +174,33 @@ impl Forge {
     }
 
     /// The true runs of a map that end at `ends`, and at the end of the log.
-    pub fn runs(&mut self, definition: &Definition, ends: &[u64]) -> Vec<Arc<Run>> {
+    pub fn runs(&mut self, definition: &Definition, ends: &[u64]) -> Vec<Arc<MapRun>> {
         let ends = [&[0], ends, &[self.seal()]].concat();
-        let builder =
-            Builder::new(&self.ledger, &self.folder, definition, &self.erasures.positions, &|| {
-                Ok(())
-            });
-        ends.windows(2).map(|pair| builder.make(pair[0]..pair[1], &[]).unwrap()).collect()
+        let builder = MapRunBuilder::new(
+            &self.ledger,
+            &self.folder,
+            definition,
+            &self.erasures.positions,
+            &|| Ok(()),
+        );
+        ends.windows(2).map(|pair| builder.build(pair[0]..pair[1], &[]).unwrap()).collect()
     }
 
-    /// The run with the entries that `edit` leaves. It hashes those again whose `chain` it has set to zeros.
-    pub fn forged(&self, run: &Run, edit: impl FnOnce(&mut Entries)) -> Arc<Run> {
-        let mut scan = Scan::new(run).unwrap();
+    /// The run with the entries that `edit` leaves. It hashes those again whose `chain_hash` it has set to zeros.
+    pub fn forged(&self, run: &MapRun, edit: impl FnOnce(&mut Entries)) -> Arc<MapRun> {
+        let mut scan = RunScan::new(run).unwrap();
         let mut entries = Entries::new();
         while scan.advance().unwrap() {
-            entries.push((scan.get().0.value.to_vec(), *scan.get().1));
+            entries.push((scan.current().0.value.to_vec(), *scan.current().1));
         }
         edit(&mut entries);
-        let footer = Footer { count: entries.len() as u64 + 2, ..run.footer.clone() };
-        let mut writer = Writer::new(&self.folder, footer, run.erased).unwrap();
+        let footer = RunFooter { entry_count: entries.len() as u64 + 2, ..run.footer.clone() };
+        let mut writer = MapRunWriter::new(&self.folder, footer, run.erased_count).unwrap();
         for (value, facts) in entries {
-            let mut one = Batch::default();
+            let mut one = MapEntryBatch::default();
             one.push(&value, facts);
-            if facts.chain == [0; 32] {
-                one.hash_chains(&run.footer.key);
+            if facts.chain_hash == [0; 32] {
+                one.hash_chains(&run.footer.map_key);
             }
             writer.push(&value, one.get(0).1).unwrap();
         }
@@ -206,11 +210,11 @@ impl Forge {
     /// Adds the statement of these maps, after `edit` has seen it.
     pub fn state_with(
         &mut self,
-        runs: Vec<Vec<Arc<Run>>>,
+        runs: Vec<Vec<Arc<MapRun>>>,
         edit: impl FnOnce(&mut Statement),
     ) -> Stated {
         let maps: Vec<_> =
-            runs.iter().map(|runs| stated(&runs[0].footer.definition, runs)).collect();
+            runs.iter().map(|runs| map_commitment(&runs[0].footer.definition, runs)).collect();
         let mut statement =
             Statement { end: *maps[0].ends.last().unwrap(), erased: self.erasures.records, maps };
         edit(&mut statement);
@@ -238,11 +242,11 @@ impl Forge {
     pub fn show(&self, seqs: &[u64]) -> (Vec<ShownLeaf>, Vec<Hash>) {
         let leaves: Vec<_> =
             seqs.iter().map(|seq| self.ledger.read(*seq).unwrap().unwrap()).collect();
-        show(&self.ledger, leaves.iter(), self.size()).unwrap()
+        prove_leaves(&self.ledger, leaves.iter(), self.size()).unwrap()
     }
 
     /// The head for a statement that directly follows its leaves.
-    pub fn head(&self, stated: &Stated, map: usize, question: &Question) -> Head {
+    pub fn head(&self, stated: &Stated, map: usize, question: &ProvenQuery) -> Head {
         let (leaves, path) = self.show(&[stated.seq - 1, stated.seq, stated.seq + 1]);
         Head {
             question: question.clone(),
@@ -257,17 +261,17 @@ impl Forge {
     /// The first page of any window.
     pub fn page(
         &self,
-        runs: &[Arc<Run>],
-        question: &Question,
+        runs: &[Arc<MapRun>],
+        query: &ProvenQuery,
         window: Range<Bound>,
         records_max: usize,
     ) -> Page {
         let prover = MapProver {
             ledger: &self.ledger,
-            size: self.size(),
+            tree_size: self.size(),
             erasures: &self.erasures,
             runs,
-            question,
+            query,
             records_max,
         };
         prover.page(&window).unwrap()
@@ -278,7 +282,7 @@ impl Forge {
         &self,
         stated: &Stated,
         map: usize,
-        question: &Question,
+        question: &ProvenQuery,
         records_max: usize,
     ) -> Answer {
         let head = self.head(stated, map, question);

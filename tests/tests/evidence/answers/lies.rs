@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use blockdb::proof::answer::hashes::{chain, chain_end, hash};
 use blockdb::proof::answer::{
-    Answer, Bound, Content, Definition, Form, Kinds, Page, Question, Running, ShownEntry, ShownRun,
-    after, key_bound,
+    Answer, Bound, Content, Definition, Form, Page, ProvenQuery, RunningTotals, ShownEntry,
+    ShownRun, ValueKinds, after, key_bound,
 };
 use blockdb::proof::{Checkpoint, ConsistencyProof, LeafKind, consistency_path};
 use blockdb::{Document, Timestamp, doc};
@@ -53,23 +53,23 @@ fn order(n: i64, customer: i64) -> Document {
     }
 }
 
-fn question(filter: Document, form: Form) -> Question {
-    Question { filter, form, as_of_seq: None }
+fn question(filter: Document, form: Form) -> ProvenQuery {
+    ProvenQuery { filter, form, as_of_seq: None }
 }
 
-fn key(key: &str) -> Question {
+fn key(key: &str) -> ProvenQuery {
     question(doc! { "$key": key }, Form::Records)
 }
 
-fn as_of(question: Question, seq: u64) -> Question {
-    Question { as_of_seq: Some(seq), ..question }
+fn as_of(question: ProvenQuery, seq: u64) -> ProvenQuery {
+    ProvenQuery { as_of_seq: Some(seq), ..question }
 }
 
-fn customer(customer: i64, form: Form) -> Question {
+fn customer(customer: i64, form: Form) -> ProvenQuery {
     question(doc! { "customer": customer }, form)
 }
 
-fn keys_between(low: &str, high: &str) -> Question {
+fn keys_between(low: &str, high: &str) -> ProvenQuery {
     question(doc! { "$key": { "$gte": low, "$lte": high } }, Form::Records)
 }
 
@@ -92,7 +92,7 @@ impl Shop {
         Shop { forge, firsts, seven, moved, erasures, stated }
     }
 
-    fn answer(&self, map: usize, question: &Question) -> Answer {
+    fn answer(&self, map: usize, question: &ProvenQuery) -> Answer {
         self.forge.answer(&self.stated, map, question, 100)
     }
 
@@ -115,7 +115,7 @@ impl Shop {
         &self,
         name: &str,
         map: usize,
-        question: &Question,
+        question: &ProvenQuery,
         edit: impl FnOnce(&mut Answer),
     ) -> Case {
         let mut answer = self.answer(map, question);
@@ -124,7 +124,7 @@ impl Shop {
     }
 
     /// The answer to `asked` that has the true page of `shown`, with the bounds of `asked`.
-    fn relabelled(&self, name: &str, map: usize, asked: &Question, shown: &Question) -> Case {
+    fn relabelled(&self, name: &str, map: usize, asked: &ProvenQuery, shown: &ProvenQuery) -> Case {
         let page = self.answer(map, shown).pages.remove(0);
         self.edited(name, map, asked, |it| {
             it.pages =
@@ -498,7 +498,7 @@ fn pages(shop: &Shop) -> Vec<Case> {
 fn questions(shop: &Shop) -> Vec<Case> {
     let wide = keys_between("k00", "k02");
     let narrow = keys_between("k00", "k01");
-    let other = |name: &str, map, asked: Question, shown: &Question| Case {
+    let other = |name: &str, map, asked: ProvenQuery, shown: &ProvenQuery| Case {
         question: asked,
         ..shop.case(name, &shop.answer(map, shown))
     };
@@ -530,16 +530,17 @@ fn questions(shop: &Shop) -> Vec<Case> {
             )
         },
         shop.edited("20 changed totals", CUSTOMERS, &totals, |it| {
-            if let Running::Open(_, before) = &mut it.pages[0].runs[0].entries[0].running {
+            if let RunningTotals::Open(_, before) = &mut it.pages[0].runs[0].entries[0].running {
                 before.count = before.count.wrapping_add(1);
             }
         }),
         shop.relabelled("20 totals of other positions", CUSTOMERS, &totals, &ranged),
         shop.edited("20 hidden totals", CUSTOMERS, &totals, |it| {
             let first = &mut it.pages[0].runs[0].entries[0];
-            if let Running::Open(mask, before) = first.running {
-                first.running =
-                    Running::Hidden(hash(&blockdb::proof::answer::hashes::totals(&mask, &before)));
+            if let RunningTotals::Open(mask, before) = first.running {
+                first.running = RunningTotals::Hidden(hash(
+                    &blockdb::proof::answer::hashes::totals(&mask, &before),
+                ));
             }
         }),
     ]
@@ -587,9 +588,9 @@ fn statements() -> Vec<Case> {
     let mut lies = vec![
         lie("12 a record that does not match the filter", &|shop| {
             let mut runs = shop.forge.runs(&definitions()[CUSTOMERS], &[]);
-            runs[0] = shop
-                .forge
-                .forged(&runs[0], |all| (all[0].1.seq, all[0].1.chain) = (shop.firsts[1], [0; 32]));
+            runs[0] = shop.forge.forged(&runs[0], |all| {
+                (all[0].1.seq, all[0].1.chain_hash) = (shop.firsts[1], [0; 32])
+            });
             let (stated, asked) =
                 (shop.forge.state_with(vec![runs], |_| {}), customer(0, Form::Records));
             let window = asked.window(&definitions()[CUSTOMERS], &[]).unwrap();
@@ -696,7 +697,7 @@ fn kinds() -> Vec<Case> {
         shop.forge.put("v", document);
         let stated = shop.forge.state(std::slice::from_ref(&map), &[]);
         let asked = question(filter, Form::Records);
-        let window = asked.window(&map, &[Kinds::default()]).unwrap();
+        let window = asked.window(&map, &[ValueKinds::default()]).unwrap();
         let pages = vec![shop.forge.page(&stated.runs[0], &asked, window, 100)];
         shop.case(
             &format!("19 {name}"),
@@ -748,7 +749,7 @@ fn a_receipt_refutes_an_answer_that_leaves_its_record_out() {
         CheckOptions::default(),
     )
     .unwrap();
-    let code = |stated: &Stated, map, asked: Question| {
+    let code = |stated: &Stated, map, asked: ProvenQuery| {
         let options = blockdb::AnswerOptions { expect: Some(&verdict), ..Default::default() };
         blockdb::check_answer(&forge.answer(stated, map, &asked, 100).encode(), &verifier, options)
             .err()

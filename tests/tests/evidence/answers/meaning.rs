@@ -1,13 +1,15 @@
 //! What answers and periods say besides their records: the present time, expiry, the ended field, and single maps.
 
-use blockdb::internals::maps::audit::{Audit, Finding};
-use blockdb::proof::answer::{Answer, AnswerVerdict, Form, Head, LogFacts, Question, check_answer};
+use blockdb::internals::maps::audit::{MapAudit, MapAuditResult};
+use blockdb::proof::answer::{
+    Answer, AnswerVerdict, Form, Head, LogFacts, ProvenQuery, check_answer,
+};
 use blockdb::proof::period::{self, Period};
 use blockdb::proof::{Assessment, LeafKind, Note, Signer, VerifierKeys};
 use blockdb::{
     AnswerOptions, Auditor, Code, CollectionOptions, Db, Durability, EraseOptions, Timestamp, doc,
 };
-use blockdb_tests::simulation::{Machine, tiny};
+use blockdb_tests::simulation::{SimMachine, tiny_tuning};
 
 use super::audits::definitions;
 use super::forge::Forge;
@@ -24,8 +26,8 @@ fn size(db: &Db) -> u64 {
     db.collection("pay").describe().unwrap().size
 }
 
-fn provable(options: CollectionOptions) -> (Machine, Db) {
-    let machine = Machine::new(tiny(), Durability::Sync, 1);
+fn provable(options: CollectionOptions) -> (SimMachine, Db) {
+    let machine = SimMachine::new(tiny_tuning(), Durability::Sync, 1);
     let db = machine.open().unwrap();
     let pay = db.create_collection("pay", options.set("provable", true)).unwrap();
     for key in ["a", "b", "c"] {
@@ -107,7 +109,7 @@ fn an_answer_that_counts_ended_records_is_refused_and_its_facts_cannot_be_change
     let stated = forge.state(&definitions(), &[]);
     let keys = VerifierKeys::parse(&forge.signers.file()).unwrap();
     let code = |filter, edit: fn(&mut Vec<u8>)| {
-        let question = Question { filter, form: Form::Records, as_of_seq: None };
+        let question = ProvenQuery { filter, form: Form::Records, as_of_seq: None };
         let Answer { head, pages } = forge.answer(&stated, 0, &question, 9);
         let (leaves, path) = forge.show(&[seq]);
         let mut note = Note::parse(&head.checkpoint).unwrap();
@@ -133,12 +135,13 @@ fn after_an_erasure_an_auditor_signs_each_map_that_it_can_still_build() {
     forge.put("k2", doc! { "customer": 2 });
     let stated = forge.state(&definitions(), &[]);
     let answers = [(0, doc! { "$key": "k9" }), (1, doc! { "customer": 9 })].map(|(map, filter)| {
-        let question = Question { filter, form: Form::Records, as_of_seq: None };
+        let question = ProvenQuery { filter, form: Form::Records, as_of_seq: None };
         forge.answer(&stated, map, &question, 9).encode()
     });
     forge.erase(&[erased]);
-    let findings = Audit::new(&forge.ledger, &forge.scratch(), &|| Ok(())).run(&|_| true).unwrap();
-    let [Finding::Unchecked(..), Finding::Right(right)] = &findings[..] else {
+    let findings =
+        MapAudit::new(&forge.ledger, &forge.scratch(), &|| Ok(())).run(&|_| true).unwrap();
+    let [MapAuditResult::Unchecked(..), MapAuditResult::Valid(right)] = &findings[..] else {
         panic!("{findings:?}")
     };
 
@@ -169,7 +172,7 @@ fn a_period_cannot_leave_out_a_record_without_the_leaf_that_erases_or_replaces_i
     let time = Timestamp::from_micros(forge.ledger.read(3).unwrap().unwrap().time_us);
     let check = |seqs: &[u64], form| {
         let filter = doc! { "$time": { "$gte": time, "$lte": time } };
-        let question = Question { filter, form, as_of_seq: None };
+        let question = ProvenQuery { filter, form, as_of_seq: None };
         let (leaves, path) = forge.show(seqs);
         let head = Head { question, map: 0, checkpoint: String::new(), leaves, path, since: None };
         let period =

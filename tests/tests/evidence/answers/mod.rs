@@ -10,7 +10,7 @@ mod meaning;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use blockdb::proof::answer::{AnswerVerdict, Form, Question, check_answer};
+use blockdb::proof::answer::{AnswerVerdict, Form, ProvenQuery, check_answer};
 use blockdb::proof::{CheckOptions, VerifierKeys};
 use blockdb::{AnswerOptions, CheckedAnswer, Code, Result};
 use blockdb_tests::vectors::{ORIGIN, folder};
@@ -22,7 +22,7 @@ struct Case {
     name: String,
     answer: Vec<u8>,
     keys: String,
-    question: Question,
+    question: ProvenQuery,
     sum: Option<&'static str>,
     since: Option<String>,
     witnesses_min: usize,
@@ -36,7 +36,7 @@ impl Case {
             witnesses_min: self.witnesses_min,
             ..CheckOptions::default()
         };
-        let Question { filter, form, as_of_seq } = &self.question;
+        let ProvenQuery { filter, form, as_of_seq } = &self.question;
         let filter = Some(filter);
         let form = Some(*form);
         let as_of_seq = *as_of_seq;

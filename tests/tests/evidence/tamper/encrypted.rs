@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use blockdb::internals::disk::encryption::EncryptedVfs;
 use blockdb::internals::disk::simulated::SimDisk;
-use blockdb::internals::disk::{Access, Vfs};
+use blockdb::internals::disk::{FileAccess, Vfs};
 use blockdb::internals::host::simulated::SimRandom;
 use blockdb::{CollectionOptions, IndexOptions, Options, Tuning, doc};
 use blockdb_tests::simulation::master_key;
@@ -65,7 +65,7 @@ fn content(disk: &SimDisk, path: &Path) -> Option<Vec<u8>> {
     let files = Arc::new(disk.clone());
     let random = Arc::new(SimRandom::new(0));
     let vfs = EncryptedVfs::new(files, random, master_key(MASTER));
-    let file = vfs.open(path, Access::Read).ok()?;
+    let file = vfs.open(path, FileAccess::Read).ok()?;
     let mut bytes = vec![0; file.size().ok()? as usize];
     file.read_exact_at(&mut bytes, 0).ok()?;
     Some(bytes)

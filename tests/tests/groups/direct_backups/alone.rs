@@ -4,12 +4,13 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use blockdb::internals::backup::direct::{Bucket, Head, Sent};
+use blockdb::internals::backup::direct::{BackupBucket, BackupHead, UploadedBackup};
 use blockdb::internals::disk::simulated::SimDisk;
 use blockdb::internals::host::Host;
-use blockdb::internals::host::simulated::{Dice, SimClock};
+use blockdb::internals::host::simulated::{SeededRng, SimClock};
 use blockdb::{
-    Code, CollectionOptions, Db, EraseOptions, Error, Keep, MasterKey, Options, Result, doc,
+    BackupRetention, Code, CollectionOptions, Db, EraseOptions, Error, MasterKey, Options, Result,
+    doc,
 };
 use bytes::Bytes;
 
@@ -37,13 +38,13 @@ fn marked(options: &Options) -> Db {
     db
 }
 
-fn back_up(bucket: &SimBucket, db: &Db) -> Result<Sent> {
-    bucket.back_up(db.database(), &Keep::default(), &[])
+fn back_up(bucket: &SimBucket, db: &Db) -> Result<UploadedBackup> {
+    bucket.back_up(db.database(), &BackupRetention::default(), &[])
 }
 
 /// Adds a record that cannot be compressed.
 fn add_noise(db: &Db, name: &str, bytes: usize) {
-    let mut dice = Dice::new(db.collection(name).count().unwrap());
+    let mut dice = SeededRng::new(db.collection(name).count().unwrap());
     let text: String = (0..bytes).map(|_| char::from(b'0' + dice.below(64) as u8)).collect();
     db.collection(name).insert(doc! { "text": text }).unwrap();
 }
@@ -161,12 +162,12 @@ struct Replaced<'a> {
     gets_left: Cell<i64>,
 }
 
-impl Bucket for Replaced<'_> {
+impl BackupBucket for Replaced<'_> {
     fn address(&self) -> &str {
         self.bucket.address()
     }
 
-    fn head(&self) -> Result<Head> {
+    fn head(&self) -> Result<BackupHead> {
         self.bucket.head()
     }
 

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use blockdb::internals::archive::is_object;
 use blockdb::internals::archive::memory::MemoryStores;
 use blockdb::{
-    ArchiveSettings, BackupReport, Code, CollectionOptions, Db, Durability, EraseOptions, Keep,
-    Options, Record, Result, doc,
+    ArchiveSettings, BackupReport, BackupRetention, Code, CollectionOptions, Db, Durability,
+    EraseOptions, Options, Record, Result, doc,
 };
-use blockdb_tests::simulation::{FOLDER, Machine, tiny};
+use blockdb_tests::simulation::{FOLDER, SimMachine, tiny_tuning};
 
 use super::restored_with;
 use crate::bucket::SimBucket;
 
 /// A machine with its archive, and the bucket of its backups.
 struct Site {
-    machine: Machine,
+    machine: SimMachine,
     stores: MemoryStores,
     bucket: SimBucket,
 }
@@ -31,8 +31,9 @@ fn settings(backups: &str) -> ArchiveSettings {
 }
 
 impl Site {
-    fn new(masters: Vec<u8>) -> Site {
-        let machine = Machine { masters, ..Machine::new(tiny(), Durability::Sync, 1) };
+    fn new(master_keys: Vec<u8>) -> Site {
+        let machine =
+            SimMachine { master_keys, ..SimMachine::new(tiny_tuning(), Durability::Sync, 1) };
         let site = Site { machine, stores: MemoryStores::default(), bucket: SimBucket::default() };
         let db = site.machine.open().unwrap();
         db.create_collection("things", CollectionOptions::new().block_records(5)).unwrap();
@@ -51,13 +52,13 @@ impl Site {
     }
 
     fn back_up(&self, db: &Db) -> Result<BackupReport> {
-        self.bucket.back_up(db.database(), &Keep::default(), &[]).map(|sent| sent.report)
+        self.bucket.back_up(db.database(), &BackupRetention::default(), &[]).map(|sent| sent.report)
     }
 
     /// The options of another machine, which reaches `stores`.
     fn elsewhere(&self, stores: &MemoryStores) -> Options {
-        let masters = self.machine.masters.clone();
-        Machine { masters, ..Machine::new(tiny(), Durability::Sync, 2) }
+        let master_keys = self.machine.master_keys.clone();
+        SimMachine { master_keys, ..SimMachine::new(tiny_tuning(), Durability::Sync, 2) }
             .options()
             .archive_stores(Arc::new(stores.clone()))
     }
@@ -67,7 +68,7 @@ impl Site {
     }
 
     fn objects(&self) -> Vec<String> {
-        self.stores.held().objects.keys().filter(|it| is_object(it.as_ref())).cloned().collect()
+        self.stores.state().objects.keys().filter(|it| is_object(it.as_ref())).cloned().collect()
     }
 }
 
@@ -100,8 +101,11 @@ fn a_backup_copies_each_object_once_and_is_restored_without_the_archive() {
         archive(&db);
         let count = site.objects().len() as u64;
         assert_eq!(site.back_up(&db).unwrap().referred, 0);
-        let requests = site.stores.held().requests;
-        assert_eq!((site.back_up(&db).unwrap().blocks, site.stores.held().requests), (0, requests));
+        let requests = site.stores.state().requests;
+        assert_eq!(
+            (site.back_up(&db).unwrap().blocks, site.stores.state().requests),
+            (0, requests)
+        );
         assert_eq!(site.bucket.content().copies, copies.and(Some(count)));
 
         erase(&db, "k17");
@@ -142,13 +146,13 @@ fn a_lost_object_fails_a_backup_with_references_which_keeps_its_copy() {
     add(&db, 100..101);
     archive(&db);
     let name = site.objects().remove(0);
-    let lost = site.stores.held().objects.remove(&name).unwrap();
+    let lost = site.stores.state().objects.remove(&name).unwrap();
     assert_eq!(site.back_up(&db).unwrap_err().code(), Code::Corrupt);
     assert_eq!(site.restored(&site.stores), before);
 
-    site.stores.held().objects.insert(name.clone(), lost);
+    site.stores.state().objects.insert(name.clone(), lost);
     site.back_up(&db).unwrap();
-    site.stores.held().objects.remove(&name);
+    site.stores.state().objects.remove(&name);
     assert!(site.back_up(&db).unwrap_err().to_string().contains(&name));
 }
 
@@ -162,7 +166,7 @@ fn a_lost_piece_costs_only_the_rest_of_its_collection() {
     site.back_up(&db).unwrap();
     for lost in [1, 0] {
         let name = site.objects().remove(lost);
-        let content = site.stores.held().objects[&name].clone();
+        let content = site.stores.state().objects[&name].clone();
         site.bucket.content().objects.retain(|_, it| *it != content);
         let options = site.elsewhere(&site.stores);
         let error = restored_with(&options, &site.bucket, None).unwrap_err();
@@ -186,11 +190,11 @@ fn an_erasure_and_a_purge_reach_the_copy_of_a_lost_object() {
         archive(&db);
         site.back_up(&db).unwrap();
         let name = site.objects().remove(0);
-        site.stores.held().objects.remove(&name);
+        site.stores.state().objects.remove(&name);
         let options =
             EraseOptions { reason: "asked".into(), in_background: true, ..Default::default() };
         db.collection("things").erase(&["k3"], &options).unwrap();
-        site.stores.held().away_from = is_away.then_some(0);
+        site.stores.state().fail_from_request = is_away.then_some(0);
         site.back_up(&db).unwrap();
         assert_eq!(site.restored(&MemoryStores::default()).len(), 99);
 
@@ -208,7 +212,7 @@ fn a_new_backup_leaves_out_a_purged_log_that_has_lost_an_object() {
         let db = site.open(settings(backups));
         archive(&db);
         let name = site.objects().remove(1);
-        site.stores.held().objects.remove(&name);
+        site.stores.state().objects.remove(&name);
         db.drop_collection("things", true).unwrap();
         db.create_collection("things", CollectionOptions::new()).unwrap();
         add(&db, 0..3);

@@ -3,12 +3,12 @@
 use blockdb::internals::disk::simulated::CrashMode;
 use blockdb::internals::host::Clock;
 use blockdb::internals::host::simulated::SimRandom;
-use blockdb::internals::shard::prepared::{PrepareTerms, Share, TxnId, Verdict};
-use blockdb::internals::transaction::locks::LockFigures;
+use blockdb::internals::shard::prepared::{PrepareParams, PrepareVote, TxnId, TxnVerdict};
+use blockdb::internals::transaction::locks::LockStats;
 use blockdb::{Result, Tuning};
-use blockdb_tests::simulation::campaign::{Campaign, Name};
-use blockdb_tests::simulation::images::Crash;
-use blockdb_tests::simulation::{Machine, mixed, oracle, replica, tiny};
+use blockdb_tests::simulation::campaign::{Campaign, CaseId};
+use blockdb_tests::simulation::crash_images::Crash;
+use blockdb_tests::simulation::{SimMachine, mix_seeds, oracle, replica, tiny_tuning};
 
 use super::node::{Leg, Node};
 use super::{BALANCE, machine};
@@ -20,7 +20,7 @@ const DELTA: i64 = 5;
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Step {
     Prepare(u64),
-    Resolve(u64, Verdict),
+    Resolve(u64, TxnVerdict),
     Close(u64),
     Acknowledge(u64),
     RestartPoint,
@@ -36,9 +36,9 @@ const STEPS: [Step; 11] = [
     Step::Close(1),
     Step::RestartPoint,
     Step::Settle,
-    Step::Resolve(0, Verdict::Commit),
+    Step::Resolve(0, TxnVerdict::Commit),
     Step::RestartPoint,
-    Step::Resolve(2, Verdict::Abort),
+    Step::Resolve(2, TxnVerdict::Abort),
     Step::Acknowledge(1),
     Step::RestartPoint,
 ];
@@ -46,17 +46,17 @@ const STEPS: [Step; 11] = [
 /// A shard, and the terms of its transfers.
 struct Life {
     node: Node,
-    terms: [PrepareTerms; 3],
+    terms: [PrepareParams; 3],
 }
 
 impl Life {
-    fn begin(machine: Machine) -> Life {
+    fn begin(machine: SimMachine) -> Life {
         let node = Node::new(machine).expect("a node");
-        let terms = [(0, 1), (1, 0), (2, 1)].map(|(number, home)| PrepareTerms {
+        let terms = [(0, 1), (1, 0), (2, 1)].map(|(number, primary)| PrepareParams {
             txn: TxnId::new(node.machine.clock.wall_us(), &SimRandom::new(number)),
             attempt: 1,
-            home,
-            own: 0,
+            primary,
+            local_shard: 0,
             participants: vec![0, 1],
         });
         Life { node, terms }
@@ -66,7 +66,7 @@ impl Life {
         let terms = |number: u64| &self.terms[number as usize];
         let legs = |account| [Leg { shard: 0, account, delta: DELTA }];
         let node = &self.node;
-        let others = [Share { shard: 1, digest: Some([1; 32]) }];
+        let others = [PrepareVote { shard: 1, digest: Some([1; 32]) }];
         match step {
             Step::Prepare(n) => node.prepare(terms(n), &legs(n)).map(drop),
             Step::Resolve(n, verdict) => {
@@ -77,10 +77,11 @@ impl Life {
                 None => node.close_transfer(terms(n), &legs(n), &others).map(drop),
                 // The crash has cut the log between the three entries of this step.
                 Some(own) => {
-                    let shares = vec![Share { shard: 0, digest: Some(own.digest) }, others[0]];
+                    let shares =
+                        vec![PrepareVote { shard: 0, digest: Some(own.digest) }, others[0]];
                     let home = node.participant();
                     let txn = terms(n).txn;
-                    let (verdict, time_us) = home.decide(txn, Verdict::Commit, 1, shares)?;
+                    let (verdict, time_us) = home.decide(txn, TxnVerdict::Commit, 1, shares)?;
                     home.resolve(txn, verdict, time_us).map(drop)
                 }
             },
@@ -101,8 +102,8 @@ impl Life {
         let text = |error: blockdb::Error| error.to_string();
         let prepared = node.participant().prepared();
         let locks = &node.db().database().locks;
-        if locks.figures().detached != prepared.len() {
-            return Err(format!("{prepared:?} are prepared, with {:?}", locks.figures()));
+        if locks.stats().detached != prepared.len() {
+            return Err(format!("{prepared:?} are prepared, with {:?}", locks.stats()));
         }
         for step in &STEPS[done..] {
             self.take(*step).map_err(|error| format!("{step:?}: {error}"))?;
@@ -115,8 +116,8 @@ impl Life {
             return Err(format!("the balances are {balances:?}, and the transfers {shown:?}"));
         }
         let decisions = node.shard().snapshot().two_phase.decisions().count();
-        if decisions > 0 || locks.figures() != LockFigures::default() {
-            return Err(format!("{decisions} decisions and {:?} are left", locks.figures()));
+        if decisions > 0 || locks.stats() != LockStats::default() {
+            return Err(format!("{decisions} decisions and {:?} are left", locks.stats()));
         }
         oracle::verify(node.db()).map(drop)
     }
@@ -125,7 +126,7 @@ impl Life {
 #[test]
 fn a_crash_at_each_disk_operation_loses_no_step_that_succeeded() {
     let test = "a_crash_at_each_disk_operation_loses_no_step_that_succeeded";
-    Campaign::begin("groups", test, 4_000).rounds(|campaign, seed| {
+    Campaign::begin("groups", test, 4_000).run_rounds(|campaign, seed| {
         let whole = Life::begin(machine(seed));
         let first = whole.node.machine.disk.ops();
         assert_eq!(whole.run(&STEPS), STEPS.len());
@@ -135,13 +136,14 @@ fn a_crash_at_each_disk_operation_loses_no_step_that_succeeded() {
             Some(step) => vec![step],
             None => (0..campaign.cases.max(count)).collect(),
         };
-        campaign.each(&numbers, |number| {
-            let name = Name { seed, workload: "steps".into(), step: Some(*number), crash: None };
-            campaign.case(&name, || {
+        campaign.for_each_parallel(&numbers, |number| {
+            let name = CaseId { seed, workload: "steps".into(), step: Some(*number), crash: None };
+            campaign.run_case(&name, || {
                 let mut life = Life::begin(machine(seed));
                 life.node.machine.disk.crash_at(first + number % count);
                 let done = life.run(&STEPS);
-                let crash = Crash::plan(mixed(seed, *number), number / count + number, 1).next();
+                let crash =
+                    Crash::plan(mix_seeds(seed, *number), number / count + number, 1).next();
                 life.node.crash(crash.expect("one crash")).map_err(|error| error.to_string())?;
                 life.finish(done).map(|()| 1)
             });
@@ -155,7 +157,7 @@ fn a_kill_after_any_step_keeps_prepared_transactions_decisions_and_locks() {
         let mut life = Life::begin(machine(1));
         assert_eq!(life.run(&STEPS[..done]), done);
         let before = life.node.shard().snapshot().two_phase.clone();
-        life.node.crash(Crash { power: None, seed: 0 }).expect("it opens");
+        life.node.crash(Crash { power_loss: None, seed: 0 }).expect("it opens");
         assert_eq!(life.node.shard().snapshot().two_phase, before, "after {done} steps");
         life.finish(done).unwrap_or_else(|what| panic!("after {done} steps: {what}"));
     }
@@ -167,21 +169,21 @@ fn a_replay_with_other_size_limits_gives_the_same_leaves_and_the_same_open_trans
     let is_logged = |step: &Step| !matches!(step, Step::RestartPoint | Step::Settle);
     let steps: Vec<Step> = STEPS.into_iter().filter(is_logged).collect();
     for done in 1..=steps.len() {
-        let mut life = Life::begin(Machine { tuning: large.clone(), ..machine(2) });
+        let mut life = Life::begin(SimMachine { tuning: large.clone(), ..machine(2) });
         assert_eq!(life.run(&steps[..done]), done);
         let state = |node: &Node| {
-            let leaves = replica::committed(node.db().database()).expect("readable");
+            let leaves = replica::read_merkle_content(node.db().database()).expect("readable");
             (leaves, node.shard().snapshot().two_phase.clone())
         };
         let shard = life.node.shard();
         shard.seal_all().and_then(|()| shard.write_blocks()).expect("it works");
         let before = state(&life.node);
-        life.node.machine.tuning = tiny();
-        for power in [None, Some(CrashMode::M3)] {
-            life.node.crash(Crash { power, seed: done as u64 }).expect("it opens");
-            life.node.shard().settle().expect("it settles");
+        life.node.machine.tuning = tiny_tuning();
+        for power_loss in [None, Some(CrashMode::M3)] {
+            life.node.crash(Crash { power_loss, seed: done as u64 }).expect("it opens");
+            life.node.shard().quiesce().expect("it settles");
             let after = state(&life.node);
-            assert_eq!(replica::differ(&before.0, &after.0), None, "after {done} steps");
+            assert_eq!(replica::first_difference(&before.0, &after.0), None, "after {done} steps");
             assert_eq!(before.1, after.1, "after {done} steps");
         }
     }

@@ -7,13 +7,13 @@ mod participant;
 mod readers;
 
 use blockdb::Durability;
-use blockdb_tests::simulation::{Machine, tiny};
+use blockdb_tests::simulation::{SimMachine, tiny_tuning};
 
 /// Accounts on each shard.
 const ACCOUNTS: u64 = 4;
 /// Initial balance of each account.
 const BALANCE: i64 = 1_000;
 
-fn machine(seed: u64) -> Machine {
-    Machine::new(tiny(), Durability::Sync, seed)
+fn machine(seed: u64) -> SimMachine {
+    SimMachine::new(tiny_tuning(), Durability::Sync, seed)
 }

@@ -5,22 +5,22 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use blockdb::document::Value;
-use blockdb::internals::ledger::Slot;
+use blockdb::internals::ledger::BodySlot;
 use blockdb::internals::shard::Shard;
-use blockdb::internals::shard::commit::committer::Committed;
-use blockdb::internals::shard::entry::requests::Mark;
+use blockdb::internals::shard::commit::committer::CommitOutcome;
+use blockdb::internals::shard::entry::idempotency::IdempotencyKey;
 use blockdb::internals::shard::entry::{BatchBuilder, NewRecord, Proposal};
-use blockdb::internals::shard::prepared::{PrepareTerms, Share, TxnId};
+use blockdb::internals::shard::prepared::{PrepareParams, PrepareVote, TxnId};
 use blockdb::internals::shard::read::KeyRange;
-use blockdb::internals::shard::state::View;
-use blockdb::internals::shard::two_phase::{LockHolder, Participant};
-use blockdb::internals::transaction::locks::{Mode, lock_of};
+use blockdb::internals::shard::state::CollectionView;
+use blockdb::internals::shard::two_phase::{Participant, TxnLockHolder};
+use blockdb::internals::transaction::locks::{LockMode, key_lock};
 use blockdb::proof::{Hash, LeafKind};
 use blockdb::{
     Code, CollectionOptions, Db, Document, Error, IndexOptions, Result, TransactionOptions, doc,
 };
-use blockdb_tests::simulation::Machine;
-use blockdb_tests::simulation::images::Crash;
+use blockdb_tests::simulation::SimMachine;
+use blockdb_tests::simulation::crash_images::Crash;
 
 use super::{ACCOUNTS, BALANCE};
 
@@ -70,7 +70,7 @@ impl Look {
 /// One shard.
 pub struct Node {
     /// Its disk and clock.
-    pub machine: Machine,
+    pub machine: SimMachine,
     db: Option<Db>,
     openings: u64,
 }
@@ -94,7 +94,7 @@ fn balance_of(document: &Document) -> Result<i64> {
 
 impl Node {
     /// Creates a shard with filled accounts.
-    pub fn new(machine: Machine) -> Result<Self> {
+    pub fn new(machine: SimMachine) -> Result<Self> {
         let mut node = Node { machine, db: None, openings: 0 };
         node.open()?;
         let db = node.db();
@@ -142,83 +142,88 @@ impl Node {
 
     /// Reopens the database on the disk that `crash` leaves.
     pub fn crash(&mut self, crash: Crash) -> Result<()> {
-        self.machine.disk = crash.of(&self.machine.disk);
+        self.machine.disk = crash.image_of(&self.machine.disk);
         self.db = None;
         self.open()
     }
 
-    fn views(&self) -> Result<[View; 2]> {
+    fn views(&self) -> Result<[CollectionView; 2]> {
         let state = self.shard().snapshot();
         Ok([state.by_name("accounts")?.clone(), state.by_name("transfers")?.clone()])
     }
 
     /// Prepares this shard's part of a transfer.
-    pub fn prepare(&self, terms: &PrepareTerms, legs: &[Leg]) -> Result<Hash> {
+    pub fn prepare(&self, terms: &PrepareParams, legs: &[Leg]) -> Result<Hash> {
         self.prepare_for(None, terms, legs)
     }
 
     /// [`Node::prepare`] for a request of a client.
     pub fn prepare_for(
         &self,
-        request: Option<Mark>,
-        terms: &PrepareTerms,
+        request: Option<IdempotencyKey>,
+        terms: &PrepareParams,
         legs: &[Leg],
     ) -> Result<Hash> {
         // The message was repeated, and its locks are already held.
         if let Some(there) = self.shard().snapshot().two_phase.get(terms.txn)
-            && there.terms == *terms
+            && there.params == *terms
         {
             return Ok(there.digest);
         }
         self.evaluate(terms, legs, |proposal, holder| {
-            self.participant().prepare(terms.clone(), proposal.named(request), holder)
+            self.participant().prepare(
+                terms.clone(),
+                proposal.with_idempotency_key(request),
+                holder,
+            )
         })
     }
 
     /// Commits a transfer that all other participants have prepared. This is its home.
     pub fn close_transfer(
         &self,
-        terms: &PrepareTerms,
+        terms: &PrepareParams,
         legs: &[Leg],
-        others: &[Share],
-    ) -> Result<Committed> {
+        others: &[PrepareVote],
+    ) -> Result<CommitOutcome> {
         self.evaluate(terms, legs, |proposal, holder| {
-            self.participant().close(terms.clone(), proposal, others.to_vec(), holder)
+            self.participant().prepare_and_commit(terms.clone(), proposal, others.to_vec(), holder)
         })
     }
 
     /// Evaluates this shard's part of a transfer under locks, and passes it to `log`.
     fn evaluate<T>(
         &self,
-        terms: &PrepareTerms,
+        terms: &PrepareParams,
         legs: &[Leg],
-        log: impl FnOnce(Proposal, Box<dyn LockHolder>) -> Result<T>,
+        log: impl FnOnce(Proposal, Box<dyn TxnLockHolder>) -> Result<T>,
     ) -> Result<T> {
         let shard = self.shard();
         let locks = &self.db().database().locks;
-        let permit = shard.permit()?;
+        let permit = shard.write_permit()?;
         let [accounts, transfers] = self.views()?;
         let trace = trace_of(terms.txn);
         let mut owner = locks.begin();
         let deadline = locks.deadline_in_ms(0);
-        let mut wanted = vec![lock_of(transfers.collection.id, trace.as_bytes())];
+        let mut wanted = vec![key_lock(transfers.collection.id, trace.as_bytes())];
         wanted.extend(
-            legs.iter().map(|leg| lock_of(accounts.collection.id, account(leg.account).as_bytes())),
+            legs.iter()
+                .map(|leg| key_lock(accounts.collection.id, account(leg.account).as_bytes())),
         );
-        owner.lock_all(wanted, Mode::Exclusive, deadline)?;
+        owner.lock_all(wanted, LockMode::Exclusive, deadline)?;
         // This key is only read. Its lock is released after the prepare.
-        owner.lock(lock_of(transfers.collection.id, b"rules"), Mode::Shared, deadline)?;
+        owner.lock(key_lock(transfers.collection.id, b"rules"), LockMode::Shared, deadline)?;
         let mut collections = [&accounts.collection, &transfers.collection];
         collections.sort_by_key(|collection| collection.id);
-        let _gates = collections.map(|collection| collection.gate.read());
+        let _gates = collections.map(|collection| collection.collection_lock.read());
         let [accounts, transfers] = self.views()?;
         let mut batch = BatchBuilder::new(permit, Some(terms.txn.0));
-        batch.part(accounts.collection.id);
+        batch.begin_part(accounts.collection.id);
         for leg in legs {
             let key = account(leg.account);
-            let newest = accounts.collection.newest(key.as_bytes(), accounts.end_seq)?;
+            let newest = accounts.collection.newest_revision(key.as_bytes(), accounts.end_seq)?;
             let newest = newest.ok_or_else(|| Error::new(Code::NotFound, key.clone()))?;
-            let Slot::Live { body, .. } = accounts.collection.read(newest.seq)?.slot else {
+            let BodySlot::Live { body, .. } = accounts.collection.read(newest.seq)?.slot else {
                 return Err(Error::new(Code::NotFound, key));
             };
             let balance = balance_of(&Document::from_canonical(body)?)? + leg.delta;
@@ -226,11 +231,11 @@ impl Node {
             let record = record(&key, body.as_bytes(), self.salt());
             let revision = newest.rank + 1;
             let prev_seq = Some(newest.seq);
-            batch.record(&NewRecord { revision, prev_seq, ..record });
+            batch.add_record(&NewRecord { revision, prev_seq, ..record });
         }
-        batch.part(transfers.collection.id);
+        batch.begin_part(transfers.collection.id);
         let legs = doc! { "legs": legs.len() as i64 };
-        batch.record(&record(&trace, legs.as_bytes(), self.salt()));
+        batch.add_record(&record(&trace, legs.as_bytes(), self.salt()));
         log(batch.finish(), Box::new(owner))
     }
 

@@ -6,30 +6,31 @@ use blockdb::internals::disk::simulated::CrashMode;
 use blockdb::internals::host::Clock;
 use blockdb::internals::host::simulated::SimRandom;
 use blockdb::internals::limits::TOMBSTONE_MS;
-use blockdb::internals::shard::entry::requests::{Answer, Mark};
-use blockdb::internals::shard::prepared::{PrepareTerms, Share, TxnId, Verdict};
-use blockdb::internals::transaction::locks::LockFigures;
+use blockdb::internals::shard::entry::idempotency::{IdempotencyKey, RequestResult};
+use blockdb::internals::shard::prepared::{PrepareParams, PrepareVote, TxnId, TxnVerdict};
+use blockdb::internals::transaction::locks::LockStats;
 use blockdb::{
     Code, Durability, IndexOptions, LogBound, Result, Timestamp, Transaction, TransactionOptions,
     doc,
 };
-use blockdb_tests::simulation::images::Crash;
-use blockdb_tests::simulation::{Machine, oracle};
+use blockdb_tests::simulation::crash_images::Crash;
+use blockdb_tests::simulation::{SimMachine, oracle};
 
 use super::node::{Leg, Look, Node, account};
 use super::{ACCOUNTS, BALANCE, machine};
 
 /// Creates one shard, and a transfer that it shares with another shard. It is also the home shard.
-fn alone(seed: u64) -> (Node, PrepareTerms, [Leg; 2]) {
+fn alone(seed: u64) -> (Node, PrepareParams, [Leg; 2]) {
     let node = Node::new(machine(seed)).expect("a node");
     let txn = TxnId::new(node.machine.clock.wall_us(), &SimRandom::new(seed));
-    let terms = PrepareTerms { txn, attempt: 1, home: 0, own: 0, participants: vec![0, 1] };
+    let terms =
+        PrepareParams { txn, attempt: 1, primary: 0, local_shard: 0, participants: vec![0, 1] };
     let legs = [0, 1].map(|account| Leg { shard: 0, account, delta: 5 });
     (node, terms, legs)
 }
 
-fn shares(digest: [u8; 32]) -> Vec<Share> {
-    (0..2).map(|shard| Share { shard, digest: Some(digest) }).collect()
+fn shares(digest: [u8; 32]) -> Vec<PrepareVote> {
+    (0..2).map(|shard| PrepareVote { shard, digest: Some(digest) }).collect()
 }
 
 #[test]
@@ -50,24 +51,26 @@ fn a_prepared_transaction_outlives_the_log_segment_that_held_it() {
     node.db().settle().expect("it settles");
     assert!(before.iter().all(|old| !segments(&node).contains(old)), "the log was not recycled");
     for crash in [None, Some(CrashMode::M3)] {
-        node.crash(Crash { power: crash, seed: 3 }).expect("it opens");
+        node.crash(Crash { power_loss: crash, seed: 3 }).expect("it opens");
         assert_eq!(node.participant().prepared()[0].digest, digest);
         let refused = node.db().collection("accounts").put(&account(1), doc! {}, None);
         assert_eq!(refused.expect_err("locked").code(), Code::LockTimeout);
     }
-    let (verdict, time_us) =
-        node.participant().decide(terms.txn, Verdict::Commit, 1, shares(digest)).expect("complete");
-    assert_eq!(verdict, Verdict::Commit);
+    let (verdict, time_us) = node
+        .participant()
+        .decide(terms.txn, TxnVerdict::Commit, 1, shares(digest))
+        .expect("complete");
+    assert_eq!(verdict, TxnVerdict::Commit);
     let landed = node.participant().resolve(terms.txn, verdict, time_us).expect("decided");
     assert_eq!(node.participant().resolve(terms.txn, verdict, time_us).expect("again"), landed);
     let record = node.db().collection("accounts").get(&account(0)).expect("free").expect("there");
     assert_eq!((record.revision, record.seq), (2, landed.first_seqs[0]));
     assert_eq!(record.transaction, Some(terms.txn.to_string()));
     node.participant().acknowledge(terms.txn).expect("all have resolved");
-    assert_eq!(node.db().database().locks.figures(), LockFigures::default());
+    assert_eq!(node.db().database().locks.stats(), LockStats::default());
     node.reopen().expect("it opens");
     // After all participants have resolved, the decision has the time of the records.
-    assert_eq!(node.participant().decision(terms.txn), Some((Verdict::Commit, landed.time_us)));
+    assert_eq!(node.participant().decision(terms.txn), Some((TxnVerdict::Commit, landed.time_us)));
     oracle::verify(node.db()).expect("clean");
 }
 
@@ -91,8 +94,10 @@ fn a_read_that_ends_before_a_prepared_transaction_does_not_wait_for_it() {
     assert!(before.iter().all(|records| records.last() == Some(&last)));
     assert_eq!(accounts.erasures(LogBound::Open, LogBound::Open).expect("listed").len(), 0);
 
-    let (verdict, time_us) =
-        node.participant().decide(terms.txn, Verdict::Commit, 1, shares(digest)).expect("complete");
+    let (verdict, time_us) = node
+        .participant()
+        .decide(terms.txn, TxnVerdict::Commit, 1, shares(digest))
+        .expect("complete");
     node.participant().resolve(terms.txn, verdict, time_us).expect("decided");
     assert_eq!(read(), before);
 }
@@ -103,13 +108,13 @@ fn a_resolve_is_not_older_than_its_decision_nor_than_its_shard() {
     let last_us = node.shard().snapshot().last_time_us;
     // Each group of entries is a microsecond later than the one before.
     let is_just_after = |time_us: i64| (0..100).contains(&(time_us - last_us - 60_000_000));
-    let terms = PrepareTerms { home: 1, ..terms };
+    let terms = PrepareParams { primary: 1, ..terms };
     for (number, decided_us) in [(1, last_us + 60_000_000), (2, last_us - 60_000_000)] {
         let txn = TxnId::new(node.machine.clock.wall_us(), &SimRandom::new(number));
-        let terms = PrepareTerms { txn, ..terms.clone() };
+        let terms = PrepareParams { txn, ..terms.clone() };
         node.prepare(&terms, &legs).expect("prepared");
         let landed =
-            node.participant().resolve(txn, Verdict::Commit, decided_us).expect("prepared");
+            node.participant().resolve(txn, TxnVerdict::Commit, decided_us).expect("prepared");
         assert!(is_just_after(landed.time_us), "{}", landed.time_us);
         assert!(is_just_after(node.shard().snapshot().last_time_us));
     }
@@ -124,7 +129,7 @@ fn commit_times_grow_from_resolve_to_resolve_so_that_a_resumed_feed_misses_nothi
     let (node, terms, legs) = alone(17);
     let prepare = |number: u64, legs: &[Leg]| {
         let txn = TxnId::new(node.machine.clock.wall_us(), &SimRandom::new(number));
-        let terms = PrepareTerms { txn, home: 1, ..terms.clone() };
+        let terms = PrepareParams { txn, primary: 1, ..terms.clone() };
         node.prepare(&terms, legs).expect("prepared");
         txn
     };
@@ -134,7 +139,7 @@ fn commit_times_grow_from_resolve_to_resolve_so_that_a_resumed_feed_misses_nothi
     // Both are decided at the same time, which is later than all commits of this shard.
     let decided_us = node.shard().snapshot().last_time_us + 60_000_000;
     let resolve =
-        |txn| node.participant().resolve(txn, Verdict::Commit, decided_us).expect("prepared");
+        |txn| node.participant().resolve(txn, TxnVerdict::Commit, decided_us).expect("prepared");
     let earlier = resolve(first);
     let seen = node.db().changes("", None).expect("a feed");
     let last = seen.last().expect("the first transaction").expect("readable");
@@ -162,7 +167,7 @@ fn operations_on_a_collection_with_a_prepared_transaction_are_refused_and_name_i
         assert!(error.detail().contains(&terms.txn.to_string()), "{error}");
     }
     let (verdict, time_us) =
-        node.participant().decide(terms.txn, Verdict::Abort, 1, Vec::new()).expect("home");
+        node.participant().decide(terms.txn, TxnVerdict::Abort, 1, Vec::new()).expect("home");
     node.participant().resolve(terms.txn, verdict, time_us).expect("decided");
     accounts.drop_index("by_balance").expect("nothing is prepared any more");
 }
@@ -181,8 +186,10 @@ fn a_unique_index_is_not_ready_while_something_is_prepared() {
         assert_eq!(state(), "building");
     }
     let digest = node.participant().prepared()[0].digest;
-    let (verdict, time_us) =
-        node.participant().decide(terms.txn, Verdict::Commit, 1, shares(digest)).expect("complete");
+    let (verdict, time_us) = node
+        .participant()
+        .decide(terms.txn, TxnVerdict::Commit, 1, shares(digest))
+        .expect("complete");
     node.participant().resolve(terms.txn, verdict, time_us).expect("decided");
     node.db().settle().expect("it settles");
     assert_eq!(state(), "failed");
@@ -190,18 +197,19 @@ fn a_unique_index_is_not_ready_while_something_is_prepared() {
 
 #[test]
 fn steps_are_durable_in_mode_interval_too() {
-    let machine = Machine { durability: Durability::Interval(60_000), ..machine(15) };
+    let machine = SimMachine { durability: Durability::Interval(60_000), ..machine(15) };
     let mut node = Node::new(machine).expect("a node");
     let txn = TxnId::new(node.machine.clock.wall_us(), &SimRandom::new(15));
-    let terms = PrepareTerms { txn, attempt: 1, home: 0, own: 0, participants: vec![0, 1] };
+    let terms =
+        PrepareParams { txn, attempt: 1, primary: 0, local_shard: 0, participants: vec![0, 1] };
     let digest = node.prepare(&terms, &[Leg { shard: 0, account: 0, delta: 5 }]).expect("free");
-    node.crash(Crash { power: Some(CrashMode::M0), seed: 1 }).expect("it opens");
+    node.crash(Crash { power_loss: Some(CrashMode::M0), seed: 1 }).expect("it opens");
     assert_eq!(node.participant().prepared().len(), 1);
-    node.participant().decide(txn, Verdict::Commit, 1, shares(digest)).expect("complete");
-    node.crash(Crash { power: Some(CrashMode::M0), seed: 2 }).expect("it opens");
+    node.participant().decide(txn, TxnVerdict::Commit, 1, shares(digest)).expect("complete");
+    node.crash(Crash { power_loss: Some(CrashMode::M0), seed: 2 }).expect("it opens");
     let (verdict, time_us) = node.participant().decision(txn).expect("decided");
     node.participant().resolve(txn, verdict, time_us).expect("decided");
-    node.crash(Crash { power: Some(CrashMode::M0), seed: 3 }).expect("it opens");
+    node.crash(Crash { power_loss: Some(CrashMode::M0), seed: 3 }).expect("it opens");
     assert!(node.shows(txn).expect("readable"));
 }
 
@@ -231,8 +239,10 @@ fn a_scan_in_a_transaction_does_not_miss_records_that_are_committed_and_not_visi
     let (node, terms, legs) = alone(18);
     let digest = node.prepare(&terms, &legs).expect("prepared");
     // From here on, the coordinator tells its client that the transfer is committed.
-    let (verdict, time_us) =
-        node.participant().decide(terms.txn, Verdict::Commit, 1, shares(digest)).expect("complete");
+    let (verdict, time_us) = node
+        .participant()
+        .decide(terms.txn, TxnVerdict::Commit, 1, shares(digest))
+        .expect("complete");
     let begin = || node.db().begin(TransactionOptions::default()).expect("a transaction");
     for count in COUNTS {
         let refused = count(&begin()).expect_err("the old balances are not valid any more");
@@ -245,14 +255,15 @@ fn a_scan_in_a_transaction_does_not_miss_records_that_are_committed_and_not_visi
     for count in COUNTS {
         assert_eq!(count(&begin()).expect("nothing is prepared"), ACCOUNTS);
     }
-    assert_eq!(node.db().database().locks.figures(), LockFigures::default());
+    assert_eq!(node.db().database().locks.stats(), LockStats::default());
 }
 
-const REQUEST: Mark = Mark { lane: [7; 16], number: 1, digest: 5, keep_seconds: 3_600 };
+const REQUEST: IdempotencyKey =
+    IdempotencyKey { request_slot: [7; 16], number: 1, digest: 5, ttl_seconds: 3_600 };
 
 /// Repeats the request. Returns its stored result, or `None` if it would be executed now.
-fn repeat(node: &Node) -> Result<Option<Answer>> {
-    REQUEST.once(node.shard(), 0, |answer| Ok(Some(answer.clone())), || Ok(None))
+fn repeat(node: &Node) -> Result<Option<RequestResult>> {
+    REQUEST.execute_once(node.shard(), 0, |answer| Ok(Some(answer.clone())), || Ok(None))
 }
 
 #[test]
@@ -261,12 +272,14 @@ fn a_request_is_not_executed_again_as_soon_as_its_transaction_is_committed() {
     let digest = node.prepare_for(Some(REQUEST), &terms, &legs).expect("prepared");
     assert_eq!(repeat(&node).expect("not decided"), None);
     node.db().make_restart_point().expect("it is stored");
-    let (verdict, time_us) =
-        node.participant().decide(terms.txn, Verdict::Commit, 1, shares(digest)).expect("complete");
-    for power in [None, Some(CrashMode::M3)] {
+    let (verdict, time_us) = node
+        .participant()
+        .decide(terms.txn, TxnVerdict::Commit, 1, shares(digest))
+        .expect("complete");
+    for power_loss in [None, Some(CrashMode::M3)] {
         assert_eq!(repeat(&node).expect_err("not resolved").code(), Code::LockTimeout);
         node.db().make_restart_point().expect("it is stored");
-        node.crash(Crash { power, seed: 4 }).expect("it opens");
+        node.crash(Crash { power_loss, seed: 4 }).expect("it opens");
     }
     let landed = node.participant().resolve(terms.txn, verdict, time_us).expect("decided");
     let answer = repeat(&node).expect("resolved").expect("the result is stored");
@@ -282,21 +295,21 @@ fn of_two_transactions_for_one_request_the_home_commits_one() {
     let (node, terms, legs) = alone(20);
     let others = [2, 3].map(|account| Leg { shard: 0, account, delta: 5 });
     let txn = TxnId::new(node.machine.clock.wall_us(), &SimRandom::new(21));
-    let second = PrepareTerms { txn, ..terms.clone() };
+    let second = PrepareParams { txn, ..terms.clone() };
     let digests = [(&terms, &legs), (&second, &others)].map(|(terms, legs)| {
         node.prepare_for(Some(REQUEST), terms, legs).expect("not decided, and other accounts")
     });
     let decide = |txn, verdict, digest| node.participant().decide(txn, verdict, 1, shares(digest));
-    decide(terms.txn, Verdict::Commit, digests[0]).expect("the first one");
-    let refused = decide(second.txn, Verdict::Commit, digests[1]).expect_err("executed before");
+    decide(terms.txn, TxnVerdict::Commit, digests[0]).expect("the first one");
+    let refused = decide(second.txn, TxnVerdict::Commit, digests[1]).expect_err("executed before");
     assert_eq!(refused.code(), Code::Conflict);
-    decide(second.txn, Verdict::Abort, digests[1]).expect("it is not decided yet");
+    decide(second.txn, TxnVerdict::Abort, digests[1]).expect("it is not decided yet");
 }
 
 #[test]
 fn the_home_closes_a_transaction_only_with_the_digests_of_all_others() {
     let (node, terms, legs) = alone(22);
-    let other = |digest| vec![Share { shard: 1, digest }];
+    let other = |digest| vec![PrepareVote { shard: 1, digest }];
     for incomplete in [Vec::new(), other(None), shares([1; 32])] {
         let refused = node.close_transfer(&terms, &legs, &incomplete).expect_err("incomplete");
         assert_eq!(refused.code(), Code::Conflict);
@@ -310,18 +323,18 @@ fn the_home_closes_a_transaction_only_with_the_digests_of_all_others() {
     assert!(node.shows(terms.txn).expect("nothing is prepared"));
     let (verdict, decided_us) =
         node.participant().decision(terms.txn).expect("kept for the others");
-    assert!(verdict == Verdict::Commit && decided_us <= closed.time_us);
+    assert!(verdict == TxnVerdict::Commit && decided_us <= closed.time_us);
     let again = node.close_transfer(&terms, &legs, &complete).expect("the locks are free");
     assert_eq!(again, closed);
-    assert_eq!(node.db().database().locks.figures(), LockFigures::default());
+    assert_eq!(node.db().database().locks.stats(), LockStats::default());
 }
 
 #[test]
 fn the_home_does_not_close_a_transaction_that_another_participant_has_aborted() {
     let (node, terms, legs) = alone(23);
-    let complete = [Share { shard: 1, digest: Some([1; 32]) }];
+    let complete = [PrepareVote { shard: 1, digest: Some([1; 32]) }];
     // Another participant has waited too long.
-    node.participant().decide(terms.txn, Verdict::Abort, 1, Vec::new()).expect("it is the home");
+    node.participant().decide(terms.txn, TxnVerdict::Abort, 1, Vec::new()).expect("it is the home");
     let late = node.close_transfer(&terms, &legs, &complete).expect_err("aborted");
     assert_eq!(late.code(), Code::Conflict);
     assert!(!node.shows(terms.txn).expect("nothing is prepared"));
@@ -330,7 +343,7 @@ fn the_home_does_not_close_a_transaction_that_another_participant_has_aborted() 
 #[test]
 fn every_kind_of_read_waits_for_a_prepared_transaction_and_names_it() {
     let (node, terms, legs) = alone(24);
-    let terms = PrepareTerms { home: 1, ..terms };
+    let terms = PrepareParams { primary: 1, ..terms };
     node.prepare(&terms, &legs).expect("prepared");
     for look in Look::ALL {
         let Err(refused) = node.sum(look) else { panic!("{look:?} returns the old balances") };
@@ -338,7 +351,7 @@ fn every_kind_of_read_waits_for_a_prepared_transaction_and_names_it() {
         assert!(refused.detail().contains(&terms.txn.to_string()), "{look:?}: {refused}");
     }
     let decided_us = node.machine.clock.wall_us();
-    node.participant().resolve(terms.txn, Verdict::Commit, decided_us).expect("prepared");
+    node.participant().resolve(terms.txn, TxnVerdict::Commit, decided_us).expect("prepared");
     for look in Look::ALL {
         assert_eq!(node.sum(look).expect("resolved"), ACCOUNTS as i64 * BALANCE + 10, "{look:?}");
     }
@@ -346,7 +359,9 @@ fn every_kind_of_read_waits_for_a_prepared_transaction_and_names_it() {
 
 #[test]
 fn the_first_decision_stays() {
-    for (first, second) in [(Verdict::Commit, Verdict::Abort), (Verdict::Abort, Verdict::Commit)] {
+    for (first, second) in
+        [(TxnVerdict::Commit, TxnVerdict::Abort), (TxnVerdict::Abort, TxnVerdict::Commit)]
+    {
         let (node, terms, legs) = alone(25);
         let digest = node.prepare(&terms, &legs).expect("prepared");
         let decide = |verdict| node.participant().decide(terms.txn, verdict, 1, shares(digest));
@@ -360,10 +375,11 @@ fn the_first_decision_stays() {
 fn the_home_decides_to_commit_only_with_the_digests_of_all_participants() {
     let (node, terms, legs) = alone(26);
     let digest = node.prepare(&terms, &legs).expect("prepared");
-    let own = || Share { shard: 0, digest: Some(digest) };
-    for incomplete in [vec![own()], vec![own(), Share { shard: 1, digest: None }], shares([1; 32])]
+    let own = || PrepareVote { shard: 0, digest: Some(digest) };
+    for incomplete in
+        [vec![own()], vec![own(), PrepareVote { shard: 1, digest: None }], shares([1; 32])]
     {
-        let refused = node.participant().decide(terms.txn, Verdict::Commit, 1, incomplete);
+        let refused = node.participant().decide(terms.txn, TxnVerdict::Commit, 1, incomplete);
         assert_eq!(refused.expect_err("incomplete").code(), Code::Conflict);
         assert_eq!(node.participant().decision(terms.txn), None);
     }
@@ -372,15 +388,17 @@ fn the_home_decides_to_commit_only_with_the_digests_of_all_participants() {
 #[test]
 fn a_late_prepare_is_refused_after_an_abort_and_also_when_the_abort_is_forgotten() {
     let (node, terms, legs) = alone(27);
-    let terms = PrepareTerms { home: 1, ..terms };
+    let terms = PrepareParams { primary: 1, ..terms };
     let abort = |txn| {
         let decided_us = node.machine.clock.wall_us();
-        node.participant().resolve(txn, Verdict::Abort, decided_us).expect("nothing is prepared");
+        node.participant()
+            .resolve(txn, TxnVerdict::Abort, decided_us)
+            .expect("nothing is prepared");
     };
     let refusal = || {
         let refused = node.prepare(&terms, &legs).expect_err("aborted");
         assert!(!node.participant().has_prepared());
-        assert_eq!(node.db().database().locks.figures(), LockFigures::default());
+        assert_eq!(node.db().database().locks.stats(), LockStats::default());
         refused.code()
     };
     abort(terms.txn);

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use blockdb::document::Value;
 use blockdb::internals::host::Clock;
-use blockdb::internals::host::simulated::{Dice, SimRandom};
-use blockdb::internals::shard::prepared::{PrepareTerms, Share, TxnId, Verdict};
-use blockdb::internals::transaction::locks::{LockFigures, Mode, lock_of};
+use blockdb::internals::host::simulated::{SeededRng, SimRandom};
+use blockdb::internals::shard::prepared::{PrepareParams, PrepareVote, TxnId, TxnVerdict};
+use blockdb::internals::transaction::locks::{LockMode, LockStats, key_lock};
 use blockdb::{Collection, Db, Durability, Options, Record, doc};
 use blockdb_tests::simulation::oracle;
 
@@ -59,26 +59,26 @@ impl Threads {
         &self,
         legs: &[Leg],
         change: impl Fn(i64, &Leg) -> i64,
-        dice: &mut Dice,
+        dice: &mut SeededRng,
         told: impl FnOnce(),
     ) {
         use blockdb::internals::shard::entry::{BatchBuilder, NewRecord};
         use blockdb::proof::LeafKind;
         let clock = blockdb::internals::host::real::RealClock::new();
-        let txn = TxnId::new(clock.wall_us(), &SimRandom::new(dice.bits()));
+        let txn = TxnId::new(clock.wall_us(), &SimRandom::new(dice.next_u64()));
         let mut participants: Vec<u32> = legs.iter().map(|leg| leg.shard).collect();
         participants.sort_unstable();
         participants.dedup();
-        let home = participants[dice.below(participants.len() as u64) as usize];
+        let primary = participants[dice.below(participants.len() as u64) as usize];
         let mut owners = Vec::new();
         for shard in &participants {
             let database = self.nodes[*shard as usize].database();
             let id = database.shard.snapshot().by_name("accounts").expect("there").collection.id;
             let mut owner = database.locks.begin();
             let own = legs.iter().filter(|leg| leg.shard == *shard);
-            let locks = own.map(|leg| lock_of(id, account(leg.account).as_bytes())).collect();
+            let locks = own.map(|leg| key_lock(id, account(leg.account).as_bytes())).collect();
             let deadline = database.locks.deadline_in_ms(60_000);
-            owner.lock_all(locks, Mode::Exclusive, deadline).expect("nobody waits in a cycle");
+            owner.lock_all(locks, LockMode::Exclusive, deadline).expect("nobody waits in a cycle");
             owners.push(owner);
         }
         let mut digests = Vec::new();
@@ -86,21 +86,24 @@ impl Threads {
             let database = self.nodes[*shard as usize].database();
             let collection =
                 database.shard.snapshot().by_name("accounts").expect("there").collection.clone();
-            let _gate = collection.gate.read();
+            let _gate = collection.collection_lock.read();
             let view = database.shard.snapshot().by_name("accounts").expect("there").clone();
-            let mut batch =
-                BatchBuilder::new(database.shard.permit().expect("a log of its own"), Some(txn.0));
-            batch.part(collection.id);
+            let mut batch = BatchBuilder::new(
+                database.shard.write_permit().expect("a log of its own"),
+                Some(txn.0),
+            );
+            batch.begin_part(collection.id);
             for leg in legs.iter().filter(|leg| leg.shard == *shard) {
                 let key = account(leg.account);
-                let newest = collection.newest(key.as_bytes(), view.end_seq).expect("readable");
+                let newest =
+                    collection.newest_revision(key.as_bytes(), view.end_seq).expect("readable");
                 let newest = newest.expect("an account");
                 let record = self.accounts(*shard).get(&key).expect("locked").expect("there");
                 let Ok(Some(Value::Int(balance))) = record.document.get("balance") else {
                     panic!("no balance in {record:?}")
                 };
                 let body = doc! { "balance": change(balance, leg) };
-                batch.record(&NewRecord {
+                batch.add_record(&NewRecord {
                     kind: LeafKind::Record,
                     key: Some(key.as_bytes()),
                     revision: newest.rank + 1,
@@ -111,21 +114,23 @@ impl Threads {
                     salt: [1; 16],
                 });
             }
-            let terms = PrepareTerms {
+            let terms = PrepareParams {
                 txn,
                 attempt: 1,
-                home,
-                own: *shard,
+                primary,
+                local_shard: *shard,
                 participants: participants.clone(),
             };
             let prepared =
                 database.shard.participant().prepare(terms, batch.finish(), Box::new(owner));
             let digest = Some(prepared.expect("prepared"));
-            digests.push(Share { shard: *shard, digest });
+            digests.push(PrepareVote { shard: *shard, digest });
         }
-        let home = &self.nodes[home as usize].database().shard;
-        let (verdict, time_us) =
-            home.participant().decide(txn, Verdict::Commit, 1, digests).expect("all are prepared");
+        let primary = &self.nodes[primary as usize].database().shard;
+        let (verdict, time_us) = primary
+            .participant()
+            .decide(txn, TxnVerdict::Commit, 1, digests)
+            .expect("all are prepared");
         told();
         let from = dice.below(3) as usize;
         for number in 0..participants.len() {
@@ -134,7 +139,7 @@ impl Threads {
             let shard = &self.nodes[shard as usize].database().shard;
             shard.participant().resolve(txn, verdict, time_us).expect("decided");
         }
-        home.participant().acknowledge(txn).expect("all have resolved");
+        primary.participant().acknowledge(txn).expect("all have resolved");
     }
 
     /// Reads the first account of a shard in a transaction, by a scan or by a query.
@@ -151,7 +156,7 @@ impl Threads {
 
     fn finish(self) {
         for db in &self.nodes {
-            assert_eq!(db.database().locks.figures(), LockFigures::default());
+            assert_eq!(db.database().locks.stats(), LockStats::default());
             assert!(!db.database().shard.participant().has_prepared());
             oracle::verify(db).expect("clean");
         }
@@ -189,12 +194,12 @@ fn a_plain_reader_never_sees_an_answered_transaction_at_one_shard_and_not_at_ano
             let answered = &answered;
             let over = &over;
             scope.spawn(move || {
-                let mut dice = Dice::new(reader);
+                let mut dice = SeededRng::new(reader);
                 let mut newest = BALANCE;
                 while !over.load(Ordering::Acquire) {
                     let known = answered.load(Ordering::Acquire);
                     let accounts = threads.accounts(dice.below(u64::from(SHARDS)) as u32);
-                    let found = balance(&accounts, 0, dice.bits());
+                    let found = balance(&accounts, 0, dice.next_u64());
                     assert!(found >= known, "answered {known}, and {found} is read");
                     assert!(found >= newest, "read {newest} elsewhere, and {found} here");
                     newest = found;
@@ -202,7 +207,7 @@ fn a_plain_reader_never_sees_an_answered_transaction_at_one_shard_and_not_at_ano
             });
         }
         let _over = Over(&over);
-        let mut dice = Dice::new(5);
+        let mut dice = SeededRng::new(5);
         let legs: Vec<Leg> = (0..SHARDS).map(|shard| Leg { shard, account: 0, delta: 1 }).collect();
         let count = if blockdb_tests::is_debug_build() { 200 } else { 2_000 };
         for _ in 0..count {
@@ -226,7 +231,7 @@ fn a_reader_with_shared_locks_at_all_shards_sees_the_whole_sum() {
         let writers: Vec<_> = (0..2)
             .map(|writer| {
                 scope.spawn(move || {
-                    let mut dice = Dice::new(writer);
+                    let mut dice = SeededRng::new(writer);
                     for _ in 0..300 {
                         let from = dice.below(u64::from(SHARDS)) as u32;
                         let leg = |shard, delta, account| Leg { shard, account, delta };
@@ -247,10 +252,10 @@ fn a_reader_with_shared_locks_at_all_shards_sees_the_whole_sum() {
                     let database = db.database();
                     let state = database.shard.snapshot();
                     let id = state.by_name("accounts").expect("there").collection.id;
-                    let locks = (0..ACCOUNTS).map(|n| lock_of(id, account(n).as_bytes()));
+                    let locks = (0..ACCOUNTS).map(|n| key_lock(id, account(n).as_bytes()));
                     let mut owner = database.locks.begin();
                     let deadline = database.locks.deadline_in_ms(60_000);
-                    owner.lock_all(locks.collect(), Mode::Shared, deadline).expect("in order");
+                    owner.lock_all(locks.collect(), LockMode::Shared, deadline).expect("in order");
                     owners.push(owner);
                 }
                 let sum: i64 = (0..SHARDS)
@@ -269,7 +274,7 @@ fn a_reader_with_shared_locks_at_all_shards_sees_the_whole_sum() {
 fn a_scan_in_a_transaction_contains_every_transaction_that_was_answered_before() {
     let threads = Threads::new();
     let legs: Vec<Leg> = (0..SHARDS).map(|shard| Leg { shard, account: 0, delta: 1 }).collect();
-    let mut dice = Dice::new(6);
+    let mut dice = SeededRng::new(6);
     let count = if blockdb_tests::is_debug_build() { 100 } else { 1_000 };
     for number in 1..=count {
         std::thread::scope(|scope| {

@@ -9,26 +9,26 @@ const LINES_MAX: usize = 6;
 /// Number of lines that are shown of a failed part. Test runners list their failures last.
 const PART_LINES_MAX: usize = 60;
 /// Number of characters that are shown of each line.
-const LINE_MAX: usize = 300;
+const LINE_CHARS_MAX: usize = 300;
 
-static NOTED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+static FAILURES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Records the tests that have failed according to a JUnit report of nextest.
-pub fn note_tests(report: &str) {
-    NOTED.lock().unwrap_or_else(PoisonError::into_inner).extend(failures(report));
+pub fn record_tests(report: &str) {
+    FAILURES.lock().unwrap_or_else(PoisonError::into_inner).extend(parse_failures(report));
 }
 
 /// Records the end of the `output` of a part that has failed.
-pub fn note_part(name: &str, output: &str) {
-    NOTED.lock().unwrap_or_else(PoisonError::into_inner).push(ending(name, output));
+pub fn record_part(name: &str, output: &str) {
+    FAILURES.lock().unwrap_or_else(PoisonError::into_inner).push(output_tail(name, output));
 }
 
 /// Returns the name and some lines of each failure that was recorded since the last call.
 pub fn take() -> Vec<String> {
-    std::mem::take(&mut NOTED.lock().unwrap_or_else(PoisonError::into_inner))
+    std::mem::take(&mut FAILURES.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
-fn failures(report: &str) -> Vec<String> {
+fn parse_failures(report: &str) -> Vec<String> {
     let failure = |case: &str| {
         let (_, failure) = case.split_once("<failure").or_else(|| case.split_once("<error"))?;
         let (tag, rest) = failure.split_once('>')?;
@@ -39,15 +39,15 @@ fn failures(report: &str) -> Vec<String> {
     nextest::cases(report).filter_map(failure).collect()
 }
 
-fn ending(name: &str, output: &str) -> String {
-    let earlier = output.lines().count().saturating_sub(PART_LINES_MAX);
-    indented(format!("{name} has ended with:"), output.lines().skip(earlier))
+fn output_tail(name: &str, output: &str) -> String {
+    let skipped_lines = output.lines().count().saturating_sub(PART_LINES_MAX);
+    indented(format!("{name} has ended with:"), output.lines().skip(skipped_lines))
 }
 
 fn indented<'a>(mut title: String, lines: impl Iterator<Item = &'a str>) -> String {
     for line in lines {
         title.push_str("\n          ");
-        title.extend(line.chars().take(LINE_MAX));
+        title.extend(line.chars().take(LINE_CHARS_MAX));
     }
     title
 }
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_failed_part_is_shown_with_its_last_lines() {
-        let shown = ending("node", &format!("first\n{}the cause\n", "passed\n".repeat(100)));
+        let shown = output_tail("node", &format!("first\n{}the cause\n", "passed\n".repeat(100)));
         assert!(shown.starts_with("node has ended with:\n          passed\n"), "{shown}");
         assert!(shown.ends_with("\n          the cause"), "{shown}");
         assert_eq!(shown.lines().count(), 1 + PART_LINES_MAX);
@@ -81,6 +81,6 @@ mod tests {
             "a::b m::bad\n          at 'a.rs'\n          1 < 2",
             "a::b slow\n          type=\"test timeout\"",
         ];
-        assert_eq!(failures(report), expected);
+        assert_eq!(parse_failures(report), expected);
     }
 }

@@ -8,18 +8,18 @@ use crate::terminal;
 
 /// The error of a part that cannot run on this machine. It contains the reason, and does not make the run fail.
 #[derive(Debug)]
-pub struct Skipped(pub String);
+pub struct PartSkipped(pub String);
 
-impl fmt::Display for Skipped {
+impl fmt::Display for PartSkipped {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Skipped {}
+impl std::error::Error for PartSkipped {}
 
 /// The checks that no full run includes, and the commands that run them.
-pub const ON_REQUEST: [(&str, &str); 7] = [
+pub const MANUAL_CHECKS: [(&str, &str); 7] = [
     ("swift", "it needs a separate Debian of 3 GB; run `cargo xtask test --swift`"),
     ("sql tests", "they are slow to build; run `cargo xtask sql`"),
     ("platforms", "tests of other systems need emulators; run `cargo xtask platforms`"),
@@ -33,25 +33,25 @@ pub const ON_REQUEST: [(&str, &str); 7] = [
 ];
 
 /// The checks that were left out of parts that ran.
-static NOTED: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
+static SKIPPED_CHECKS: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
 
 /// Reports that a part runs without `check`, now and again in the last table.
-pub fn note(check: &str, reason: &str) {
-    let mut noted = NOTED.lock().unwrap_or_else(PoisonError::into_inner);
+pub fn record(check: &str, reason: &str) {
+    let mut checks = SKIPPED_CHECKS.lock().unwrap_or_else(PoisonError::into_inner);
     let entry = (check.to_owned(), reason.to_owned());
-    if !noted.contains(&entry) {
+    if !checks.contains(&entry) {
         terminal::skipped(&format!("{check}: {reason}"));
-        noted.push(entry);
+        checks.push(entry);
     }
 }
 
 /// Returns the checks that were recorded since the last call, with their reasons.
 pub fn take() -> Vec<(String, String)> {
-    std::mem::take(&mut NOTED.lock().unwrap_or_else(PoisonError::into_inner))
+    std::mem::take(&mut SKIPPED_CHECKS.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
 /// The skipped tests in the output of `pytest -rs`, each as its source location and its reason.
-pub fn of_pytest(output: &str) -> impl Iterator<Item = &str> {
+pub fn parse_pytest_skips(output: &str) -> impl Iterator<Item = &str> {
     output.lines().filter_map(|line| Some(line.strip_prefix("SKIPPED [")?.split_once("] ")?.1))
 }
 
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn the_reasons_of_pytest_are_found() {
         let output = ".s..\nSKIPPED [1] test_events.py:24: there is no Chromium in PATH\n3 passed, 1 skipped\n";
-        let found: Vec<&str> = of_pytest(output).collect();
+        let found: Vec<&str> = parse_pytest_skips(output).collect();
         assert_eq!(found, ["test_events.py:24: there is no Chromium in PATH"]);
     }
 }

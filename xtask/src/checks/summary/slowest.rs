@@ -6,46 +6,47 @@ use crate::checks::nextest;
 use crate::terminal;
 
 /// Number of tests that are shown.
-const SHOWN: usize = 30;
+const SHOWN_TESTS_MAX: usize = 30;
 
 /// A test and its duration.
 #[derive(Debug, PartialEq)]
-struct Timed {
+struct TestDuration {
     title: String,
     seconds: f64,
 }
 
-static NOTED: Mutex<Vec<Timed>> = Mutex::new(Vec::new());
+static DURATIONS: Mutex<Vec<TestDuration>> = Mutex::new(Vec::new());
 
 /// Records the durations of the tests in a JUnit report of nextest.
-pub fn note(report: &str) {
-    NOTED.lock().unwrap_or_else(PoisonError::into_inner).extend(durations(report));
+pub fn record(report: &str) {
+    DURATIONS.lock().unwrap_or_else(PoisonError::into_inner).extend(durations(report));
 }
 
 /// Prints the slowest of the recorded tests, if there are any.
 pub fn print() {
-    let tests = slowest(std::mem::take(&mut NOTED.lock().unwrap_or_else(PoisonError::into_inner)));
+    let tests =
+        slowest(std::mem::take(&mut DURATIONS.lock().unwrap_or_else(PoisonError::into_inner)));
     if tests.is_empty() {
         return;
     }
     terminal::begin("slowest", "the Rust tests that took longest, next to other tests");
-    for Timed { title, seconds } in tests {
+    for TestDuration { title, seconds } in tests {
         terminal::text(&format!("{seconds:>7.1} s  {title}"));
     }
     terminal::text("");
 }
 
-fn durations(report: &str) -> Vec<Timed> {
-    let timed = |case| {
+fn durations(report: &str) -> Vec<TestDuration> {
+    let parse_case = |case| {
         let seconds = nextest::attribute(case, "time")?.parse().ok()?;
-        Some(Timed { title: nextest::title(case)?, seconds })
+        Some(TestDuration { title: nextest::title(case)?, seconds })
     };
-    nextest::cases(report).filter_map(timed).collect()
+    nextest::cases(report).filter_map(parse_case).collect()
 }
 
-fn slowest(mut tests: Vec<Timed>) -> Vec<Timed> {
+fn slowest(mut tests: Vec<TestDuration>) -> Vec<TestDuration> {
     tests.sort_by(|one, other| other.seconds.total_cmp(&one.seconds));
-    tests.truncate(SHOWN);
+    tests.truncate(SHOWN_TESTS_MAX);
     tests
 }
 
@@ -58,8 +59,8 @@ mod tests {
         let case = |n| format!(r#"<testcase name="t{n}" classname="a::b" time="{n}.5"/>"#);
         let cases: String = (0..40).map(case).collect();
         let tests = slowest(durations(&format!(r#"<testsuite time="999">{cases}</testsuite>"#)));
-        assert_eq!(tests.len(), SHOWN);
-        assert_eq!(tests[0], Timed { title: "a::b t39".to_owned(), seconds: 39.5 });
-        assert_eq!(tests[SHOWN - 1].title, "a::b t10");
+        assert_eq!(tests.len(), SHOWN_TESTS_MAX);
+        assert_eq!(tests[0], TestDuration { title: "a::b t39".to_owned(), seconds: 39.5 });
+        assert_eq!(tests[SHOWN_TESTS_MAX - 1].title, "a::b t10");
     }
 }

@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 
-use super::skipped::Skipped;
-use crate::checks::{Part, leftovers};
+use super::skipped::PartSkipped;
+use crate::checks::{CiPart, leaked_processes};
 use crate::{step, terminal};
 
 /// How a part has ended.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum PartOutcome {
     Passed,
     /// The part cannot run on this machine, for this reason.
     Skipped(String),
@@ -18,63 +18,66 @@ pub enum Outcome {
 }
 
 /// The outcome, compile time and remaining run time of a part.
-pub struct Spent {
-    pub part: Part,
-    pub outcome: Outcome,
-    compiling: Duration,
-    running: Duration,
+pub struct PartResult {
+    pub part: CiPart,
+    pub outcome: PartOutcome,
+    compile_time: Duration,
+    run_time: Duration,
 }
 
 /// Runs a part with `work`, and measures it. The part fails if it leaves a process behind.
-pub fn spend(part: Part, work: impl Fn(Part) -> anyhow::Result<()>) -> Spent {
+pub fn measure_part(part: CiPart, work: impl Fn(CiPart) -> anyhow::Result<()>) -> PartResult {
     let started = Instant::now();
-    let compiled = step::compiling();
-    let (result, left) = leftovers::after(&part.name(), leftovers::GRACE, || work(part));
-    let compiling = step::compiling() - compiled;
-    let running = started.elapsed().saturating_sub(compiling);
-    let mut outcome = judge(part, result);
-    if !left.is_empty() {
+    let compile_time_before = step::total_compile_time();
+    let (result, leaked) =
+        leaked_processes::run_and_kill_leaked(&part.name(), leaked_processes::GRACE_PERIOD, || {
+            work(part)
+        });
+    let compile_time = step::total_compile_time() - compile_time_before;
+    let run_time = started.elapsed().saturating_sub(compile_time);
+    let mut outcome = to_outcome(part, result);
+    if !leaked.is_empty() {
         let error =
-            anyhow!("a test must end its processes, but left these:\n  {}", left.join("\n  "));
-        outcome = judge(part, Err(error));
+            anyhow!("a test must end its processes, but left these:\n  {}", leaked.join("\n  "));
+        outcome = to_outcome(part, Err(error));
     }
-    Spent { part, outcome, compiling, running }
+    PartResult { part, outcome, compile_time, run_time }
 }
 
 /// Returns the outcome for the result of a part, and prints its error.
-fn judge(part: Part, result: anyhow::Result<()>) -> Outcome {
-    match result.map_err(anyhow::Error::downcast::<Skipped>) {
-        Ok(()) => Outcome::Passed,
+fn to_outcome(part: CiPart, result: anyhow::Result<()>) -> PartOutcome {
+    match result.map_err(anyhow::Error::downcast::<PartSkipped>) {
+        Ok(()) => PartOutcome::Passed,
         // The reason must fit in one row.
-        Err(Ok(Skipped(reason))) => Outcome::Skipped(reason.replace("\n ", "")),
+        Err(Ok(PartSkipped(reason))) => PartOutcome::Skipped(reason.replace("\n ", "")),
         Err(Err(error)) => {
             terminal::row(false, &format!("{}: {error:#}", part.name()));
-            Outcome::Failed
+            PartOutcome::Failed
         }
     }
 }
 
 /// Prints the times of all parts, each skipped check with its reason, the sums, and the duration of the run. The sums are larger
 /// if parts ran at the same time.
-pub fn print(spent: &[Spent], skipped: &[(String, String)], elapsed: Duration) {
-    let row = |is_ok: bool, name: &str, compiling: Duration, running: Duration| {
-        let compiling = terminal::seconds(compiling);
-        let running = terminal::seconds(running);
-        terminal::row(is_ok, &format!("{name:<14} {compiling:>14} {running:>14}"));
+pub fn print(results: &[PartResult], skipped: &[(String, String)], elapsed: Duration) {
+    let row = |is_ok: bool, name: &str, compile_time: Duration, run_time: Duration| {
+        let compile_time = terminal::format_duration(compile_time);
+        let run_time = terminal::format_duration(run_time);
+        terminal::row(is_ok, &format!("{name:<14} {compile_time:>14} {run_time:>14}"));
     };
     let skip = |name: &str, reason: &str| terminal::skipped(&format!("{name:<14} {reason}"));
     terminal::row(true, &format!("{:<14} {:>14} {:>14}", "part", "compiling", "running"));
-    for Spent { part, outcome, compiling, running } in spent {
+    for PartResult { part, outcome, compile_time, run_time } in results {
         match outcome {
-            Outcome::Skipped(reason) => skip(&part.name(), reason),
-            _ => row(*outcome == Outcome::Passed, &part.name(), *compiling, *running),
+            PartOutcome::Skipped(reason) => skip(&part.name(), reason),
+            _ => row(*outcome == PartOutcome::Passed, &part.name(), *compile_time, *run_time),
         }
     }
     skipped.iter().for_each(|(check, reason)| skip(check, reason));
-    let sum = |of: fn(&Spent) -> Duration| spent.iter().map(of).sum();
-    let is_ok = spent.iter().all(|part| part.outcome != Outcome::Failed);
-    row(is_ok, "sum", sum(|part| part.compiling), sum(|part| part.running));
-    terminal::row(is_ok, &format!("{:<14} {:>29}", "duration", terminal::seconds(elapsed)));
+    let sum = |field: fn(&PartResult) -> Duration| results.iter().map(field).sum();
+    let is_ok = results.iter().all(|part| part.outcome != PartOutcome::Failed);
+    row(is_ok, "sum", sum(|part| part.compile_time), sum(|part| part.run_time));
+    terminal::row(is_ok, &format!("{:<14} {:>29}", "duration", terminal::format_duration(elapsed)));
 }
 
 #[cfg(test)]
@@ -86,14 +89,16 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("table.txt");
         let run = || {
-            let spent = [
-                spend(Part::Fmt, |_| Ok(())),
-                spend(Part::Network, |_| Err(Skipped("it needs root".to_owned()).into())),
-                spend(Part::Deny, |_| Err(anyhow!("a licence is unknown"))),
+            let results = [
+                measure_part(CiPart::Fmt, |_| Ok(())),
+                measure_part(CiPart::Network, |_| {
+                    Err(PartSkipped("it needs root".to_owned()).into())
+                }),
+                measure_part(CiPart::Deny, |_| Err(anyhow!("a licence is unknown"))),
             ];
-            print(&spent, &[("browser".to_owned(), "it is missing".to_owned())], Duration::ZERO);
+            print(&results, &[("browser".to_owned(), "it is missing".to_owned())], Duration::ZERO);
         };
-        terminal::collect(&file, run).unwrap();
+        terminal::capture(&file, run).unwrap();
         let text =
             anstream::adapter::strip_str(&std::fs::read_to_string(file).unwrap()).to_string();
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");

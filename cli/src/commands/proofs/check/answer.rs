@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use blockdb::api::proofs::progress_word;
-use blockdb::proof::answer::{AnswerVerdict, Form, Pieces};
+use blockdb::proof::answer::{AnswerDecoder, AnswerVerdict, Form};
 use blockdb::proof::{self, CheckOptions, Reader, Standing, Verdict, VerifierKeys};
 use blockdb::{AnswerOptions, Auditor, CheckedAnswer, Code, Document, Error, Reason};
 use blockdb_transfer::When;
@@ -11,19 +11,19 @@ use blockdb_transfer::period::Period;
 use blockdb_transfer::steps::source_name;
 use clap::Args;
 
-use super::{Case, Check};
-use crate::args::parsed;
+use super::{Check, CheckRequest};
+use crate::args::option_parser;
 use crate::commands::proofs::{receipt, verdict};
 use crate::commands::records::find::parse_filter;
-use crate::exit::{Failure, Outcome};
+use crate::exit::{CommandFailure, Outcome};
 use crate::input;
-use crate::output::{Columns, Output};
+use crate::output::{Output, RecordColumns};
 
 /// The options that only an answer can satisfy.
 #[derive(Args, Debug)]
-pub struct Required {
+pub struct AnswerRequirements {
     /// End of the required period. A day counts to its end
-    #[arg(long, value_name = "TIME", value_parser = parsed(When::parse))]
+    #[arg(long, value_name = "TIME", value_parser = option_parser(When::parse))]
     until: Option<When>,
     /// Time zone in which days begin, such as Europe/Zurich [default: UTC]
     #[arg(long, value_name = "ZONE")]
@@ -50,7 +50,7 @@ pub struct Required {
     #[arg(long, value_name = "SEQ")]
     as_of_seq: Option<u64>,
     /// Time up to which the result must be complete, such as 15m, 2026-03-31 (to its end, in UTC) or 2026-03-31T12:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = parsed(When::parse))]
+    #[arg(long, value_name = "TIME", value_parser = option_parser(When::parse))]
     complete_until: Option<When>,
     /// Public key of a monitor, or its file audits.key, that must have audited the proof's statement
     #[arg(long, value_name = "KEY|FILE", requires = "audits")]
@@ -63,9 +63,9 @@ pub struct Required {
     expect: Option<PathBuf>,
 }
 
-impl Required {
+impl AnswerRequirements {
     /// Whether any of these options is set. `since` is the beginning of the required period.
-    pub fn is_given(&self, since: Option<When>) -> bool {
+    pub fn is_any_set(&self, since: Option<When>) -> bool {
         since.or(self.until).is_some()
             || self.time.is_some()
             || self.filter.is_some()
@@ -80,8 +80,8 @@ impl Required {
     }
 
     /// Fails if any of these options is set. A receipt cannot satisfy them, and ignoring them would mislead the user.
-    pub fn refuse(&self, since: Option<When>) -> blockdb::Result<()> {
-        match self.is_given(since) {
+    pub fn reject_for_receipt(&self, since: Option<When>) -> blockdb::Result<()> {
+        match self.is_any_set(since) {
             true => Err(Error::invalid(
                 "a period, --newest, --filter, --history, --totals, --sum, --as-of-seq, --complete-until, --auditor and --expect need a completeness proof, and this file is not one; \
                  request it with `blockdb prove --filter` or `--newest`",
@@ -114,14 +114,14 @@ impl Required {
             .into());
         }
         // A period of the log has all its revisions.
-        let is_of_log = !period.is_open() && period.field().is_none() && filter.is_none();
-        let history = self.history || is_of_log && !self.totals && self.sum.is_none();
+        let is_log_period = !period.is_open() && period.field().is_none() && filter.is_none();
+        let history = self.history || is_log_period && !self.totals && self.sum.is_none();
         if !period.is_open() {
             filter = Some(period.narrow_object(filter.unwrap_or_default())?);
         }
         let filter = filter.as_ref().map(Document::from_value).transpose()?;
         let auditor = self.auditor()?;
-        let receipt = self.receipt(keys)?;
+        let receipt = self.expected_receipt(keys)?;
         let options = AnswerOptions {
             log,
             filter: filter.as_ref(),
@@ -144,21 +144,21 @@ impl Required {
             Err(_) => input::read_text(key.as_ref(), "key")?,
         };
         // A monitor that has not met a statement yet has an empty file.
-        Ok(Some((key, blockdb::hosting::text::decode(&input::read_whole(audits)?)?.into_owned())))
+        Ok(Some((key, blockdb::hosting::text::decode(&input::read_bytes(audits)?)?.into_owned())))
     }
 
-    fn receipt(&self, keys: &VerifierKeys) -> Outcome<Option<Verdict>> {
+    fn expected_receipt(&self, keys: &VerifierKeys) -> Outcome<Option<Verdict>> {
         let Some(path) = &self.expect else { return Ok(None) };
         let checked = proof::check_receipt(&receipt::read(path)?.1, keys, CheckOptions::default());
-        checked
-            .map(Some)
-            .map_err(|error| Failure::of_receipt(error.note("in the receipt of --expect")))
+        checked.map(Some).map_err(|error| {
+            CommandFailure::from_receipt_error(error.note("in the receipt of --expect"))
+        })
     }
 }
 
 impl Check {
-    pub(super) fn run_on_answer(&self, case: Case<'_>, output: &mut Output) -> Outcome {
-        let Case { path, bytes, reader, options, .. } = case;
+    pub(super) fn run_on_answer(&self, request: CheckRequest<'_>, output: &mut Output) -> Outcome {
+        let CheckRequest { path, bytes, reader, options, .. } = request;
         #[cfg(feature = "server")]
         if self.timestamp_authority.is_some() {
             return Err(Error::invalid(
@@ -166,7 +166,7 @@ impl Check {
             )
             .into());
         }
-        let head = Pieces(bytes).head().map_err(|error| match error.code() {
+        let head = AnswerDecoder(bytes).head().map_err(|error| match error.code() {
             Code::IntegrityViolation => Error::invalid(format!(
                 "{} is a damaged completeness proof: {}",
                 source_name(path).display(),
@@ -175,73 +175,79 @@ impl Check {
             _ => error,
         })?;
         let state = self.open_state(reader.keys)?;
-        let has_state = state.as_ref().is_some_and(|state| state.knows(&head.checkpoint));
+        let has_state =
+            state.as_ref().is_some_and(|state| state.has_checkpoint_for(&head.checkpoint));
         let (verdict, mut assessment) =
             self.of_answer.with_options(reader.keys, self.period_start(), options, |options| {
-                Reader { has_state, ..reader }.answer(bytes, options).map_err(refusal)
+                Reader { has_state, ..reader }.answer(bytes, options).map_err(to_failure)
             })?;
-        let mut stored = None;
+        let mut progress = None;
         if let Some(state) = state.filter(|_| assessment.is_proven()) {
-            let held = state.trust.held(&verdict.checkpoint.origin);
+            let trusted = state.trust.held(&verdict.checkpoint.origin);
             let proof = head.since.as_ref();
             let replaces = verdict.replaces.as_ref();
-            stored = state.observe(&head.checkpoint, proof, replaces, &mut assessment)?;
-            let size = held.map_or(0, |held| held.checkpoint().size);
-            if let Err(old) = verdict.claim.require_for(size, self.of_answer.as_of_seq) {
-                assessment.require("time", Standing::Open, old.detail());
+            progress = state.observe(&head.checkpoint, proof, replaces, &mut assessment)?;
+            let size = trusted.map_or(0, |trusted| trusted.checkpoint().size);
+            if let Err(stale_error) = verdict.claim.require_for(size, self.of_answer.as_of_seq) {
+                assessment.require("time", Standing::Open, stale_error.detail());
             }
         }
-        case.keep(&head.checkpoint, &assessment, output);
-        verdict::show(output, &assessment, facts(&verdict))?;
+        request.save_if_proven(&head.checkpoint, &assessment, output);
+        verdict::show(output, &assessment, detail_rows(&verdict))?;
         let mut checked = CheckedAnswer::assessed(verdict, assessment);
-        checked.since = checked.since.or(stored.map(progress_word));
+        checked.since = checked.since.or(progress.map(progress_word));
         let is_exported = self
             .export(&checked.assessment, output, || Ok(checked.records.iter().cloned().map(Ok)))?;
         if checked.assessment.is_proven() && output.is_json() {
             output.line(&checked.to_json())?;
         } else if checked.assessment.is_proven() && !checked.records.is_empty() && !is_exported {
-            output.records_with(Columns::WithActor, checked.records.into_iter().map(Ok))?;
+            output.records_with(RecordColumns::WithActor, checked.records.into_iter().map(Ok))?;
         }
         verdict::finish(output, &checked.assessment)
     }
 }
 
 /// The failure for an error of `check_answer`. The advice about keys fits only an error of the checkpoint.
-pub(super) fn refusal(error: Error) -> Failure {
-    let is_of_checkpoint =
+pub(super) fn to_failure(error: Error) -> CommandFailure {
+    let is_checkpoint_error =
         matches!(error.reason(), Some(Reason::UnknownSigner | Reason::InvalidCheckpoint));
-    if error.code() != Code::IntegrityViolation || is_of_checkpoint {
-        return Failure::of_receipt(error);
+    if error.code() != Code::IntegrityViolation || is_checkpoint_error {
+        return CommandFailure::from_receipt_error(error);
     }
-    Failure::Alarm(error)
+    CommandFailure::Alarm(error)
 }
 
 /// The rows that are printed below the verdict of an answer: its query and its result.
-pub(super) fn facts(verdict: &AnswerVerdict) -> Vec<(&'static str, String)> {
+pub(super) fn detail_rows(verdict: &AnswerVerdict) -> Vec<(&'static str, String)> {
     let AnswerVerdict { claim, checkpoint, records, totals, .. } = verdict;
     let as_of = claim.question.as_of_seq.map(|seq| format!(", as of seq {seq}"));
     let filter = &claim.question.filter;
     let as_of = as_of.unwrap_or_default();
-    let asked = match claim.question.form {
+    let form = match claim.question.form {
         Form::History => "all revisions",
         Form::Totals => "totals of the newest revisions",
         Form::Records => "the newest revisions",
     };
-    let shown = records.iter().filter(|found| found.content.is_ok()).count() as u64;
-    let result = match (totals.zip(claim.definition.sum()), totals.map_or(shown, |it| it.count)) {
-        (Some((totals, field)), count) => format!("count {count}, sum of {field} {}", totals.sum),
-        (None, 0) if records.is_empty() => "no record matches".to_owned(),
-        (None, count) => format!("count {count}"),
-    };
-    let question = format!("{asked} for {filter}{as_of}, in {}", checkpoint.origin);
-    let mut facts = vec![("question", question), ("result", result)];
-    for found in records {
-        if let Err((seq, reason)) = &found.content {
-            let key = &found.key;
-            let revision = found.leaf.revision.unwrap_or(1);
-            facts.push(("erased", format!("{key:?}, revision {revision}, at seq {seq}: {reason}")));
+    let record_count = records.iter().filter(|record| record.content.is_ok()).count() as u64;
+    let result =
+        match (totals.zip(claim.definition.sum()), totals.map_or(record_count, |it| it.count)) {
+            (Some((totals, field)), count) => {
+                format!("count {count}, sum of {field} {}", totals.sum)
+            }
+            (None, 0) if records.is_empty() => "no record matches".to_owned(),
+            (None, count) => format!("count {count}"),
+        };
+    let query = format!("{form} for {filter}{as_of}, in {}", checkpoint.origin);
+    let mut rows = vec![("question", query), ("result", result)];
+    for record in records {
+        if let Err((seq, reason)) = &record.content {
+            let key = &record.key;
+            let revision = record.leaf.revision.unwrap_or(1);
+            rows.push(("erased", format!("{key:?}, revision {revision}, at seq {seq}: {reason}")));
         }
     }
-    facts.extend(verdict.replaces.as_ref().map(|began| ("log replaces", began.to_string())));
-    facts
+    rows.extend(
+        verdict.replaces.as_ref().map(|replacement| ("log replaces", replacement.to_string())),
+    );
+    rows
 }

@@ -8,55 +8,68 @@ use blockdb::{CheckedAnswer, Code, Error, Reason, Timestamp};
 use blockdb_audit::timestamp::Authority;
 use blockdb_evidence::{CheckedEvidence, Completeness};
 
-use super::{Case, Check, answer, json_line};
+use super::{Check, CheckRequest, answer, json_line};
 use crate::commands::proofs::verdict;
-use crate::exit::{Failure, Outcome};
-use crate::output::{Columns, Output};
+use crate::exit::{CommandFailure, Outcome};
+use crate::output::{Output, RecordColumns};
 
-const REFUSED: &str = "this file proves nothing; keep it, and ask its sender";
+const FORGERY_ADVICE: &str = "this file proves nothing; keep it, and ask its sender";
 
 impl Check {
     /// Prints the verdict, and the records if the data is proven. The page around them can still show others.
-    pub(super) fn run_on_evidence(&self, case: Case<'_>, output: &mut Output) -> Outcome {
+    pub(super) fn run_on_evidence(
+        &self,
+        request: CheckRequest<'_>,
+        output: &mut Output,
+    ) -> Outcome {
         self.refuse_checkpoints()?;
-        let Case { bytes, reader, options, .. } = case;
+        let CheckRequest { bytes, reader, options, .. } = request;
         // Check the proofs and the time stamps, and print the verdict.
-        let mut evidence =
-            self.of_answer.with_options(reader.keys, self.period_start(), options, |asked| {
-                let asked = self.of_answer.is_given(self.period_start()).then_some(asked);
-                blockdb_evidence::assess(bytes, &reader, options, asked).map_err(refusal)
-            })?;
-        let stamps = self.stamps(&evidence.receipts)?;
-        if let Some((time, authority)) = stamps.iter().max_by_key(|(time, _)| time.micros()) {
+        let mut evidence = self.of_answer.with_options(
+            reader.keys,
+            self.period_start(),
+            options,
+            |answer_options| {
+                let answer_options =
+                    self.of_answer.is_any_set(self.period_start()).then_some(answer_options);
+                blockdb_evidence::assess(bytes, &reader, options, answer_options)
+                    .map_err(to_failure)
+            },
+        )?;
+        let timestamps = self.confirm_timestamps(&evidence.receipts)?;
+        if let Some((time, authority)) = timestamps.iter().max_by_key(|(time, _)| time.micros()) {
             evidence.assessment.stamped(*time, authority);
         }
-        let committed = evidence.findings.records.iter().map(|it| it.record.timestamp);
-        evidence.assessment.dated(committed.zip(stamps.iter().map(|(time, _)| *time)));
-        evidence.notes.iter().for_each(|note| case.keep(note, &evidence.assessment, output));
-        verdict::show(output, &evidence.assessment, facts(&evidence))?;
+        let commit_times = evidence.findings.records.iter().map(|it| it.record.timestamp);
+        evidence.assessment.dated(commit_times.zip(timestamps.iter().map(|(time, _)| *time)));
+        evidence
+            .signed_checkpoints
+            .iter()
+            .for_each(|note| request.save_if_proven(note, &evidence.assessment, output));
+        verdict::show(output, &evidence.assessment, detail_rows(&evidence))?;
         // Export or print the records, if they are proven.
-        let replaced = evidence.replaced()?;
+        let replaced = evidence.previous_documents()?;
         let previous = |seq: u64| replaced.as_ref()?.get(&seq);
         let CheckedEvidence { findings, assessment, .. } = evidence;
         let mut records = findings.records;
         if !records.first().map_or(&assessment, |first| &first.assessment).is_proven() {
             return verdict::finish(output, &assessment);
         }
-        let shown = records.iter().filter(|checked| checked.body_matches);
+        let with_documents = records.iter().filter(|checked| checked.body_matches);
         let is_exported = self.export(&assessment, output, || {
-            Ok(shown.clone().map(|it| {
-                blockdb_evidence::with_before(it.record.clone(), previous(it.record.seq))
+            Ok(with_documents.clone().map(|it| {
+                blockdb_evidence::with_previous_values(it.record.clone(), previous(it.record.seq))
             }))
         })?;
         if output.is_json() {
             let complete = match &findings.completeness {
-                Completeness::Stated(verdict) => Some(json_field(verdict)),
-                Completeness::Period(verdict) => Some(json_field_of_period(verdict)),
+                Completeness::Stated(verdict) => Some(answer_json_field(verdict)),
+                Completeness::Period(verdict) => Some(period_json_field(verdict)),
                 _ => None,
             };
-            for (place, checked) in records.iter_mut().enumerate() {
+            for (index, checked) in records.iter_mut().enumerate() {
                 checked.assessment = assessment.clone();
-                let mut line = json_line(checked, stamps.get(place).map(|(time, _)| *time));
+                let mut line = json_line(checked, timestamps.get(index).map(|(time, _)| *time));
                 if let Some(before) = previous(checked.record.seq) {
                     line.insert_str(line.len() - 1, &format!(",\"before\":{}", before.to_json()));
                 }
@@ -76,15 +89,18 @@ impl Check {
             }
             output.rows(&["committed", "key", "change", "by", "before", "after"], rows)?;
         } else if !records.is_empty() && !is_exported {
-            let shown = records.into_iter().filter(|checked| checked.body_matches);
-            output.records_with(Columns::WithActor, shown.map(|checked| Ok(checked.record)))?;
+            let with_documents = records.into_iter().filter(|checked| checked.body_matches);
+            output.records_with(
+                RecordColumns::WithActor,
+                with_documents.map(|checked| Ok(checked.record)),
+            )?;
         }
         verdict::finish(output, &assessment)
     }
 
     /// Fails if the user gives a checkpoint in a way that only receipts and completeness proofs support.
     pub(super) fn refuse_checkpoints(&self) -> Outcome {
-        if self.held_file().is_some() || self.state.is_some() {
+        if self.checkpoint_file().is_some() || self.state.is_some() {
             let detail = "an evidence file is only compared with the auditor's folder, or with a checkpoint in the file of your verifier keys; \
               check it without a file in --since, --state and BLOCKDB_STATE";
             return Err(Error::invalid(detail).into());
@@ -93,7 +109,7 @@ impl Check {
     }
 
     /// For each receipt, the time before which its record existed and the authority. Empty if no authority is given.
-    fn stamps(&self, receipts: &[Vec<u8>]) -> Outcome<Vec<(Timestamp, String)>> {
+    fn confirm_timestamps(&self, receipts: &[Vec<u8>]) -> Outcome<Vec<(Timestamp, String)>> {
         let Some(path) = &self.timestamp_authority else { return Ok(Vec::new()) };
         if receipts.is_empty() {
             let detail = "the file has no record, so it has no time stamp; check it without --timestamp-authority";
@@ -101,7 +117,9 @@ impl Check {
         }
         let authority = Authority::from_file(path)?;
         let confirm = |receipt: &Vec<u8>| match authority.confirm(&Receipt::decode(receipt)?) {
-            Err(error) if error.code() == Code::IntegrityViolation => Err(Failure::Alarm(error)),
+            Err(error) if error.code() == Code::IntegrityViolation => {
+                Err(CommandFailure::Alarm(error))
+            }
             confirmed => Ok(confirmed?),
         };
         receipts.iter().map(confirm).collect()
@@ -114,7 +132,7 @@ fn change_rows(
     previous: Option<&blockdb::Document>,
 ) -> blockdb::Result<Vec<Vec<String>>> {
     let row = record.document.try_to_object()?;
-    let earlier = previous.map(|it| it.try_to_object()).transpose()?.unwrap_or_default();
+    let previous_row = previous.map(|it| it.try_to_object()).transpose()?.unwrap_or_default();
     let time = committed(&record.document)?.unwrap_or(record.timestamp);
     let cells = |change: &str, user: Option<String>, columns: &[ColumnChange<'_>]| {
         let before: blockdb::Object =
@@ -136,55 +154,62 @@ fn change_rows(
             serde_json::json!(after).to_string(),
         ]
     };
-    let (migrated, own): (Vec<_>, Vec<_>) =
-        changed_columns(&earlier, &row).into_iter().partition(|it| it.is_migrated);
+    let (migrated, ordinary): (Vec<_>, Vec<_>) =
+        changed_columns(&previous_row, &row).into_iter().partition(|it| it.is_migrated);
     let operation = record.document.text("_change.op")?.unwrap_or_default();
     let mut rows =
         Vec::from_iter((!migrated.is_empty()).then(|| cells("migration", None, &migrated)));
-    if rows.is_empty() || !own.is_empty() || operation != "snapshot" {
-        rows.push(cells(operation, author(&row), &own));
+    if rows.is_empty() || !ordinary.is_empty() || operation != "snapshot" {
+        rows.push(cells(operation, author(&row), &ordinary));
     }
     Ok(rows)
 }
 
 /// The failure for an error in the check of an evidence file or a period file.
-pub(super) fn refusal(error: Error) -> Failure {
+pub(super) fn to_failure(error: Error) -> CommandFailure {
     match (error.code(), error.reason()) {
-        (_, Some(Reason::OtherQuestion | Reason::OtherHistory)) => answer::refusal(error),
-        (Code::IntegrityViolation, Some(Reason::UnknownSigner)) => Failure::Refused(error),
-        (Code::IntegrityViolation, _) => Failure::Alarm(error.note(REFUSED)),
+        (_, Some(Reason::OtherQuestion | Reason::OtherHistory)) => answer::to_failure(error),
+        (Code::IntegrityViolation, Some(Reason::UnknownSigner)) => {
+            CommandFailure::InvalidProof(error)
+        }
+        (Code::IntegrityViolation, _) => CommandFailure::Alarm(error.note(FORGERY_ADVICE)),
         _ => error.into(),
     }
 }
 
 /// The rows that are printed below the verdict of an evidence file.
-fn facts(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
+fn detail_rows(evidence: &CheckedEvidence) -> Vec<(&'static str, String)> {
     let findings = &evidence.findings;
-    let mut facts = match &findings.completeness {
-        Completeness::Stated(verdict) => answer::facts(verdict),
-        Completeness::Period(verdict) => {
-            verdict.replaces.iter().map(|began| ("log replaces", began.to_string())).collect()
-        }
+    let mut rows = match &findings.completeness {
+        Completeness::Stated(verdict) => answer::detail_rows(verdict),
+        Completeness::Period(verdict) => verdict
+            .replaces
+            .iter()
+            .map(|replacement| ("log replaces", replacement.to_string()))
+            .collect(),
         _ => {
             let replaces = findings.records.first().and_then(|checked| checked.replaces.as_ref());
-            replaces.map(|began| ("log replaces", began.to_string())).into_iter().collect()
+            replaces
+                .map(|replacement| ("log replaces", replacement.to_string()))
+                .into_iter()
+                .collect()
         }
     };
     if findings.records.is_empty() && matches!(findings.completeness, Completeness::Period(_)) {
-        facts.push(("records", "the file has none".to_owned()));
+        rows.push(("records", "the file has none".to_owned()));
     }
-    facts.extend(findings.fingerprints.iter().map(|key| ("key fingerprint", key.clone())));
-    facts
+    rows.extend(findings.fingerprints.iter().map(|key| ("key fingerprint", key.clone())));
+    rows
 }
 
 /// [`answer_json_field`] for a period, which has no map commitment. `erased` counts only the records of the period.
-pub(super) fn json_field_of_period(verdict: &PeriodVerdict) -> String {
+pub(super) fn period_json_field(verdict: &PeriodVerdict) -> String {
     let period = &verdict.period;
-    let question = &verdict.period.question;
-    let others = serde_json::json!({
+    let query = &verdict.period.question;
+    let other_fields = serde_json::json!({
         "origin": verdict.checkpoint.origin,
-        "form": question.form.as_str(),
-        "as_of_seq": question.as_of_seq,
+        "form": query.form.as_str(),
+        "as_of_seq": query.as_of_seq,
         "count": period.count,
         "covered": period.seqs.end,
         "time": Timestamp::from_micros(period.time_us).to_string(),
@@ -192,15 +217,19 @@ pub(super) fn json_field_of_period(verdict: &PeriodVerdict) -> String {
         "erased": period.erased.records(),
         "replaced": period.replaced,
     });
-    format!("\"complete\":{{\"filter\":{},{}", question.filter.to_json(), &others.to_string()[1..])
+    format!(
+        "\"complete\":{{\"filter\":{},{}",
+        query.filter.to_json(),
+        &other_fields.to_string()[1..]
+    )
 }
 
 /// The field `complete` of a line in JSON: some fields of the result of `check` for the answer alone.
-fn json_field(verdict: &AnswerVerdict) -> String {
+fn answer_json_field(verdict: &AnswerVerdict) -> String {
     let checked = CheckedAnswer::of(verdict.clone());
     let filter = checked.filter.to_json();
     let time = checked.time.to_string();
-    let others = serde_json::json!({
+    let other_fields = serde_json::json!({
         "origin": checked.origin,
         "form": checked.form,
         "as_of_seq": checked.as_of_seq,
@@ -210,5 +239,5 @@ fn json_field(verdict: &AnswerVerdict) -> String {
         "statement_seq": checked.statement_seq,
         "erased": checked.erased,
     });
-    format!("\"complete\":{{\"filter\":{filter},{}", &others.to_string()[1..])
+    format!("\"complete\":{{\"filter\":{filter},{}", &other_fields.to_string()[1..])
 }

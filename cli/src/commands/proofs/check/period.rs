@@ -7,8 +7,8 @@ use blockdb::Error;
 use blockdb_evidence::PeriodReader;
 use blockdb_transfer::files;
 
-use super::evidence::{json_field_of_period, refusal};
-use super::{Case, Check};
+use super::evidence::{period_json_field, to_failure};
+use super::{Check, CheckRequest};
 use crate::commands::proofs::verdict;
 use crate::exit::Outcome;
 use crate::output::{Output, progress_bar};
@@ -17,10 +17,10 @@ impl Check {
     pub(super) fn run_on_period(
         &self,
         source: impl Read,
-        case: Case<'_>,
+        request: CheckRequest<'_>,
         output: &mut Output,
     ) -> Outcome {
-        let Case { path, reader, options, .. } = case;
+        let CheckRequest { path, reader, options, .. } = request;
         self.refuse_checkpoints()?;
         if self.timestamp_authority.is_some() {
             return Err(Error::invalid(
@@ -34,28 +34,32 @@ impl Check {
         let bytes = path.metadata().map_or(0, |it| it.len());
         let new_bar = || progress_bar(bytes, "{bar:30} {bytes} of {total_bytes}, {eta} left");
         let bar = new_bar();
-        let checked =
-            self.of_answer.with_options(reader.keys, self.period_start(), options, |asked| {
+        let checked = self.of_answer.with_options(
+            reader.keys,
+            self.period_start(),
+            options,
+            |answer_options| {
                 let file = PeriodReader::open(bar.wrap_read(source), reader.keys);
-                file.and_then(|file| file.assess(&reader, asked)).map_err(refusal)
-            });
+                file.and_then(|file| file.assess(&reader, answer_options)).map_err(to_failure)
+            },
+        );
         bar.finish_and_clear();
         let checked = checked?;
 
         let assessment = &checked.assessment;
-        case.keep(&checked.note, assessment, output);
+        request.save_if_proven(&checked.note, assessment, output);
         self.export(assessment, output, || {
             let file = PeriodReader::open(new_bar().wrap_read(files::open(path)?), reader.keys)?;
             Ok(file.records(&checked.verdict))
         })?;
-        let mut facts = vec![("collection", checked.verdict.collection.clone())];
+        let mut rows = vec![("collection", checked.verdict.collection.clone())];
         if checked.verdict.period.count == 0 {
-            facts.push(("records", "the file has none".to_owned()));
+            rows.push(("records", "the file has none".to_owned()));
         }
-        facts.extend(checked.fingerprints.iter().map(|key| ("key fingerprint", key.clone())));
-        verdict::show(output, assessment, facts)?;
+        rows.extend(checked.fingerprints.iter().map(|key| ("key fingerprint", key.clone())));
+        verdict::show(output, assessment, rows)?;
         if output.is_json() && assessment.is_proven() {
-            let complete = json_field_of_period(&checked.verdict);
+            let complete = period_json_field(&checked.verdict);
             output.line(&format!(
                 "{{{complete},\"assessment\":{}}}",
                 serde_json::json!(assessment)

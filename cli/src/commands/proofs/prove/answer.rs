@@ -2,22 +2,22 @@
 
 use std::path::Path;
 
-use blockdb::api::witnessed::Made;
+use blockdb::api::witnessed::IssuedProof;
 use blockdb::hosting::system::Host;
-use blockdb::proof::answer::Pieces;
+use blockdb::proof::answer::AnswerDecoder;
 use blockdb::{Code, Db, Document, Error, ProveFindOptions, doc};
 use clap::Args;
 
-use super::{Prove, delivered, recipient};
+use super::{Prove, recipient, warn_if_unwitnessed};
 use crate::args::Cli;
 use crate::commands::records::find::parse_filter;
 use crate::exit::Outcome;
 use crate::files;
-use crate::output::{Output, note, note_types};
+use crate::output::{Output, print_note, print_type_notes};
 
 /// The options that ask for an answer.
 #[derive(Args, Debug)]
-pub struct Asked {
+pub struct AnswerArgs {
     /// Prove that this is the newest revision of the key, or that the key is absent
     #[arg(long)]
     newest: bool,
@@ -41,9 +41,9 @@ pub struct Asked {
     last: bool,
 }
 
-impl Asked {
+impl AnswerArgs {
     /// Whether the user wants an answer, and not a receipt.
-    pub fn is_given(&self) -> bool {
+    pub fn wants_answer(&self) -> bool {
         self.newest || self.history || self.filter.is_some() || self.totals || self.sum.is_some()
     }
 }
@@ -58,12 +58,17 @@ impl Prove {
         if out.is_none() && output.is_terminal() {
             return Err(Error::invalid("a completeness proof is binary and cannot be shown in a terminal: write it to a file with -o FILE").into());
         }
-        let Asked { history, totals, as_of_seq, last, .. } = self.question;
+        let AnswerArgs { history, totals, as_of_seq, last, .. } = self.question;
         let filter = match &self.question.filter {
             Some(text) => Document::from_value(&parse_filter(text)?)?,
             None => doc! { "$key": self.key.clone() },
         };
-        let since = self.since.as_deref().map(|path| self.held(cli, path)).transpose()?.flatten();
+        let since = self
+            .since
+            .as_deref()
+            .map(|path| self.since_checkpoint(cli, path))
+            .transpose()?
+            .flatten();
         let options = ProveFindOptions {
             history,
             totals,
@@ -72,30 +77,31 @@ impl Prove {
             since,
             last,
         };
-        let keys = self.readers_keys()?;
+        let keys = self.recipient_keys()?;
         let prove = |db: &Db| {
             let collection = db.collection(&self.name);
             let answer = recipient(db, keys.as_ref()).answer(&collection, &filter, &options)?;
             // Warn if the filter misses records only because their values have another type.
             if self.question.filter.is_some() && !filter.to_object().contains("$key") {
-                note_types(&collection.find(filter.clone())?, cli.output);
+                print_type_notes(&collection.find(filter.clone())?, cli.output);
             }
             Ok::<_, Error>(answer)
         };
-        let already = |db: &Db| match prove(db) {
+        let try_read_only = |db: &Db| match prove(db) {
             Err(error) if error.code() == Code::ReadOnly => Ok(None),
-            proven => proven.map(Some),
+            result => result.map(Some),
         };
-        let is_stale = |answer: &Made<Vec<u8>>| {
+        let is_stale = |answer: &IssuedProof<Vec<u8>>| {
             !last
-                && Pieces(&answer.proof)
+                && AnswerDecoder(&answer.proof)
                     .head()
                     .is_ok_and(|it| it.is_stale(Host::real().clock.wall_us()))
         };
-        let answer = delivered(cli.signed_now(already, is_stale, prove)?, cli);
+        let answer =
+            warn_if_unwitnessed(cli.read_fresh_or_sign(try_read_only, is_stale, prove)?, cli);
         let Some(path) = out else { return Ok(output.raw(&answer)?) };
         files::write(path, &answer)?;
-        note(
+        print_note(
             cli.output,
             &format!("the completeness proof, {} bytes, is in {}", answer.len(), path.display()),
         );

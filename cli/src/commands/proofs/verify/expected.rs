@@ -12,23 +12,25 @@ use crate::input::{self, Proof};
 /// Adds the file at `path` to `options`. A file of many records is checked with `keys` here. A log that contains its checkpoints then
 /// contains all its records.
 #[cfg_attr(not(feature = "server"), allow(unused_variables))]
-pub fn add(
+pub fn add_to_options(
     path: Option<&Path>,
     keys: impl FnOnce() -> Result<VerifierKeys>,
     options: &mut VerifyOptions,
 ) -> Result<()> {
     let Some(path) = path else { return Ok(()) };
     match input::open_proof(path)? {
-        Proof::Whole(bytes) if is_answer(&bytes) => options.expect = Some(bytes),
+        Proof::Buffered(bytes) if is_answer(&bytes) => options.expect = Some(bytes),
         #[cfg(feature = "server")]
-        Proof::Whole(bytes) if blockdb_evidence::is_html(&bytes) => {
-            let expected = blockdb_evidence::expectation(&bytes, &keys()?)?;
+        Proof::Buffered(bytes) if blockdb_evidence::is_html(&bytes) => {
+            let expected = blockdb_evidence::expected_history(&bytes, &keys()?)?;
             match expected.answer {
                 Some(answer) => options.expect = Some(answer),
-                None => options.against.get_or_insert_default().push_str(&expected.notes),
+                None => {
+                    options.against.get_or_insert_default().push_str(&expected.signed_checkpoints)
+                }
             }
         }
-        Proof::Whole(bytes) => {
+        Proof::Buffered(bytes) => {
             receipt::parse(&bytes, path)?;
             options.expect = Some(bytes);
         }

@@ -4,7 +4,7 @@ use blockdb::{LogBound, Result};
 use blockdb_transfer::ExportOptions;
 use clap::Args;
 
-use crate::args::{Moment, parsed};
+use crate::args::{AsOfArgs, option_parser};
 use crate::commands::records::find::parse_filter;
 use crate::period::LogPeriod;
 
@@ -18,12 +18,12 @@ pub struct Selection {
     #[arg(long, conflicts_with = "skip_damaged")]
     newest: bool,
     #[command(flatten)]
-    moment: Moment,
+    moment: AsOfArgs,
     /// Only records after this sequence number, time or SEQ@TIME
     #[arg(
         long,
         value_name = "X",
-        value_parser = parsed(LogBound::parse),
+        value_parser = option_parser(LogBound::parse),
         conflicts_with_all = ["newest", "as_of", "as_of_seq"]
     )]
     after: Option<LogBound>,
@@ -33,17 +33,17 @@ pub struct Selection {
 
 impl Selection {
     /// Adds these options to `base`.
-    pub fn add_to(&self, others: ExportOptions) -> Result<ExportOptions> {
+    pub fn add_to(&self, base: ExportOptions) -> Result<ExportOptions> {
         Ok(ExportOptions {
             filter: self.filter.as_deref().map(parse_filter).transpose()?.unwrap_or_default(),
             newest: self.newest,
-            as_of: Some(self.moment.read()?).filter(|moment| *moment != LogBound::Open),
+            as_of: Some(self.moment.to_bound()?).filter(|moment| *moment != LogBound::Open),
             after: self.after,
             since: self.period.since,
             until: self.period.until,
             time_zone: self.period.time_zone.clone(),
             time: self.period.field().map(str::to_owned),
-            ..others
+            ..base
         })
     }
 }

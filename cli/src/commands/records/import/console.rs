@@ -11,7 +11,7 @@ use indicatif::ProgressBar;
 use serde_json::{Map, Value};
 
 use crate::interrupt;
-use crate::output::{Format, note, printable, progress_bar};
+use crate::output::{OutputFormat, print_note, printable, progress_bar};
 
 /// A process has one handler of Ctrl-C, also if it repeats its import after a question.
 static INTERRUPTED: OnceLock<Arc<AtomicBool>> = OnceLock::new();
@@ -19,20 +19,20 @@ static INTERRUPTED: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 /// The observer of the command's import.
 #[derive(Debug)]
 pub struct Console {
-    format: Format,
+    format: OutputFormat,
     /// It is made at the first read, and only visible on a terminal.
     bar: OnceLock<ProgressBar>,
 }
 
 impl Console {
-    pub fn new(format: Format) -> Self {
+    pub fn new(format: OutputFormat) -> Self {
         Console { format, bar: OnceLock::new() }
     }
 
     /// From now on, Ctrl-C cancels the import instead of ending the process.
     pub fn watch_interrupts(&self) -> Result<()> {
         if INTERRUPTED.get().is_none() {
-            let flag = interrupt::watch()?;
+            let flag = interrupt::install_handler()?;
             INTERRUPTED.get_or_init(|| flag);
         }
         Ok(())
@@ -54,13 +54,13 @@ impl Console {
 
 impl Observer for Console {
     fn note(&self, sentence: &str) {
-        self.print(|| note(self.format, sentence));
+        self.print(|| print_note(self.format, sentence));
     }
 
     fn rejected(&self, line: &RejectedLine) {
         let text = match self.format {
-            Format::Json => to_json(line).to_string(),
-            Format::Table => printable(&line.to_string()),
+            OutputFormat::Json => to_json(line).to_string(),
+            OutputFormat::Table => printable(&line.to_string()),
         };
         // If stderr cannot be written, the line is still counted, and the exit status reports the failure.
         self.print(|| drop(writeln!(std::io::stderr(), "{text}")));

@@ -10,8 +10,8 @@ use blockdb_transfer::steps::{Choice, Doubt, NOTHING_STORED};
 use blockdb_transfer::{Observer, similar};
 
 use super::console::Console;
-use crate::args::quoted;
-use crate::exit::{Failure, Outcome};
+use crate::args::shell_quote;
+use crate::exit::{CommandFailure, Outcome};
 use crate::output::printable;
 
 /// Interval at which a question looks for Ctrl-C.
@@ -64,7 +64,8 @@ pub fn choose<'d>(doubt: &'d Doubt, console: &Console) -> Outcome<&'d Choice> {
             return Ok(choice);
         }
     }
-    let words: Vec<String> = std::env::args_os().map(|it| quoted(&it.to_string_lossy())).collect();
+    let words: Vec<String> =
+        std::env::args_os().map(|it| shell_quote(&it.to_string_lossy())).collect();
     // Options cannot follow `--`.
     let (before, after) =
         words.split_at(words.iter().position(|it| it == "--").unwrap_or(words.len()));
@@ -72,7 +73,7 @@ pub fn choose<'d>(doubt: &'d Doubt, console: &Console) -> Outcome<&'d Choice> {
         let command = [before, &[choice.to_string()], after].concat().join(" ");
         format!("{}:\n    {}", printable(&choice.meaning), printable(&command))
     });
-    Err(Failure::Doubt(
+    Err(CommandFailure::AmbiguousInput(
         Error::invalid(&doubt.cause).note(NOTHING_STORED),
         lines.collect::<Vec<_>>().join("\n  "),
     ))

@@ -4,7 +4,7 @@ use blockdb_transfer::{ImportPreview, ImportReport};
 use serde_json::json;
 
 use super::{Existing, Import};
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 /// Maximum number of characters of a document on a terminal.
 const DOCUMENT_CHARS_MAX: usize = 400;
@@ -43,7 +43,7 @@ impl Import {
         );
         // With --acks, stdout contains only line numbers.
         match self.acks {
-            true => note(output.format(), &sentence),
+            true => print_note(output.format(), &sentence),
             false => output.line(&sentence)?,
         }
         Ok(())

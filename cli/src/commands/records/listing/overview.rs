@@ -9,61 +9,72 @@ use blockdb_transfer::fields::visit;
 use blockdb_transfer::presentation::Presentation;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-use super::shown;
+use super::format_field;
 use crate::exit::Outcome;
-use crate::output::{Output, note};
+use crate::output::{Output, print_note};
 
 /// The records of one table. Each table has its own columns, so that memory stays bounded.
 const RECORDS_MAX: usize = 100;
 /// No terminal is wide enough for more fields.
 const FIELDS_MAX: usize = 100;
 /// A long text is cut to this length before a column is left out.
-const CUT_CHARS: usize = 20;
+const TRUNCATED_CHARS: usize = 20;
 /// This many columns from the left have the highest priority for the width of the line, as amounts do.
 const LEADING_COLUMNS: usize = 3;
 /// Fields with these names have the same priority as amounts.
-const MAIN_TEXTS: [&str; 4] = ["msg", "message", "description", "payee"];
+const MAIN_TEXT_FIELDS: [&str; 4] = ["msg", "message", "description", "payee"];
 const GAP_CHARS: usize = 2;
 /// Generated keys and hashes are at least this long.
 const GENERATED_KEY_CHARS: usize = 36;
 /// Number of hidden columns that the note names.
-const HIDDEN_NAMED: usize = 6;
+const HIDDEN_NAMES_MAX: usize = 6;
 
 struct Column {
     heading: String,
     cells: Vec<String>,
     /// The width of the widest cell or of the heading.
-    full: usize,
+    full_width: usize,
     width: usize,
     has_numbers: bool,
     is_shown: bool,
 }
 
 impl Column {
-    fn new(heading: &str, cells: impl Iterator<Item = String>, may_cut: bool) -> Self {
+    fn new(heading: &str, cells: impl Iterator<Item = String>, may_truncate: bool) -> Self {
         let cells: Vec<String> = cells.collect();
-        let full = cells
+        let full_width = cells
             .iter()
             .map(String::as_str)
             .chain([heading])
             .map(UnicodeWidthStr::width)
             .max()
             .unwrap_or(0);
-        let width = if may_cut { full.min(CUT_CHARS.max(heading.width())) } else { full };
+        let width = if may_truncate {
+            full_width.min(TRUNCATED_CHARS.max(heading.width()))
+        } else {
+            full_width
+        };
         let has_numbers = cells.iter().all(|it| it.is_empty() || it.parse::<f64>().is_ok());
-        Column { heading: heading.to_owned(), cells, full, width, has_numbers, is_shown: true }
+        Column {
+            heading: heading.to_owned(),
+            cells,
+            full_width,
+            width,
+            has_numbers,
+            is_shown: true,
+        }
     }
 
     fn cell(&self, row: usize) -> String {
         let cell = &self.cells[row];
         // A Chinese character takes two cells of a terminal.
-        let mut used = 0;
-        let has_room = |character: &char| {
-            used += character.width().unwrap_or(1);
-            used < self.width
+        let mut used_width = 0;
+        let fits = |character: &char| {
+            used_width += character.width().unwrap_or(1);
+            used_width < self.width
         };
         match cell.width() > self.width {
-            true => cell.chars().take_while(has_room).chain(['…']).collect(),
+            true => cell.chars().take_while(fits).chain(['…']).collect(),
             false if self.has_numbers => format!("{cell:>0$}", self.width),
             false => cell.clone(),
         }
@@ -80,25 +91,25 @@ pub fn write(
     let mut count = 0;
     let mut hidden: Vec<String> = Vec::new();
     loop {
-        let part: Vec<Record> = records.by_ref().take(RECORDS_MAX).collect::<Result<_>>()?;
-        let mut columns = columns(&part, presentation, all_revisions)?;
-        for column in fit(&mut columns, output.width()) {
-            if hidden.len() <= HIDDEN_NAMED && !hidden.contains(&column.heading) {
+        let chunk: Vec<Record> = records.by_ref().take(RECORDS_MAX).collect::<Result<_>>()?;
+        let mut columns = columns(&chunk, presentation, all_revisions)?;
+        for column in fit_to_width(&mut columns, output.width()) {
+            if hidden.len() <= HIDDEN_NAMES_MAX && !hidden.contains(&column.heading) {
                 hidden.push(column.heading);
             }
         }
         let headings: Vec<&str> = columns.iter().map(|it| it.heading.as_str()).collect();
-        let rows = (0..part.len()).map(|row| columns.iter().map(|it| it.cell(row)).collect());
+        let rows = (0..chunk.len()).map(|row| columns.iter().map(|it| it.cell(row)).collect());
         output.rows(&headings, rows.collect())?;
-        count += part.len() as u64;
-        if part.len() < RECORDS_MAX {
+        count += chunk.len() as u64;
+        if chunk.len() < RECORDS_MAX {
             break;
         }
     }
     if !hidden.is_empty() {
-        hidden.iter_mut().skip(HIDDEN_NAMED).for_each(|it| *it = "…".to_owned());
+        hidden.iter_mut().skip(HIDDEN_NAMES_MAX).for_each(|it| *it = "…".to_owned());
         output.flush()?;
-        note(
+        print_note(
             output.format(),
             &format!("no room for {}; --fields chooses columns", hidden.join(", ")),
         );
@@ -126,68 +137,69 @@ fn columns(
             }
         });
     }
-    paths.sort_by_key(|(place, _)| *place);
+    paths.sort_by_key(|(rank, _)| *rank);
     let field = |path: &FieldPath| {
         Column::new(
             &path.as_str().replace("\\.", "."),
-            documents.iter().map(|it| shown(it, path, presentation)),
+            documents.iter().map(|it| format_field(it, path, presentation)),
             Some(path) != time,
         )
     };
     let fields: Vec<Column> = paths.iter().take(FIELDS_MAX).map(|(_, path)| field(path)).collect();
-    let own = |heading, cell: fn(&Record) -> String| {
+    let metadata_column = |heading, cell: fn(&Record) -> String| {
         Column::new(heading, records.iter().map(cell), false)
     };
 
     let mut columns = Vec::from_iter(time.map(field));
-    let mut key = Some(own("key", |it| it.key.clone()))
+    let mut key = Some(metadata_column("key", |it| it.key.clone()))
         .filter(|key| fields.iter().all(|it| it.cells != key.cells));
-    columns.extend(key.take_if(|key| key.full < GENERATED_KEY_CHARS));
-    columns.extend(all_revisions.then(|| own("revision", |it| it.revision.to_string())));
+    columns.extend(key.take_if(|key| key.full_width < GENERATED_KEY_CHARS));
+    columns
+        .extend(all_revisions.then(|| metadata_column("revision", |it| it.revision.to_string())));
     let mut actor = records
         .iter()
         .any(|it| it.actor.is_some())
-        .then(|| own("actor", |it| it.actor.clone().unwrap_or_default()));
+        .then(|| metadata_column("actor", |it| it.actor.clone().unwrap_or_default()));
     columns.extend(actor.take_if(|_| all_revisions));
     columns.extend(fields.into_iter().chain(actor).chain(key));
     Ok(columns)
 }
 
 /// Assigns the widths of the columns. Removes and returns those that do not fit into a line of `width` characters.
-fn fit(columns: &mut Vec<Column>, width: usize) -> Vec<Column> {
-    let mut room = width + GAP_CHARS;
+fn fit_to_width(columns: &mut Vec<Column>, width: usize) -> Vec<Column> {
+    let mut free_width = width + GAP_CHARS;
     // Amounts are often the last columns of a bank statement, and must not be hidden first.
     let has_cents =
         |cell: &String| cell.rsplit_once('.').is_some_and(|(_, cents)| cents.len() == 2);
     let is_amount = |it: &Column| it.has_numbers && it.cells.iter().any(has_cents);
-    let mut places: Vec<usize> = (0..columns.len()).collect();
-    places.sort_by_cached_key(|place| {
-        let column = &columns[*place];
-        let is_main = *place == 0
+    let mut by_priority: Vec<usize> = (0..columns.len()).collect();
+    by_priority.sort_by_cached_key(|index| {
+        let column = &columns[*index];
+        let is_main = *index == 0
             || is_amount(column)
-            || MAIN_TEXTS.iter().any(|it| column.heading.eq_ignore_ascii_case(it));
+            || MAIN_TEXT_FIELDS.iter().any(|it| column.heading.eq_ignore_ascii_case(it));
         let is_constant =
             column.cells.len() > 1 && column.cells.iter().all(|it| *it == column.cells[0]);
         match () {
-            () if is_main || (*place < LEADING_COLUMNS && !is_constant) => 0,
-            () if is_constant && *place >= LEADING_COLUMNS => 2,
-            () if column.full >= GENERATED_KEY_CHARS && column.heading == "key" => 3,
+            () if is_main || (*index < LEADING_COLUMNS && !is_constant) => 0,
+            () if is_constant && *index >= LEADING_COLUMNS => 2,
+            () if column.full_width >= GENERATED_KEY_CHARS && column.heading == "key" => 3,
             () => 1,
         }
     });
-    for place in places {
-        let column = &mut columns[place];
-        column.is_shown = place == 0 || column.width + GAP_CHARS <= room;
+    for index in by_priority {
+        let column = &mut columns[index];
+        column.is_shown = index == 0 || column.width + GAP_CHARS <= free_width;
         if column.is_shown {
-            room = room.saturating_sub(column.width + GAP_CHARS);
+            free_width = free_width.saturating_sub(column.width + GAP_CHARS);
         }
     }
     // Widen the truncated columns with the rest of the line.
     let hidden = columns.extract_if(.., |it| !it.is_shown).collect();
     for column in columns {
-        let more = room.min(column.full - column.width);
-        column.width += more;
-        room -= more;
+        let extra_width = free_width.min(column.full_width - column.width);
+        column.width += extra_width;
+        free_width -= extra_width;
     }
     hidden
 }

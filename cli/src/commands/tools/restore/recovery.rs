@@ -4,16 +4,16 @@
 use std::path::Path;
 
 use blockdb::{Code, Error, MasterKey};
-use blockdb_server::setup::{DATABASE, RecoveryFolder, Replacement};
+use blockdb_server::setup::{DATA_FOLDER, RecoveryFolder, ServerReplacement};
 
 use super::Restore;
-use crate::args::{Cli, quoted};
+use crate::args::{Cli, shell_quote};
 use crate::exit::Outcome;
-use crate::output::{Output, note, printable};
+use crate::output::{Output, print_note, printable};
 use crate::server_folder::check_owner;
 
 impl Restore {
-    pub(super) fn trial(
+    pub(super) fn restore_as_trial(
         &self,
         recovery: &RecoveryFolder,
         cli: &Cli,
@@ -30,9 +30,9 @@ impl Restore {
         let key = recovery.path("master.key");
         let text = format!(
             "this is a trial, which signs, publishes and backs up nothing; to read it, set BLOCKDB_MASTER_KEY={}",
-            quoted(&key.to_string_lossy())
+            shell_quote(&key.to_string_lossy())
         );
-        note(cli.output, &text);
+        print_note(cli.output, &text);
         Ok(())
     }
 
@@ -49,25 +49,28 @@ impl Restore {
         if root.exists() {
             check_owner(root)?;
         }
-        let spare_key = recovery.master_key();
-        let mut replacement = Replacement::begin(root, recovery)?;
+        let recovery_key = recovery.master_key();
+        let mut replacement = ServerReplacement::begin(root, recovery)?;
 
         // The server's own key comes first, because its copy can be from before a rotation.
         let config = replacement.settings();
-        let own_key = Some(Path::new(&config.encryption.master_key)).filter(|path| path.is_file());
-        let key =
-            own_key.map(MasterKey::file).or_else(MasterKey::of_environment).unwrap_or(spare_key);
+        let server_key =
+            Some(Path::new(&config.encryption.master_key)).filter(|path| path.is_file());
+        let key = server_key
+            .map(MasterKey::file)
+            .or_else(MasterKey::of_environment)
+            .unwrap_or(recovery_key);
         let options = cli.options_to_serve(config)?.master_key(key);
-        let dir = replacement.database()?;
-        let restored = self.restore(&options, Some(config), &dir);
-        if let Ok(report) = &restored
+        let dir = replacement.create_database_folder()?;
+        let result = self.restore(&options, Some(config), &dir);
+        if let Ok(report) = &result
             && self.blocks.is_empty()
         {
-            replacement.note_restored(&report.time);
+            replacement.set_restored_time(&report.time);
         }
 
         // A damaged backup can still give a database with all that is intact.
-        let whole = match &restored {
+        let complete_source = match &result {
             Ok(report) => {
                 report.source.as_deref().filter(|_| !report.is_earlier && report.lacks.is_none())
             }
@@ -77,27 +80,27 @@ impl Restore {
             {
                 None
             }
-            Err(_) => return Ok(restored.map(drop)?),
+            Err(_) => return Ok(result.map(drop)?),
         };
-        let mut steps = replacement.finish(&options, whole).map_err(|error| {
+        let mut steps = replacement.finish(&options, complete_source).map_err(|error| {
             error.note(format!(
                 "the server is incomplete; delete {}, and repeat the restore",
-                root.join(DATABASE).display()
+                root.join(DATA_FOLDER).display()
             ))
         })?;
         steps.push(format!(
             "Start the server with `blockdb serve {}`.",
-            quoted(&root.to_string_lossy())
+            shell_quote(&root.to_string_lossy())
         ));
 
-        restored.iter().try_for_each(|report| self.print(report, cli, output))?;
+        result.iter().try_for_each(|report| self.print(report, cli, output))?;
         for step in &steps {
             match output.is_json() {
-                true => note(cli.output, step),
+                true => print_note(cli.output, step),
                 false => step.lines().try_for_each(|line| output.line(&printable(line)))?,
             }
         }
         output.flush()?;
-        Ok(restored.map(drop)?)
+        Ok(result.map(drop)?)
     }
 }

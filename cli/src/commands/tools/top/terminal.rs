@@ -30,23 +30,23 @@ pub struct Line {
 impl Line {
     /// Cuts `text` to `width` columns. The caller has escaped control characters.
     pub fn new(text: &str, width: usize, is_bold: bool) -> Line {
-        Line { text: fit(text, width).trim_end_matches(' ').to_owned(), is_bold }
+        Line { text: pad_or_truncate(text, width).trim_end_matches(' ').to_owned(), is_bold }
     }
 }
 
 /// Cuts `text` or pads it with spaces, so that it takes exactly `width` columns.
-pub fn fit(text: &str, width: usize) -> String {
+pub fn pad_or_truncate(text: &str, width: usize) -> String {
     let mut fitted = String::new();
-    let mut left = width;
+    let mut free_width = width;
     for char in text.chars() {
-        let Some(rest) = left.checked_sub(columns(char)) else { break };
+        let Some(rest) = free_width.checked_sub(char_width(char)) else { break };
         fitted.push(char);
-        left = rest;
+        free_width = rest;
     }
-    fitted + &" ".repeat(left)
+    fitted + &" ".repeat(free_width)
 }
 
-fn columns(char: char) -> usize {
+fn char_width(char: char) -> usize {
     char.width().unwrap_or(0)
 }
 
@@ -66,10 +66,10 @@ impl Terminal {
         }));
         terminal::enable_raw_mode()?;
         IS_ENTERED.store(true, Ordering::SeqCst);
-        let mut entered = Terminal { out: BufWriter::with_capacity(BUFFER_BYTES, io::stdout()) };
+        let mut screen = Terminal { out: BufWriter::with_capacity(BUFFER_BYTES, io::stdout()) };
         // Terminals disagree about the width of some characters. Without wrapping, this affects only one line.
-        execute!(entered.out, EnterAlternateScreen, DisableLineWrap, Hide)?;
-        Ok(entered)
+        execute!(screen.out, EnterAlternateScreen, DisableLineWrap, Hide)?;
+        Ok(screen)
     }
 
     /// Replaces the screen with the lines that `render` returns for the current width and height.
@@ -88,7 +88,7 @@ impl Terminal {
             }
             queue!(self.out, Print(&text), SetAttribute(Attribute::Reset))?;
             // After a full line the cursor stays on the last character, and clearing would erase it.
-            if text.chars().map(columns).sum::<usize>() < usize::from(width) {
+            if text.chars().map(char_width).sum::<usize>() < usize::from(width) {
                 queue!(self.out, Clear(ClearType::UntilNewLine))?;
             }
         }

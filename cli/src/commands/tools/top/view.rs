@@ -5,14 +5,14 @@ use std::collections::VecDeque;
 use blockdb::CollectionStats;
 use indicatif::{HumanBytes, HumanCount};
 
-use super::Look;
-use super::terminal::{Line, fit};
+use super::StatsSample;
+use super::terminal::{Line, pad_or_truncate};
 use crate::output::printable;
 
 /// Number of samples whose rates are kept for the graph. No terminal is wider.
 const HISTORY_MAX: usize = 500;
-const WRITES: [&str; 2] = ["insert", "put"];
-const READS: [&str; 3] = ["get", "scan", "find"];
+const WRITE_OPS: [&str; 2] = ["insert", "put"];
+const READ_OPS: [&str; 3] = ["get", "scan", "find"];
 const HEADINGS: [&str; 8] =
     ["collection", "documents", "size", "records/s", "reads/s", "last hour", "write us", "read us"];
 /// Width of the column of names on a narrow terminal.
@@ -28,21 +28,21 @@ const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '
 /// The content of the screen.
 pub struct Screen {
     title: String,
-    before: Option<Look>,
-    now: Look,
+    previous: Option<StatsSample>,
+    current: StatsSample,
     /// Records written per second, newest last.
     history: VecDeque<u64>,
 }
 
 impl Screen {
-    pub fn new(title: String, now: Look) -> Self {
-        Screen { title, before: None, now, history: VecDeque::new() }
+    pub fn new(title: String, current: StatsSample) -> Self {
+        Screen { title, previous: None, current, history: VecDeque::new() }
     }
 
     /// Adds a sample.
-    pub fn show(&mut self, look: Look) {
-        self.before = Some(std::mem::replace(&mut self.now, look));
-        let records = |look: &Look| look.collections.iter().map(|one| one.records).sum();
+    pub fn push_sample(&mut self, sample: StatsSample) {
+        self.previous = Some(std::mem::replace(&mut self.current, sample));
+        let records = |sample: &StatsSample| sample.collections.iter().map(|one| one.records).sum();
         let rate = self.rate(records);
         if self.history.len() == HISTORY_MAX {
             self.history.pop_front();
@@ -51,40 +51,40 @@ impl Screen {
     }
 
     /// Growth of `sum` per second since the previous sample.
-    fn rate(&self, sum: impl Fn(&Look) -> u64) -> u64 {
-        let Some(before) = &self.before else { return 0 };
-        let seconds = (self.now.at - before.at).as_secs_f64().max(1e-3);
-        (sum(&self.now).saturating_sub(sum(before)) as f64 / seconds).round() as u64
+    fn rate(&self, sum: impl Fn(&StatsSample) -> u64) -> u64 {
+        let Some(previous) = &self.previous else { return 0 };
+        let seconds = (self.current.elapsed - previous.elapsed).as_secs_f64().max(1e-3);
+        (sum(&self.current).saturating_sub(sum(previous)) as f64 / seconds).round() as u64
     }
 
     /// The lines for a terminal of this size. None is wider than `width`, and there are at most `height`.
     pub fn lines(&self, width: usize, height: usize) -> Vec<Line> {
         let rule = |title: &str| format!("{title}{}", "─".repeat(width));
         let mut texts = vec![rule(&format!(" blockdb top: {} (q ends) ", printable(&self.title)))];
-        texts.extend(self.figures());
+        texts.extend(self.stats_lines());
 
         // On a low terminal, the graph shrinks before the table does.
-        let spare = height.saturating_sub(texts.len() + 1 + TABLE_HEIGHT_MIN);
-        if spare > 0 {
+        let spare_height = height.saturating_sub(texts.len() + 1 + TABLE_HEIGHT_MIN);
+        if spare_height > 0 {
             texts.push(rule(" records written per second "));
-            texts.extend(graph(&self.history, width, spare.min(GRAPH_HEIGHT_MAX)));
+            texts.extend(graph(&self.history, width, spare_height.min(GRAPH_HEIGHT_MAX)));
         }
 
         texts.push(rule(""));
         let headings_at = texts.len();
-        texts.extend(table(&self.collections(), width));
+        texts.extend(table(&self.collection_rows(), width));
 
         let line = |(at, text): (usize, &String)| Line::new(text, width, at == headings_at);
         texts.iter().take(height).enumerate().map(line).collect()
     }
 
-    fn figures(&self) -> [String; 5] {
-        let stats = &self.now.database;
-        let calls = |look: &Look, kinds: &[&str]| {
-            look.collections.iter().map(|one| count(one, kinds)).sum::<u64>()
+    fn stats_lines(&self) -> [String; 5] {
+        let stats = &self.current.database;
+        let calls = |sample: &StatsSample, kinds: &[&str]| {
+            sample.collections.iter().map(|one| operation_count(one, kinds)).sum::<u64>()
         };
-        let reads = self.rate(|look| calls(look, &READS));
-        let writes = self.rate(|look| calls(look, &WRITES));
+        let reads = self.rate(|sample| calls(sample, &READ_OPS));
+        let writes = self.rate(|sample| calls(sample, &WRITE_OPS));
         let hits = stats.cache_hits;
         let misses = stats.cache_misses;
         let hit_share = match hits + misses {
@@ -103,7 +103,7 @@ impl Screen {
             format!(
                 "log        {}, {} syncs/s of {:.2} ms, durability {}",
                 bytes(stats.log_bytes),
-                HumanCount(self.rate(|look| look.database.log_syncs.count)),
+                HumanCount(self.rate(|sample| sample.database.log_syncs.count)),
                 mean_ms(stats.log_syncs.total_us, stats.log_syncs.count),
                 stats.durability
             ),
@@ -133,21 +133,23 @@ impl Screen {
     }
 
     /// The cells of the table, beginning with the headings.
-    fn collections(&self) -> Vec<[String; HEADINGS.len()]> {
-        let rows = self.now.collections.iter().map(|one| {
-            let of = |look: &Look| {
-                let found = look.collections.iter().find(|each| each.collection == one.collection);
+    fn collection_rows(&self) -> Vec<[String; HEADINGS.len()]> {
+        let rows = self.current.collections.iter().map(|collection| {
+            let stats_in = |sample: &StatsSample| {
+                let found =
+                    sample.collections.iter().find(|each| each.collection == collection.collection);
                 found.cloned().unwrap_or_default()
             };
             [
-                printable(&one.collection),
-                HumanCount(one.keys).to_string(),
-                HumanBytes(one.ledger_bytes + one.table_bytes).to_string(),
-                HumanCount(self.rate(|look| of(look).records)).to_string(),
-                HumanCount(self.rate(|look| count(&of(look), &READS))).to_string(),
-                HumanCount(one.growth.leaves_last_hour).to_string(),
-                latency(one, &WRITES),
-                latency(one, &READS),
+                printable(&collection.collection),
+                HumanCount(collection.keys).to_string(),
+                HumanBytes(collection.ledger_bytes + collection.table_bytes).to_string(),
+                HumanCount(self.rate(|sample| stats_in(sample).records)).to_string(),
+                HumanCount(self.rate(|sample| operation_count(&stats_in(sample), &READ_OPS)))
+                    .to_string(),
+                HumanCount(collection.growth.leaves_last_hour).to_string(),
+                latency(collection, &WRITE_OPS),
+                latency(collection, &READ_OPS),
             ]
         });
         std::iter::once(HEADINGS.map(str::to_owned)).chain(rows).collect()
@@ -156,11 +158,14 @@ impl Screen {
 
 /// Draws a bar for each of the last `width` rates, top line first. The largest of these rates fills the height.
 fn graph(history: &VecDeque<u64>, width: usize, height: usize) -> Vec<String> {
-    let shown = history.range(history.len().saturating_sub(width)..);
-    let peak = shown.clone().copied().max().unwrap_or(0).max(1);
+    let visible_rates = history.range(history.len().saturating_sub(width)..);
+    let peak = visible_rates.clone().copied().max().unwrap_or(0).max(1);
     let eighths = |rate: u64| (u128::from(rate) * 8 * height as u128 / u128::from(peak)) as usize;
     let cell = |rate: u64, level: usize| BARS[eighths(rate).saturating_sub(8 * level).min(8)];
-    (0..height).rev().map(|level| shown.clone().map(|rate| cell(*rate, level)).collect()).collect()
+    (0..height)
+        .rev()
+        .map(|level| visible_rates.clone().map(|rate| cell(*rate, level)).collect())
+        .collect()
 }
 
 /// Aligns the cells in columns. The names get the width that the numbers leave, and are cut to it.
@@ -176,12 +181,12 @@ fn table(rows: &[[String; HEADINGS.len()]], width: usize) -> Vec<String> {
 
     let align = |row: &[String; HEADINGS.len()]| {
         let cells = row.iter().zip(std::iter::once(&name_width).chain(&widths));
-        cells.map(|(cell, width)| fit(cell, *width)).collect::<Vec<_>>().join(" ")
+        cells.map(|(cell, width)| pad_or_truncate(cell, *width)).collect::<Vec<_>>().join(" ")
     };
     rows.iter().map(align).collect()
 }
 
-fn count(stats: &CollectionStats, kinds: &[&str]) -> u64 {
+fn operation_count(stats: &CollectionStats, kinds: &[&str]) -> u64 {
     kinds.iter().filter_map(|kind| stats.operations.get(*kind)).map(|one| one.count).sum()
 }
 
@@ -189,7 +194,7 @@ fn count(stats: &CollectionStats, kinds: &[&str]) -> u64 {
 fn latency(stats: &CollectionStats, kinds: &[&str]) -> String {
     let total_us: u64 =
         kinds.iter().filter_map(|kind| stats.operations.get(*kind)).map(|one| one.total_us).sum();
-    match count(stats, kinds) {
+    match operation_count(stats, kinds) {
         0 => "-".to_owned(),
         count => HumanCount(total_us / count).to_string(),
     }

@@ -57,7 +57,7 @@ fn erase_and_purge(life: &mut Life, start: impl FnOnce() -> Outcome<Box<dyn Site
 fn twin_of(life: &mut Life, machine: &Machine) -> Machine {
     Machine {
         disk: machine.snapshot().disk,
-        ..machine.other(&machine.disk, life.now_us, life.dice.bits())
+        ..machine.other(&machine.disk, life.now_us, life.dice.next_u64())
     }
 }
 
@@ -66,7 +66,7 @@ pub fn run_copy(life: &mut Life) -> Outcome {
     settle(life)?;
     let machine = life.pick(&life.site.machines());
     let way = life.way;
-    let copy = machine.other(&machine.disk, life.now_us, life.dice.bits());
+    let copy = machine.other(&machine.disk, life.now_us, life.dice.next_u64());
     erase_and_purge(life, || match way {
         Way::Cluster => sites::recover(copy, None),
         Way::Embedded | Way::Server => sites::start(Way::Embedded, copy),
@@ -143,7 +143,7 @@ pub fn run_snapshot(life: &mut Life) -> Outcome {
 pub fn move_folder(life: &mut Life) -> Outcome {
     settle(life)?;
     let old = life.machine().snapshot();
-    let volume = life.dice.bits();
+    let volume = life.dice.next_u64();
     let objects = bucket(life).own();
     life.restart(0, Ending::Close, |machine| {
         machine.disk.set_volume(volume);

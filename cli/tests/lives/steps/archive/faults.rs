@@ -33,12 +33,12 @@ pub fn leave_remains(life: &mut Life) -> Outcome {
             continue;
         };
         let (shelf, _) = stem.rsplit_once('/').expect("an object is in a folder");
-        let mut held = bucket.service.held();
+        let mut held = bucket.service.state();
         let hidden = Some(format!("{stem}.{}", number - 1));
         let hidden = hidden.filter(|it| number > 1 && !held.objects.contains_key(it));
         let address =
             hidden.unwrap_or_else(|| format!("{shelf}/.blockdb-put-{}", life.next_number()));
-        held.remains.insert(address, bytes);
+        held.leftovers.insert(address, bytes);
     }
     Ok(())
 }
@@ -49,9 +49,9 @@ fn hide_outdated(bucket: &Bucket) {
     for (address, bytes) in &objects {
         let next = generation(address).map(|(stem, number)| format!("{stem}.{}", number + 1));
         if next.is_some_and(|next| objects.contains_key(&next)) {
-            let mut held = bucket.service.held();
+            let mut held = bucket.service.state();
             held.objects.remove(address);
-            held.remains.insert(address.clone(), bytes.clone());
+            held.leftovers.insert(address.clone(), bytes.clone());
         }
     }
 }
@@ -71,8 +71,8 @@ pub fn outage(life: &mut Life) -> Outcome {
     let work = life.pick(&["a move", "an erasure", "a backup"]);
     let (name, key) = pick_archived(life)?;
     life.note(format!("after {requests} requests of {work}; {name}: key {key}"));
-    let from = bucket.service.held().requests + requests;
-    bucket.service.held().away_from = Some(from);
+    let from = bucket.service.state().requests + requests;
+    bucket.service.state().fail_from_request = Some(from);
     match work {
         "an erasure" => match erasing::call(life, &name, key, false) {
             Ok(erased) if erased.is_removed => {
@@ -100,7 +100,7 @@ pub fn outage(life: &mut Life) -> Outcome {
     if life.dice.chance(1, 2) {
         hide_outdated(&bucket);
     }
-    bucket.service.held().away_from = None;
+    bucket.service.state().fail_from_request = None;
     life.advance(REST_US);
     if work == "an erasure" {
         erasing::repeat(life, &name, key)?;
@@ -125,7 +125,7 @@ pub fn hang(life: &mut Life) -> Outcome {
     let is_kept =
         life.model.logs[&name].newest(u64::MAX).any(|it| it.key == key && it.fate != Fate::Erased);
     let (written, watchdog) = mpsc::channel::<()>();
-    service.hang(true);
+    service.set_hanging(true);
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| {
             if is_kept {
@@ -139,11 +139,11 @@ pub fn hang(life: &mut Life) -> Outcome {
             // A write that takes so long waits for the bucket.
             let is_late =
                 watchdog.recv_timeout(wait::TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout);
-            service.hang(false);
+            service.set_hanging(false);
             is_late
         });
         wait::until("the client waits for the bucket, or has ended", || {
-            service.held().hanging > 0 || waiting.is_finished()
+            service.state().blocked_requests > 0 || waiting.is_finished()
         });
         let wrote = (0..3).try_for_each(|_| write_new(life));
         drop(written);
@@ -168,7 +168,7 @@ pub fn lose_object(life: &mut Life) -> Outcome {
     let takes_new = !new.is_empty() && life.dice.chance(2, 3);
     let address = life.pick(if takes_new { &new } else { &all });
     life.note(&address);
-    let bytes = bucket.service.held().objects.remove(&address).expect("it was listed");
+    let bytes = bucket.service.state().objects.remove(&address).expect("it was listed");
     if life.way != Way::Cluster && life.dice.chance(1, 2) {
         life.restart(0, Ending::Close, |_| Ok(()))?;
     }
@@ -190,7 +190,7 @@ pub fn lose_object(life: &mut Life) -> Outcome {
         }
         report => drop(backups::check(life, &report?)?),
     }
-    bucket.service.held().objects.insert(address, bytes);
+    bucket.service.state().objects.insert(address, bytes);
     if life.way == Way::Server {
         // The server may have met the fault in a sample, and would keep its alert for a while.
         life.restart(0, Ending::Close, |_| Ok(()))?;

@@ -7,8 +7,8 @@ mod upkeep;
 
 use std::collections::BTreeSet;
 
-use blockdb::internals::host::simulated::Dice;
-use blockdb::internals::shard::archive::Round;
+use blockdb::internals::host::simulated::SeededRng;
+use blockdb::internals::shard::archive::ArchiveProgress;
 use blockdb::{ArchiveSettings, Db};
 
 use super::{Step, erasing, records};
@@ -52,7 +52,7 @@ const DUE_US: i64 = 70_000_000;
 const PAUSES_S: [i64; 20] = [6, 4, 4, 4, 4, 4, 8, 8, 8, 8, 30, 30, 30, 30, 30, 30, 30, 30, 30, 30];
 
 /// Random settings with which segments move.
-pub fn settings(dice: &mut Dice) -> ArchiveSettings {
+pub fn settings(dice: &mut SeededRng) -> ArchiveSettings {
     let mut pick = |choices: &[&str]| choices[dice.below(choices.len() as u64) as usize].to_owned();
     ArchiveSettings {
         place: pick(&[PLACES[0], PLACES[0], PLACES[1]]),
@@ -137,7 +137,7 @@ fn settle(life: &mut Life) -> Outcome {
     work_until(life, |db| {
         let shard = &db.database().shard;
         Ok(match (shard.archiver.run_round(shard, &|| Ok(())), shard.waiting_removals()) {
-            (Ok(Round::Idle), removals) if removals.count == 0 => None,
+            (Ok(ArchiveProgress::Idle), removals) if removals.count == 0 => None,
             other => Some(format!("{other:?}")),
         })
     })

@@ -2,33 +2,40 @@
 
 use super::*;
 
-fn from(disk: &SimDisk, verifier_key: Option<&str>) -> Result<Trust> {
+fn trust_from_config(disk: &SimDisk, verifier_key: Option<&str>) -> Result<Trust> {
     let vfs: Arc<dyn Vfs> = Arc::new(disk.clone());
-    Trust::from_config(&vfs, verifier_key, Some(Path::new(STATE)))
+    Trust::from_config(&vfs, verifier_key, Some(Path::new(STATE_PATH)))
 }
 
 #[test]
 fn a_verifier_key_is_a_line_or_a_file_of_lines() {
     let disk = new_disk();
-    let line = shop().verifier().to_string();
+    let line = database_key().verifier().to_string();
     let file = format!("# rotated in May\n{}\n\n{line} until 100\n", key(DATABASE, 2).verifier());
     disk.write_file("/etc/shop.key", &file);
     disk.write_file("/etc/a+b.key", &line);
     let revoked = format!(" {line} until 7\n");
     for (value, count) in [(&*line, 1), (&*revoked, 1), ("/etc/shop.key", 2), ("/etc/a+b.key", 1)] {
-        let trust = from(&disk, Some(value)).unwrap();
+        let trust = trust_from_config(&disk, Some(value)).unwrap();
         assert_eq!(trust.keys().iter().count(), count, "{value}");
-        assert!(LOG.show(&trust, 7).is_ok());
+        assert!(LOG.present(&trust, 7).is_ok());
     }
-    assert_eq!(from(&disk, Some(&revoked)).unwrap().keys().iter().next().unwrap().until(), Some(7));
-    assert_eq!(held_size(&from(&disk, Some(&line)).unwrap(), ORDERS), Some(7), "the state is read");
-    refused(from(&disk, None).unwrap().require_key(), Code::Unverified);
+    assert_eq!(
+        trust_from_config(&disk, Some(&revoked)).unwrap().keys().iter().next().unwrap().until(),
+        Some(7)
+    );
+    assert_eq!(
+        held_size(&trust_from_config(&disk, Some(&line)).unwrap(), ORDERS),
+        Some(7),
+        "the state is read"
+    );
+    assert_refused(trust_from_config(&disk, None).unwrap().require_key(), Code::Unverified);
 }
 
 #[test]
 fn errors_name_the_setting_and_the_file() {
     let disk = new_disk();
-    let line = shop().verifier().to_string();
+    let line = database_key().verifier().to_string();
     disk.write_file("/etc/empty", "# nothing\n");
     disk.write_file("/etc/wrong", format!("{line}\nhello\n"));
     disk.write_file("/etc/binary", b"\xff\xfe");
@@ -43,19 +50,19 @@ fn errors_name_the_setting_and_the_file() {
         ("  ", Code::InvalidArgument, "verifier_key is empty"),
         (&*damaged, Code::InvalidArgument, "verifier_key is neither a key's line (line 1: the id"),
     ];
-    for (value, code, due) in cases {
-        let error = refused(from(&disk, Some(value)), code);
-        assert!(error.contains(due), "{value}: {error}");
+    for (value, code, expected) in cases {
+        let error = assert_refused(trust_from_config(&disk, Some(value)), code);
+        assert!(error.contains(expected), "{value}: {error}");
     }
 }
 
 #[test]
 fn a_signing_key_in_the_place_of_a_verifier_key_is_refused_and_not_repeated() {
     let disk = new_disk();
-    let secret = shop().to_text();
+    let secret = database_key().to_text();
     disk.write_file("/etc/secret", format!("{}\n", *secret));
     for value in [&**secret, "/etc/secret"] {
-        let error = refused(from(&disk, Some(value)), Code::InvalidArgument);
+        let error = assert_refused(trust_from_config(&disk, Some(value)), Code::InvalidArgument);
         assert!(error.contains("signing key"), "{error}");
         assert!(!error.contains(&secret[secret.len() - 20..]), "{error}");
     }
@@ -65,8 +72,8 @@ fn a_signing_key_in_the_place_of_a_verifier_key_is_refused_and_not_repeated() {
 fn a_file_of_keys_is_read_from_the_machine() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("auditor.key");
-    refused(VerifierKeys::from_file(&path), Code::InvalidArgument);
+    assert_refused(VerifierKeys::from_file(&path), Code::InvalidArgument);
     let file = crate::disk::real::RealVfs::new().create(&path, false).unwrap();
-    file.write_all_at(format!("{}\n", shop().verifier()).as_bytes(), 0).unwrap();
-    assert_eq!(VerifierKeys::from_file(&path).unwrap(), keys_of([shop().verifier()]));
+    file.write_all_at(format!("{}\n", database_key().verifier()).as_bytes(), 0).unwrap();
+    assert_eq!(VerifierKeys::from_file(&path).unwrap(), keys_of([database_key().verifier()]));
 }

@@ -21,20 +21,20 @@ use crate::proof::{
 pub const DATABASE: &str = "blockdb.example/shop";
 pub const ORDERS: &str = "blockdb.example/shop/orders";
 pub const EVENTS: &str = "blockdb.example/shop/events";
-pub const STATE: &str = "/home/state";
+pub const STATE_PATH: &str = "/home/state";
 
-pub fn key(name: &str, first: u8) -> SigningKey {
-    SigningKey::from_seed(name, KeyKind::Log, &[first; 32]).unwrap()
+pub fn key(name: &str, seed: u8) -> SigningKey {
+    SigningKey::from_seed(name, KeyKind::Log, &[seed; 32]).unwrap()
 }
 
 /// The database's key.
-pub fn shop() -> SigningKey {
+pub fn database_key() -> SigningKey {
     key(DATABASE, 1)
 }
 
-pub fn witness(first: u8) -> SigningKey {
-    let name = format!("witness.example/w{first}");
-    SigningKey::from_seed(&name, KeyKind::Witness, &[first; 32]).unwrap()
+pub fn witness(seed: u8) -> SigningKey {
+    let name = format!("witness.example/w{seed}");
+    SigningKey::from_seed(&name, KeyKind::Witness, &[seed; 32]).unwrap()
 }
 
 pub fn keys_of(keys: impl IntoIterator<Item = VerifierKey>) -> VerifierKeys {
@@ -45,15 +45,15 @@ pub fn keys_of(keys: impl IntoIterator<Item = VerifierKey>) -> VerifierKeys {
 
 /// A log. From leaf `fork` on, its leaves depend on `lineage`.
 #[derive(Clone, Copy)]
-pub struct Log {
+pub struct FakeLog {
     pub origin: &'static str,
     pub fork: u64,
     pub lineage: u8,
 }
 
-pub const LOG: Log = Log { origin: ORDERS, fork: 0, lineage: 0 };
+pub const LOG: FakeLog = FakeLog { origin: ORDERS, fork: 0, lineage: 0 };
 
-impl HashSource for Log {
+impl HashSource for FakeLog {
     fn node(&self, level: u8, index: u64) -> Result<Hash> {
         if level == 0 {
             let lineage = if index >= self.fork { self.lineage } else { 0 };
@@ -65,14 +65,14 @@ impl HashSource for Log {
     }
 }
 
-impl Log {
-    pub fn of(origin: &'static str) -> Log {
-        Log { origin, ..LOG }
+impl FakeLog {
+    pub fn with_origin(origin: &'static str) -> FakeLog {
+        FakeLog { origin, ..LOG }
     }
 
     /// Returns a log with the same leaves up to `at`, and different ones after that.
-    pub fn forked(self, at: u64) -> Log {
-        Log { fork: at, lineage: 1, ..self }
+    pub fn forked(self, at: u64) -> FakeLog {
+        FakeLog { fork: at, lineage: 1, ..self }
     }
 
     pub fn checkpoint(&self, size: u64) -> Checkpoint {
@@ -80,7 +80,7 @@ impl Log {
     }
 
     pub fn note(&self, size: u64) -> String {
-        self.note_by(size, &[&shop()])
+        self.note_by(size, &[&database_key()])
     }
 
     pub fn note_by(&self, size: u64, keys: &[&dyn crate::proof::Signer]) -> String {
@@ -88,7 +88,7 @@ impl Log {
     }
 
     pub fn cosigned(&self, size: u64, witnesses: &[SigningKey]) -> String {
-        let mut note = self.checkpoint(size).sign(&[&shop()]).unwrap();
+        let mut note = self.checkpoint(size).sign(&[&database_key()]).unwrap();
         for witness in witnesses {
             let line = witness.cosign(note.text(), 1_795_496_400).unwrap();
             note.push(line).unwrap();
@@ -106,28 +106,28 @@ impl Log {
     }
 
     /// Shows the checkpoint of `size` leaves, from a log that has no more leaves.
-    pub fn show(&self, trust: &Trust, size: u64) -> Result<Observed> {
+    pub fn present(&self, trust: &Trust, size: u64) -> Result<Observed> {
         trust.observe(self.origin, &self.note(size), |from, to| self.path(size, from, to))
     }
 
     /// Shows the checkpoint of `size` leaves, from a log that has many more leaves.
-    pub fn show_of_many(&self, trust: &Trust, size: u64) -> Result<Observed> {
+    pub fn present_prefix(&self, trust: &Trust, size: u64) -> Result<Observed> {
         trust.observe(self.origin, &self.note(size), |from, to| self.path(1 << 40, from, to))
     }
 }
 
 /// Creates a trust in the database's key, without a file.
 pub fn in_memory() -> Trust {
-    Trust::new(keys_of([shop().verifier()]), None).unwrap()
+    Trust::new(keys_of([database_key().verifier()]), None).unwrap()
 }
 
 /// Creates a trust in the database's key, with a file on `disk`.
-pub fn on(disk: &SimDisk) -> Result<Trust> {
-    with_keys(disk, keys_of([shop().verifier()]))
+pub fn trust_on_disk(disk: &SimDisk) -> Result<Trust> {
+    with_keys(disk, keys_of([database_key().verifier()]))
 }
 
 pub fn with_keys(disk: &SimDisk, keys: VerifierKeys) -> Result<Trust> {
-    Trust::new(keys, Some((Arc::new(disk.clone()), PathBuf::from(STATE))))
+    Trust::new(keys, Some((Arc::new(disk.clone()), PathBuf::from(STATE_PATH))))
 }
 
 pub fn new_disk() -> SimDisk {
@@ -140,21 +140,21 @@ pub fn held_size(trust: &Trust, origin: &str) -> Option<u64> {
     trust.held(origin).map(|held| held.checkpoint().size)
 }
 
-pub fn stored(disk: &SimDisk) -> String {
-    String::from_utf8(disk.read_file(STATE)).unwrap()
+pub fn state_text(disk: &SimDisk) -> String {
+    String::from_utf8(disk.read_file(STATE_PATH)).unwrap()
 }
 
-pub fn refused<T>(outcome: Result<T>, code: Code) -> String {
+pub fn assert_refused<T>(outcome: Result<T>, code: Code) -> String {
     let Err(error) = outcome else { panic!("accepted, expected {code:?}") };
     assert_eq!(error.code(), code, "{error}");
     error.to_string()
 }
 
-pub fn is_known<T>(_: u64, _: u64) -> Result<T> {
+pub fn no_proof_expected<T>(_: u64, _: u64) -> Result<T> {
     panic!("a proof was requested, but none is needed")
 }
 
-pub fn evidence(disk: &SimDisk) -> Vec<PathBuf> {
+pub fn evidence_files(disk: &SimDisk) -> Vec<PathBuf> {
     let is_evidence = |path: &PathBuf| path.to_string_lossy().contains(".evidence-");
     disk.files().into_iter().filter(is_evidence).collect()
 }

@@ -25,19 +25,19 @@ use crate::limits::MESSAGE_BYTES_MAX;
 
 /// A stream is opened after this many ordinary calls with the same headers. If calls are rare, it ends unused, and has cost
 /// as much as one more of them.
-const ORDINARY_CALLS: u32 = 32;
+const CALLS_BEFORE_STREAM: u32 = 32;
 /// The size limit of a response with its headers.
 const RESPONSE_BYTES_MAX: usize = MESSAGE_BYTES_MAX + (1 << 20);
 
 /// An HTTP/2 connection, which is opened when it is needed, and again after a failure.
-pub struct Connection {
+pub struct GrpcConnection {
     /// Carries both the ordinary calls and the call streams.
     channel: Channel,
     /// The methods whose last ordinary response has offered call streams.
-    offers: Mutex<Vec<Offer>>,
+    offers: Mutex<Vec<StreamOffer>>,
 }
 
-struct Offer {
+struct StreamOffer {
     /// The URI path of the gRPC method.
     path: String,
     /// Locked while its stream is opened, or carries a call.
@@ -63,10 +63,10 @@ struct CallStream {
     responses: MessageReader<Body>,
 }
 
-impl Connection {
+impl GrpcConnection {
     /// Wraps `channel`.
     pub fn new(channel: Channel) -> Self {
-        Connection { channel, offers: Mutex::default() }
+        GrpcConnection { channel, offers: Mutex::default() }
     }
 
     /// Sends a request, and waits for the headers of its response. Must be called on a Tokio runtime.
@@ -86,14 +86,14 @@ impl Connection {
 
         let uri = head.uri.clone();
         let response = send_ordinary(self.channel.clone(), Request::from_parts(head, body)).await?;
-        self.note_offer(uri.path(), response.headers());
+        self.record_offer(uri.path(), response.headers());
         Ok(response)
     }
 
     /// Returns the slot whose stream is ready for this request. Otherwise counts an ordinary call, and may begin to open a stream.
     fn slot_with_stream(&self, head: &Parts) -> Option<OwnedMutexGuard<StreamSlot>> {
-        let is_wanted = |offer: &&Offer| offer.path == head.uri.path();
-        let slot = self.offers.lock().iter().find(is_wanted)?.slot.clone();
+        let is_same_method = |offer: &&StreamOffer| offer.path == head.uri.path();
+        let slot = self.offers.lock().iter().find(is_same_method)?.slot.clone();
         let mut slot = slot.try_lock_owned().ok()?;
         if slot.headers != head.headers {
             *slot = StreamSlot { headers: head.headers.clone(), ..StreamSlot::default() };
@@ -103,7 +103,7 @@ impl Connection {
             return Some(slot);
         }
         slot.ordinary_calls += 1;
-        if slot.ordinary_calls == ORDINARY_CALLS {
+        if slot.ordinary_calls == CALLS_BEFORE_STREAM {
             slot.ordinary_calls = 0;
             tokio::spawn(fill_slot(slot, self.channel.clone(), head.clone()));
         }
@@ -111,14 +111,14 @@ impl Connection {
     }
 
     /// Remembers whether an ordinary response offers streams. The server may have been replaced by an earlier version.
-    fn note_offer(&self, path: &str, headers: &HeaderMap) {
+    fn record_offer(&self, path: &str, headers: &HeaderMap) {
         // A proxy has to see each call, to balance, limit and log it. BlockDB itself sends neither header.
         let has_proxy = headers.contains_key(SERVER) || headers.contains_key(VIA);
         let mut offers = self.offers.lock();
         if has_proxy || headers.get(&HEADER) != Some(&OFFER) {
             offers.retain(|offer| offer.path != path);
         } else if offers.iter().all(|offer| offer.path != path) {
-            offers.push(Offer { path: path.to_owned(), slot: Arc::default() });
+            offers.push(StreamOffer { path: path.to_owned(), slot: Arc::default() });
         }
     }
 }

@@ -9,79 +9,82 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::disk::{Access, DirEntry, Vfs, VfsFile, VfsLock};
+use crate::disk::{DirEntry, FileAccess, Vfs, VfsFile, VfsLock};
 
 const PAGE_BYTES: usize = 4096;
 
 /// Nonces with the tags of their pieces. A piece that is copied to another file has the same tag.
 type Nonces = Arc<Mutex<HashMap<Vec<u8>, Vec<u8>>>>;
 
-fn note(nonces: &Nonces, nonce: &[u8], tag: &[u8]) {
-    let known = nonces.lock().insert(nonce.to_owned(), tag.to_owned());
-    assert!(known.is_none_or(|known| known == tag), "a nonce has encrypted two pieces");
+fn record_nonce(nonces: &Nonces, nonce: &[u8], tag: &[u8]) {
+    let previous_tag = nonces.lock().insert(nonce.to_owned(), tag.to_owned());
+    assert!(
+        previous_tag.is_none_or(|previous_tag| previous_tag == tag),
+        "a nonce has encrypted two pieces"
+    );
 }
 
 /// Records the nonce of a wrapped key after a file header.
-fn note_key(nonces: &Nonces, bytes: &[u8]) {
-    note(nonces, &bytes[64..76], &bytes[108..124]);
+fn record_key_nonce(nonces: &Nonces, bytes: &[u8]) {
+    record_nonce(nonces, &bytes[64..76], &bytes[108..124]);
 }
 
 /// Records the nonces of the pages of an encrypted file.
-fn note_pages(nonces: &Nonces, bytes: &[u8]) {
+fn record_page_nonces(nonces: &Nonces, bytes: &[u8]) {
     for page in bytes.chunks(PAGE_BYTES) {
         if page.starts_with(b"BLOCKDB\0") {
-            note_key(nonces, page);
+            record_key_nonce(nonces, page);
         } else if page[..12] != [0; 12] {
             let size = u64::from_le_bytes(page[20..28].try_into().unwrap()) as usize;
             let end = 32 + if size == 0 { 4048 } else { size % 4048 };
             // An empty slot has no length either, and nothing after its tag.
             let is_slot = size > 0 || page[48..].iter().all(|byte| *byte == 0);
             let end = if is_slot { 32 + size % 4048 } else { end };
-            note(nonces, &page[..12], &page[end..end + 16]);
+            record_nonce(nonces, &page[..12], &page[end..end + 16]);
         }
     }
 }
 
 /// Records the nonces of the frames in a write to the log.
-fn note_frames(nonces: &Nonces, mut bytes: &[u8]) {
+fn record_frame_nonces(nonces: &Nonces, mut bytes: &[u8]) {
     if bytes.starts_with(b"BLOCKDB\0") {
-        note_key(nonces, bytes);
+        record_key_nonce(nonces, bytes);
         return;
     }
     while bytes.len() >= 64 && bytes[20] != 0 {
         let payload_bytes = u32::from_le_bytes(bytes[4..8].try_into().unwrap()) as usize;
         let end = 64 + usize::from(bytes[22]) + payload_bytes;
         if bytes[23] == 1 {
-            note(nonces, &bytes[end - 12..end], &bytes[end - 28..end - 12]);
+            record_nonce(nonces, &bytes[end - 12..end], &bytes[end - 28..end - 12]);
         }
         bytes = &bytes[end.next_multiple_of(8)..];
     }
 }
 
 #[derive(Debug)]
-struct Noting {
+struct RecordingVfs {
     disk: SimDisk,
     nonces: Nonces,
 }
 
 #[derive(Debug)]
-struct NotingFile {
+struct RecordingFile {
     file: Arc<dyn VfsFile>,
     path: PathBuf,
     nonces: Nonces,
 }
 
-impl Noting {
+impl RecordingVfs {
     fn file(&self, path: &Path, file: Arc<dyn VfsFile>) -> Arc<dyn VfsFile> {
-        Arc::new(NotingFile { file, path: path.to_owned(), nonces: self.nonces.clone() })
+        Arc::new(RecordingFile { file, path: path.to_owned(), nonces: self.nonces.clone() })
     }
 }
 
-impl Vfs for Noting {
+impl Vfs for RecordingVfs {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.disk.create_dir(path)
     }
-    fn open(&self, path: &Path, access: Access) -> io::Result<Arc<dyn VfsFile>> {
+    fn open(&self, path: &Path, access: FileAccess) -> io::Result<Arc<dyn VfsFile>> {
         Ok(self.file(path, self.disk.open(path, access)?))
     }
     fn create(&self, path: &Path, private: bool) -> io::Result<Arc<dyn VfsFile>> {
@@ -113,16 +116,16 @@ impl Vfs for Noting {
     }
 }
 
-impl VfsFile for NotingFile {
+impl VfsFile for RecordingFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         self.file.read_at(buf, offset)
     }
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         let is_in = |folder: &str| self.path.starts_with(Path::new("db").join(folder));
         if is_in("log") {
-            note_frames(&self.nonces, buf);
+            record_frame_nonces(&self.nonces, buf);
         } else if is_in("shard") || is_in("collections") {
-            note_pages(&self.nonces, buf);
+            record_page_nonces(&self.nonces, buf);
         }
         self.file.write_all_at(buf, offset)
     }
@@ -140,20 +143,20 @@ impl VfsFile for NotingFile {
 #[test]
 fn no_nonce_repeats_in_a_database_that_crashes_again_and_again() {
     let mut disk = SimDisk::new();
-    let key = master();
+    let key = new_master_key();
     let nonces = Nonces::default();
     for run in 0..6 {
-        let vfs = Noting { disk: disk.clone(), nonces: nonces.clone() };
+        let vfs = RecordingVfs { disk: disk.clone(), nonces: nonces.clone() };
         let host = Host { vfs: Arc::new(vfs), ..host(&disk, run) };
         let db = Options::new().host(host).master_key(key.clone()).open("db").unwrap();
         let first = run as u32 * 100;
-        write(&db, first..first + 30);
+        insert_records(&db, first..first + 30);
         db.rotate("default").unwrap();
         db.run_background().unwrap();
-        write(&db, first + 30..first + 40);
+        insert_records(&db, first + 30..first + 40);
         db.make_restart_point().unwrap();
-        write(&db, first + 40..first + 50);
-        check(&db, 50 * (run + 1));
+        insert_records(&db, first + 40..first + 50);
+        assert_intact(&db, 50 * (run + 1));
         disk = disk.crash_image(CrashMode::HONEST[run as usize % 4], run);
     }
     let count = nonces.lock().len();

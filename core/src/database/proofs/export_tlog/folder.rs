@@ -11,9 +11,9 @@ use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::disk::found::{found, read_found, remove_found};
-use crate::disk::replace::{Replacement, Synced};
-use crate::disk::{Access, DirEntry, Vfs, VfsFile, VfsLock};
+use crate::disk::if_exists::{if_exists, read_if_exists, remove_if_exists};
+use crate::disk::replace::{FileReplacement, ReplaceSync};
+use crate::disk::{DirEntry, FileAccess, Vfs, VfsFile, VfsLock};
 use crate::error::{Code, Error, Result, Storage};
 use crate::limits::NOTE_BYTES_MAX;
 use crate::proof::tile::{TILE_WIDTH, tile_level_hashes};
@@ -28,12 +28,12 @@ const TEMPORARY: &str = "export.tmp";
 /// The lock file. It exists only while an export runs.
 const LOCK: &str = "export.lock";
 /// Bytes of an existing file that are compared at a time.
-const COMPARED_BYTES: usize = 64 << 10;
+const COMPARE_CHUNK_BYTES: usize = 64 << 10;
 
 /// The checkpoint in `dir`, if there is one. Only its length and encoding are checked.
 pub fn read_checkpoint(vfs: &dyn Vfs, dir: &Path) -> Result<Option<String>> {
     let path = dir.join(CHECKPOINT);
-    let Some(bytes) = read_found(vfs, &path, NOTE_BYTES_MAX + 1)? else { return Ok(None) };
+    let Some(bytes) = read_if_exists(vfs, &path, NOTE_BYTES_MAX + 1)? else { return Ok(None) };
     let text = String::from_utf8(bytes).ok().filter(|text| text.len() <= NOTE_BYTES_MAX);
     text.map(Some).ok_or_else(|| {
         let detail = format!("{} is not a checkpoint", path.display());
@@ -42,37 +42,43 @@ pub fn read_checkpoint(vfs: &dyn Vfs, dir: &Path) -> Result<Option<String>> {
 }
 
 /// A folder that this export has locked.
-pub struct Folder<'a> {
+pub struct ExportFolder<'a> {
     vfs: &'a dyn Vfs,
     dir: &'a Path,
     /// The newest existing folder for each kind of file.
-    made: HashMap<TileContent, String>,
+    last_created_dirs: HashMap<TileContent, String>,
     bytes_written: u64,
     /// Dropped after `drop` has removed the lock file.
     _lock: Box<dyn VfsLock>,
 }
 
-impl<'a> Folder<'a> {
+impl<'a> ExportFolder<'a> {
     /// Creates the folder if it is missing, locks it, and removes the temporary file of an
-    /// interrupted export. Returns `locked` while another export holds the lock.
-    pub fn take(vfs: &'a dyn Vfs, dir: &'a Path) -> Result<Folder<'a>> {
+    /// interrupted export. Returns `locked_error` while another export holds the lock.
+    pub fn lock(vfs: &'a dyn Vfs, dir: &'a Path) -> Result<ExportFolder<'a>> {
         // If there is a checkpoint, an earlier export has already done these steps.
         if read_checkpoint(vfs, dir)?.is_none() {
             make_dir(vfs, dir)?;
-            sync_way(vfs, dir)?;
+            sync_ancestors(vfs, dir)?;
         }
         let path = dir.join(LOCK);
         let lock = vfs.lock(&path, "an export").map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => locked(dir),
+            io::ErrorKind::WouldBlock => locked_error(dir),
             _ => Error::storage("lock", &path, error),
         })?;
         // The previous holder may have removed the lock file after it was opened here. The lock on
         // a removed file excludes no other export.
         if !vfs.is_locked(&path).during("lock", &path)? {
-            return Err(locked(dir));
+            return Err(locked_error(dir));
         }
-        let folder = Folder { vfs, dir, made: HashMap::new(), bytes_written: 0, _lock: lock };
-        remove_found(vfs, &folder.temporary())?;
+        let folder = ExportFolder {
+            vfs,
+            dir,
+            last_created_dirs: HashMap::new(),
+            bytes_written: 0,
+            _lock: lock,
+        };
+        remove_if_exists(vfs, &folder.temporary_path())?;
         Ok(folder)
     }
 
@@ -86,10 +92,12 @@ impl<'a> Folder<'a> {
     pub fn put(&mut self, file: TilePath, bytes: &[u8]) -> Result<bool> {
         let name = file.to_string();
         let path = self.dir.join(&name);
-        if let Some(old) = found(self.vfs.open(&path, Access::Read)).during("open", &path)? {
+        if let Some(old) =
+            if_exists(self.vfs.open(&path, FileAccess::Read)).during("open", &path)?
+        {
             return check_equal(&*old, &path, bytes).map(|()| false);
         }
-        self.make_folder_of(file.content, &name)?;
+        self.create_parents(file.content, &name)?;
         self.write(&path, bytes)?;
         Ok(true)
     }
@@ -109,13 +117,13 @@ impl<'a> Folder<'a> {
     /// not synced: if a power loss restores the files, the next export removes them again.
     pub fn remove_replaced(&self, size: u64) -> Result<()> {
         self.visit(TILES, &|name, entries| {
-            let Some(partial) = partial_in(name).filter(|file| is_full(file, size)) else {
+            let Some(full_tile) = full_tile_for_dir(name).filter(|file| is_full(file, size)) else {
                 return Ok(());
             };
-            let is_one = |entry: &&DirEntry| {
-                !entry.is_dir && TilePath::parse(&format!("{partial}.p/{}", entry.name)).is_ok()
+            let is_partial_tile = |entry: &&DirEntry| {
+                !entry.is_dir && TilePath::parse(&format!("{full_tile}.p/{}", entry.name)).is_ok()
             };
-            for entry in entries.iter().filter(is_one) {
+            for entry in entries.iter().filter(is_partial_tile) {
                 let path = self.dir.join(name).join(&entry.name);
                 self.vfs.unlink(&path).during("remove", &path)?;
             }
@@ -129,23 +137,23 @@ impl<'a> Folder<'a> {
         })
     }
 
-    fn temporary(&self) -> PathBuf {
+    fn temporary_path(&self) -> PathBuf {
         self.dir.join(TEMPORARY)
     }
 
     /// Writes a file atomically, through a temporary file and a rename.
     fn write(&mut self, path: &Path, bytes: &[u8]) -> Result<()> {
-        let file = Replacement::of(path).through(self.temporary());
-        file.synced(Synced::Content).write(self.vfs, bytes)?;
+        let file = FileReplacement::new(path).temp_path(self.temporary_path());
+        file.sync(ReplaceSync::Content).write(self.vfs, bytes)?;
         self.bytes_written += bytes.len() as u64;
         Ok(())
     }
 
     /// Creates the parent folders of the file `name`. Files of one kind arrive in order, so it is
     /// enough to remember the last folder of each kind.
-    fn make_folder_of(&mut self, content: TileContent, name: &str) -> Result<()> {
+    fn create_parents(&mut self, content: TileContent, name: &str) -> Result<()> {
         let Some((folder, _)) = name.rsplit_once('/') else { return Ok(()) };
-        if self.made.get(&content).is_some_and(|made| made == folder) {
+        if self.last_created_dirs.get(&content).is_some_and(|made| made == folder) {
             return Ok(());
         }
         let ends = folder.match_indices('/').map(|(at, _)| at).chain([folder.len()]);
@@ -153,7 +161,7 @@ impl<'a> Folder<'a> {
             let path = self.dir.join(&folder[..end]);
             self.vfs.create_dir(&path).during("create", &path)?;
         }
-        self.made.insert(content, folder.to_owned());
+        self.last_created_dirs.insert(content, folder.to_owned());
         Ok(())
     }
 
@@ -163,76 +171,76 @@ impl<'a> Folder<'a> {
 
     /// Calls `visitor` with the name and entries of `name` and of every folder below it, inner folders
     /// first. It follows only names that tiles can have, which limits the depth.
-    fn visit(&self, name: &str, act: &dyn Fn(&str, &[DirEntry]) -> Result<()>) -> Result<()> {
+    fn visit(&self, name: &str, visitor: &dyn Fn(&str, &[DirEntry]) -> Result<()>) -> Result<()> {
         let path = self.dir.join(name);
-        let Some(entries) = found(self.vfs.list(&path)).during("list", &path)? else {
+        let Some(entries) = if_exists(self.vfs.list(&path)).during("list", &path)? else {
             return Ok(());
         };
         for entry in entries.iter().filter(|entry| entry.is_dir) {
             let inner = format!("{name}/{}", entry.name);
-            let holds = |file| TilePath::parse(&format!("{inner}/{file}")).is_ok();
-            if holds("000") || holds("1") {
-                self.visit(&inner, act)?;
+            let can_contain = |file| TilePath::parse(&format!("{inner}/{file}")).is_ok();
+            if can_contain("000") || can_contain("1") {
+                self.visit(&inner, visitor)?;
             }
         }
-        act(name, &entries)
+        visitor(name, &entries)
     }
 }
 
-impl Drop for Folder<'_> {
+impl Drop for ExportFolder<'_> {
     /// Removes the temporary file and the lock file. Errors are ignored.
     fn drop(&mut self) {
-        let _ = self.vfs.unlink(&self.temporary());
+        let _ = self.vfs.unlink(&self.temporary_path());
         let _ = self.vfs.unlink(&self.dir.join(LOCK));
     }
 }
 
-fn locked(dir: &Path) -> Error {
+fn locked_error(dir: &Path) -> Error {
     let detail = format!("another export writes into {}", dir.display());
     Error::new(Code::Locked, detail)
 }
 
 /// Creates a folder and its missing parents.
 fn make_dir(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
-    let made = match (vfs.create_dir(dir), dir.parent()) {
+    let result = match (vfs.create_dir(dir), dir.parent()) {
         (Err(error), Some(parent)) if error.kind() == io::ErrorKind::NotFound => {
             make_dir(vfs, parent)?;
             vfs.create_dir(dir)
         }
-        (made, _) => made,
+        (result, _) => result,
     };
-    made.during("create", dir)
+    result.during("create", dir)
 }
 
 /// Syncs all parent folders, because an export that was killed may have created them without a
 /// sync. A parent that this process may not sync was not created by an export, so the error is
 /// ignored.
-fn sync_way(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+fn sync_ancestors(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
-    for above in dir.ancestors().skip(1) {
-        match vfs.sync_dir(above) {
+    for ancestor in dir.ancestors().skip(1) {
+        match vfs.sync_dir(ancestor) {
             Err(error)
                 if matches!(
                     error.kind(),
                     PermissionDenied | ReadOnlyFilesystem | Unsupported | InvalidInput
                 ) => {}
-            synced => synced.during("sync", above)?,
+            synced => synced.during("sync", ancestor)?,
         }
     }
     Ok(())
 }
 
 /// Returns `integrity_violation` if an existing file has other content than `bytes`.
-fn check_equal(found: &dyn VfsFile, path: &Path, bytes: &[u8]) -> Result<()> {
+fn check_equal(existing: &dyn VfsFile, path: &Path, bytes: &[u8]) -> Result<()> {
     let storage = |error| Error::storage("read", path, error);
-    let mut is_equal = found.size().map_err(storage)? == bytes.len() as u64;
-    let mut buffer = vec![0; bytes.len().min(COMPARED_BYTES)];
-    for (number, expected) in bytes.chunks(COMPARED_BYTES).enumerate() {
+    let mut is_equal = existing.size().map_err(storage)? == bytes.len() as u64;
+    let mut buffer = vec![0; bytes.len().min(COMPARE_CHUNK_BYTES)];
+    for (number, expected) in bytes.chunks(COMPARE_CHUNK_BYTES).enumerate() {
         if !is_equal {
             break;
         }
         let read = &mut buffer[..expected.len()];
-        found.read_exact_at(read, (number * COMPARED_BYTES) as u64).map_err(storage)?;
+        existing.read_exact_at(read, (number * COMPARE_CHUNK_BYTES) as u64).map_err(storage)?;
         is_equal = read == expected;
     }
     if is_equal {
@@ -244,7 +252,7 @@ fn check_equal(found: &dyn VfsFile, path: &Path, bytes: &[u8]) -> Result<()> {
 
 /// The full file that replaces the partial files in the folder `name`; `None` if `name` is not a
 /// folder of partial files.
-fn partial_in(name: &str) -> Option<TilePath> {
+fn full_tile_for_dir(name: &str) -> Option<TilePath> {
     name.strip_suffix(".p").and_then(|full| TilePath::parse(full).ok())
 }
 

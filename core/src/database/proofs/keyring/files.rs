@@ -6,9 +6,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
-use crate::disk::found::found;
-use crate::disk::replace::{Readers, Replacement};
-use crate::disk::{Access, Vfs};
+use crate::disk::if_exists::if_exists;
+use crate::disk::replace::{FileReaders, FileReplacement};
+use crate::disk::{FileAccess, Vfs};
 use crate::error::{Error, Result, Storage};
 use crate::host::Host;
 use crate::proof::{KeyKind, SigningKey};
@@ -24,13 +24,18 @@ pub(crate) fn key_paths(dir: &Path, number: u32) -> [PathBuf; 2] {
     ["log", "cose"].map(|kind| key_folder(dir).join(format!("{kind}-{number}.key")))
 }
 
-pub(super) fn make_folder(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+pub(super) fn create_key_folder(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
     let folder = key_folder(dir);
-    let made = vfs.create_dir(&folder).and_then(|()| vfs.sync_dir(&dir.join("global_metadata")));
-    made.during("create folder", &folder)
+    let result = vfs.create_dir(&folder).and_then(|()| vfs.sync_dir(&dir.join("global_metadata")));
+    result.during("create folder", &folder)
 }
 
-pub(super) fn make_key(host: &Host, path: &Path, name: &str, kind: KeyKind) -> Result<SigningKey> {
+pub(super) fn generate_key(
+    host: &Host,
+    path: &Path,
+    name: &str,
+    kind: KeyKind,
+) -> Result<SigningKey> {
     let mut seed = Zeroizing::new([0; 32]);
     host.random.fill(&mut *seed);
     let key = SigningKey::from_seed(name, kind, &seed)?;
@@ -40,8 +45,8 @@ pub(super) fn make_key(host: &Host, path: &Path, name: &str, kind: KeyKind) -> R
 pub(super) fn write_key(vfs: &dyn Vfs, path: &Path, key: &SigningKey) -> Result<()> {
     let line = Zeroizing::new([key.to_text().as_bytes(), b"\n"].concat());
     // `verify` knows the temporary file by this name.
-    let file = Replacement::of(path).through(path.with_extension("tmp"));
-    file.readers(Readers::Owner).write(vfs, &line)
+    let file = FileReplacement::new(path).temp_path(path.with_extension("tmp"));
+    file.readers(FileReaders::Owner).write(vfs, &line)
 }
 
 /// Reads a key. One in PEM gets this `name` and `kind`, so it can be created before its database, whose id is a part
@@ -52,7 +57,7 @@ pub(crate) fn read_key(
     name: &str,
     kind: KeyKind,
 ) -> Result<Option<SigningKey>> {
-    let file = found(vfs.open(path, Access::Read)).during("open", path)?;
+    let file = if_exists(vfs.open(path, FileAccess::Read)).during("open", path)?;
     let Some(file) = file else { return Ok(None) };
     let read = || {
         let mut bytes = Zeroizing::new(vec![0; file.size()?.min(KEY_FILE_BYTES_MAX) as usize]);
@@ -81,6 +86,6 @@ fn from_pem(name: &str, kind: KeyKind, text: &str) -> Result<SigningKey> {
         let bytes = Zeroizing::new(STANDARD.decode(encoded).ok()?);
         Some(SigningKey::from_seed(name, kind, bytes.strip_prefix(HEAD)?.try_into().ok()?))
     };
-    let why = "the PEM is not an unencrypted Ed25519 key; create one with `openssl genpkey -algorithm ed25519`";
-    key().ok_or_else(|| Error::invalid(why))?
+    let detail = "the PEM is not an unencrypted Ed25519 key; create one with `openssl genpkey -algorithm ed25519`";
+    key().ok_or_else(|| Error::invalid(detail))?
 }

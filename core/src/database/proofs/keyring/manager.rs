@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{KeyPair, KeySource, Keyring, verifier_lines};
-use crate::database::proofs::replacement::LogHistory;
-use crate::database::scope::Scope;
+use crate::database::handle::GroupHandle;
+use crate::database::proofs::log_history::LogHistory;
 use crate::database::{Database, Options};
 use crate::error::{Code, Error, Result};
 use crate::host::sync::Mutex;
 use crate::proof::VerifierKey;
 use crate::shard::Shard;
-use crate::shard::commit::acts::Act;
+use crate::shard::commit::admin_op::AdminOp;
 use crate::shard::environment::Durability;
 use crate::shard::signing::CheckpointSigner;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 use crate::sorting::ColdSort;
 
 /// The keyring of all handles and groups of a database. It is empty if the database was opened read-only.
@@ -30,7 +30,7 @@ impl SharedKeyring {
 /// Loads, lists, rotates and revokes the signing keys of a database.
 #[derive(Debug)]
 pub struct KeyManager<'a> {
-    pub(super) scope: Scope<'a>,
+    pub(super) handle: GroupHandle<'a>,
     pub(super) shard: &'a Shard,
     pub(in crate::database) keyring: &'a SharedKeyring,
 }
@@ -38,7 +38,7 @@ pub struct KeyManager<'a> {
 impl Database {
     /// The signing keys.
     pub fn keys(&self) -> KeyManager<'_> {
-        KeyManager { scope: self.scope(), shard: &self.shard, keyring: &self.keyring }
+        KeyManager { handle: self.group_handle(), shard: &self.shard, keyring: &self.keyring }
     }
 }
 
@@ -47,58 +47,58 @@ impl KeyManager<'_> {
     pub(in crate::database) fn open(&self, options: &Options) -> Result<()> {
         // A database that never signs gets no keys, because keys would promise signatures that never come.
         let signs = options.durability != Durability::None;
-        if self.scope.parent.is_some() {
+        if self.handle.parent.is_some() {
             if let Some(keyring) = self.keyring.get().filter(|keyring| keyring.can_sign()) {
-                self.shard.signing.set(keyring);
+                self.shard.signing.set_signer(keyring);
             }
-        } else if signs || !Keyring::recorded(self.shard)?.is_empty() {
-            self.adopt(Keyring::open(self.shard, options.log_name.as_deref(), &options.keys)?);
+        } else if signs || !Keyring::read_pairs(self.shard)?.is_empty() {
+            self.install(Keyring::open(self.shard, options.log_name.as_deref(), &options.keys)?);
         }
         Ok(())
     }
 
     /// The origin of a collection's log.
-    pub fn origin(&self, view: &View) -> Result<String> {
+    pub fn origin(&self, view: &CollectionView) -> Result<String> {
         let log_name = view.descriptor.log_name();
         if let Some(keyring) = &*self.keyring.0.lock() {
             return Ok(keyring.origin(&log_name));
         }
         match self.pairs()?.first() {
             Some(pair) => Ok(format!("{}/{log_name}", pair.log.name())),
-            None => Err(no_keys()),
+            None => Err(no_keys_error()),
         }
     }
 
     /// The keys recorded in the system collection, oldest first.
     pub fn pairs(&self) -> Result<Vec<KeyPair>> {
-        self.scope.check_open()?;
-        Keyring::recorded(self.scope.key_shard())
+        self.handle.check_open()?;
+        Keyring::read_pairs(self.handle.root_shard())
     }
 
     /// The lines to give to auditors, newest key first.
     pub fn verifier_key(&self) -> Result<Vec<String>> {
-        self.verifier_key_of(&|_| true)
+        self.verifier_key_filtered(&|_| true)
     }
 
     /// [`KeyManager::verifier_key`] for a user who sees only some collections. The lines of a revoked
     /// key name the collections for which it is still trusted in part.
-    pub fn verifier_key_of(&self, sees: &dyn Fn(&str) -> bool) -> Result<Vec<String>> {
+    pub fn verifier_key_filtered(&self, is_visible: &dyn Fn(&str) -> bool) -> Result<Vec<String>> {
         let pairs = self.pairs()?;
         if pairs.is_empty() {
-            return Err(no_keys());
+            return Err(no_keys_error());
         }
-        verifier_lines(&pairs, sees)
+        verifier_lines(&pairs, is_visible)
     }
 
     /// Creates a new pair of keys. The old pair continues to sign for `overlap`.
     pub fn rotate(&self, source: &KeySource, overlap: Duration) -> Result<VerifierKey> {
-        self.add_pair(&|keyring, act| keyring.rotate(self.shard, act, source, overlap))
+        self.add_pair(&|keyring, admin_op| keyring.rotate(self.shard, admin_op, source, overlap))
     }
 
     /// Creates a new pair of keys after the newest one was lost. An earlier key that is not revoked signs the
     /// rotation.
     pub fn replace_lost(&self, source: &KeySource) -> Result<VerifierKey> {
-        self.add_pair(&|keyring, act| keyring.replace_lost(self.shard, act, source))
+        self.add_pair(&|keyring, admin_op| keyring.replace_lost(self.shard, admin_op, source))
     }
 
     /// If the newest key is missing, looks for it in the key folder again. Returns its id while it stays missing.
@@ -106,71 +106,74 @@ impl KeyManager<'_> {
         let Some(keyring) = self.keyring.get().filter(|keyring| !keyring.can_sign()) else {
             return Ok(None);
         };
-        self.scope.check_open()?;
+        self.handle.check_open()?;
         let newest = keyring.newest();
-        let found = Keyring::open(self.shard, None, &KeySource::Folder)?;
+        let reloaded = Keyring::open(self.shard, None, &KeySource::Folder)?;
         // The two files of a pair appear one after the other.
-        if !found.can_sign() || found.cose_signer().is_some() != newest.cose.is_some() {
+        if !reloaded.can_sign() || reloaded.cose_signer().is_some() != newest.cose.is_some() {
             return Ok(Some(newest.log.id()));
         }
-        self.adopt(found);
+        self.install(reloaded);
         Ok(None)
     }
 
-    fn add_pair(&self, add: &dyn Fn(&Keyring, &Act<'_>) -> Result<Keyring>) -> Result<VerifierKey> {
-        self.scope.check_writable()?;
+    fn add_pair(
+        &self,
+        add: &dyn Fn(&Keyring, &AdminOp<'_>) -> Result<Keyring>,
+    ) -> Result<VerifierKey> {
+        self.handle.check_writable()?;
         if self.shard.is_replica() {
             // The new secret would exist only on this node, so the next leader could not sign.
             let detail = "the signing keys of a cluster cannot be rotated yet";
             return Err(Error::new(Code::Unsupported, detail));
         }
-        self.scope.check_has_keys()?;
-        let act = Act::begin(self.shard)?;
-        let keyring = self.own_keyring()?;
-        let next = self.adopt(add(&keyring, &act)?);
-        let newest = next.pairs().last().expect("a pair was added");
+        self.handle.check_is_root()?;
+        let admin_op = AdminOp::begin(self.shard)?;
+        let keyring = self.require_keyring()?;
+        let new_keyring = self.install(add(&keyring, &admin_op)?);
+        let newest = new_keyring.pairs().last().expect("a pair was added");
         Ok(newest.log.clone())
     }
 
     /// Revokes the older key with this id. Its signatures stay valid up to the current signed size
     /// of each log, but not beyond.
     pub fn revoke(&self, id: u32) -> Result<()> {
-        self.scope.check_writable()?;
-        self.scope.check_has_keys()?;
-        let act = Act::begin(self.shard)?;
-        let keyring = self.own_keyring()?;
+        self.handle.check_writable()?;
+        self.handle.check_is_root()?;
+        let admin_op = AdminOp::begin(self.shard)?;
+        let keyring = self.require_keyring()?;
         let mut sizes: Vec<(String, u64)> = Vec::new();
-        for shard in self.scope.shards() {
+        for shard in self.handle.shards() {
             for view in shard.snapshot().collections.values() {
-                let earlier = LogHistory::new(self.scope, view).earlier_logs()?.into_iter();
+                let earlier = LogHistory::new(self.handle, view).earlier_logs()?.into_iter();
                 sizes.extend(earlier.map(|(log, size)| (keyring.origin(&log), size)));
-                let Some(signed) = view.signed else { continue };
+                let Some(signed) = view.signed_head else { continue };
                 sizes.push((keyring.origin(&view.descriptor.log_name()), signed.size));
             }
         }
         sizes.cold_sort();
-        self.adopt(keyring.revoke(&act, id, &sizes)?);
+        self.install(keyring.revoke(&admin_op, id, &sizes)?);
         Ok(())
     }
 
-    pub(in crate::database) fn own_keyring(&self) -> Result<Arc<Keyring>> {
-        self.keyring.get().ok_or_else(no_keys)
+    pub(in crate::database) fn require_keyring(&self) -> Result<Arc<Keyring>> {
+        self.keyring.get().ok_or_else(no_keys_error)
     }
 
     /// A secret for keyed hashes, which follows from the newest signing key. So all nodes have the same one, also
     /// after a restart, and no backup contains it. `None` without this key. Fails with `unavailable` if the key cannot
     /// be used at the moment.
-    pub fn secret(&self) -> Result<Option<Vec<u8>>> {
-        self.keyring.get().map_or(Ok(None), |keyring| keyring.secret())
+    pub fn derived_secret(&self) -> Result<Option<Vec<u8>>> {
+        self.keyring.get().map_or(Ok(None), |keyring| keyring.derived_secret())
     }
 
     /// Uses these keys for signing from now on.
-    fn adopt(&self, keyring: Keyring) -> Arc<Keyring> {
+    fn install(&self, keyring: Keyring) -> Arc<Keyring> {
         let keyring = Arc::new(keyring);
         if keyring.can_sign() {
-            self.shard.signing.set(keyring.clone());
-            for group in self.scope.groups.open() {
-                group.shard.signing.set(keyring.clone());
+            self.shard.signing.set_signer(keyring.clone());
+            for group in self.handle.groups.open_groups() {
+                group.shard.signing.set_signer(keyring.clone());
             }
         }
         *self.keyring.0.lock() = Some(keyring.clone());
@@ -178,7 +181,7 @@ impl KeyManager<'_> {
     }
 }
 
-fn no_keys() -> Error {
+fn no_keys_error() -> Error {
     let detail = "the database has no signing keys yet; it gets them when it is opened for writing";
     Error::new(Code::NotFound, detail)
 }

@@ -1,13 +1,13 @@
 //! The public keys of a database. Each pair is a record of the system collection.
 
-use super::source::Secrets;
+use super::source::SecretKeys;
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::{Code, Error, Result};
 use crate::proof::{KeyKind, VerifierKey};
 
 /// Prefix of the keys of system records about signing keys.
 pub(crate) const RECORD_PREFIX: &str = "signing/";
-const ROTATION: &str = "blockdb/rotation@1";
+const ROTATION_HEADER: &str = "blockdb/rotation@1";
 
 /// One pair of keys, as recorded in the system collection.
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ pub struct KeyPair {
 }
 
 impl KeyPair {
-    pub(super) fn of(number: u32, secrets: &Secrets, created_us: i64) -> Self {
+    pub(super) fn from_secrets(number: u32, secrets: &SecretKeys, created_us: i64) -> Self {
         KeyPair {
             number,
             log: secrets.log.verifier(),
@@ -57,7 +57,7 @@ impl KeyPair {
         let until = Timestamp::from_micros(self.overlap_until_us);
         let name = self.log.name();
         let log = &self.log;
-        format!("{ROTATION}\n{name}\n{}\n{until}\n{log}\n{cose}", self.number)
+        format!("{ROTATION_HEADER}\n{name}\n{}\n{until}\n{log}\n{cose}", self.number)
     }
 
     pub(super) fn to_document(&self) -> Result<Document> {

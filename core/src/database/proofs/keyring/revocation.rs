@@ -7,24 +7,24 @@ use crate::limits::NOTE_BYTES_MAX;
 use crate::proof::keys::sign_statement;
 use crate::proof::{Note, Signer, VerifierKey};
 
-pub(crate) const REVOCATION: &str = "blockdb/revocation@1";
+pub(crate) const REVOCATION_HEADER: &str = "blockdb/revocation@1";
 /// Maximum length of a revocation's text. The rest of the note is for its signature.
 const REVOCATION_BYTES_MAX: usize = NOTE_BYTES_MAX - 1024;
 
 /// Signs the revocation of `revoked_key`, with the last size of each log for which it is trusted. Returns
 /// several notes if the list is too long for one.
-pub(super) fn revocations(
-    log: &VerifierKey,
+pub(super) fn sign_revocations(
+    revoked_key: &VerifierKey,
     sizes: &[(String, u64)],
     signer: &dyn Signer,
 ) -> Result<Vec<String>> {
-    let begin = format!("{REVOCATION}\n{}\n{log}\n", log.name());
-    let mut texts = vec![begin.clone()];
+    let header = format!("{REVOCATION_HEADER}\n{}\n{revoked_key}\n", revoked_key.name());
+    let mut texts = vec![header.clone()];
     for (origin, size) in sizes {
         let line = format!("{origin} {size}\n");
         match texts.last_mut() {
             Some(text) if text.len() + line.len() <= REVOCATION_BYTES_MAX => text.push_str(&line),
-            _ => texts.push(format!("{begin}{line}")),
+            _ => texts.push(format!("{header}{line}")),
         }
     }
     texts.iter().map(|text| Ok(sign_statement(text, &[signer])?.to_string())).collect()
@@ -32,7 +32,7 @@ pub(super) fn revocations(
 
 /// The lines for auditors, newest pair first. Lines of a revoked pair include the sizes up to which
 /// it is trusted, for each collection that `is_visible` accepts.
-pub fn verifier_lines(pairs: &[KeyPair], sees: &dyn Fn(&str) -> bool) -> Result<Vec<String>> {
+pub fn verifier_lines(pairs: &[KeyPair], is_visible: &dyn Fn(&str) -> bool) -> Result<Vec<String>> {
     let mut lines = Vec::new();
     for pair in pairs.iter().rev() {
         let keys = std::iter::once(&pair.log).chain(&pair.cose);
@@ -41,7 +41,7 @@ pub fn verifier_lines(pairs: &[KeyPair], sees: &dyn Fn(&str) -> bool) -> Result<
             continue;
         }
         let mut sizes = pair.revocations().map(revoked_sizes).collect::<Result<Vec<_>>>()?.concat();
-        sizes.retain(|(origin, _)| collection_of(origin).is_none_or(sees));
+        sizes.retain(|(origin, _)| collection_in_origin(origin).is_none_or(is_visible));
         for key in keys {
             lines.push(format!("{key} until 0"));
             for (origin, size) in &sizes {
@@ -54,7 +54,7 @@ pub fn verifier_lines(pairs: &[KeyPair], sees: &dyn Fn(&str) -> bool) -> Result<
 
 /// The name of the collection in the origin of its log: `<name>/<database>/<collection>`, with `~` and a number if
 /// earlier logs had the same name.
-fn collection_of(origin: &str) -> Option<&str> {
+fn collection_in_origin(origin: &str) -> Option<&str> {
     origin.rsplit('/').next()?.split('~').next()
 }
 
@@ -90,12 +90,12 @@ mod tests {
         let id = keyring.pairs()[0].log.id();
         let size = |n: u64| (format!("{}/{n:0>100}", keyring.name()), n);
         let sizes: Vec<(String, u64)> = (0..8000).map(size).collect();
-        let act = || crate::shard::commit::acts::Act::begin(shard).unwrap();
-        let revoked = keyring.revoke(&act(), id, &sizes).unwrap();
+        let admin_op = || crate::shard::commit::admin_op::AdminOp::begin(shard).unwrap();
+        let revoked = keyring.revoke(&admin_op(), id, &sizes).unwrap();
         // A second revocation changes nothing.
-        revoked.revoke(&act(), id, &[size(9000)]).unwrap();
+        revoked.revoke(&admin_op(), id, &[size(9000)]).unwrap();
 
-        let pairs = Keyring::recorded(shard).unwrap();
+        let pairs = Keyring::read_pairs(shard).unwrap();
         assert_eq!(pairs[0].more_revocations.len(), 2);
         // Both keys of the new pair, and for each of the old ones a line for itself and one per log.
         assert_eq!(verifier_lines(&pairs, &|_| true).unwrap().len(), 2 + 2 * 8001);

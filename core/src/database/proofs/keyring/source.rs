@@ -4,12 +4,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::files::{key_paths, make_folder, make_key, read_key};
+use super::files::{create_key_folder, generate_key, key_paths, read_key};
 use super::pair::KeyPair;
 use crate::disk::Vfs;
 use crate::error::{Error, Result};
 use crate::host::Host;
-use crate::host::command::{CommandSigner, SigningCommand};
+use crate::host::signing_command::{CommandSigner, SigningCommand};
 use crate::proof::{KeyKind, Signer, VerifierKey};
 
 /// Where the secret keys of a database are stored.
@@ -40,37 +40,37 @@ pub enum KeySource {
 
 /// The secrets of one pair.
 #[derive(Clone, Debug)]
-pub(super) struct Secrets {
+pub(super) struct SecretKeys {
     pub log: Arc<dyn Signer>,
     pub cose: Option<Arc<dyn Signer>>,
 }
 
 /// The secrets of a new pair. They are created in the source, unless an earlier call was
 /// interrupted after it had created them.
-pub(super) fn made(
+pub(super) fn load_or_create_secrets(
     host: &Host,
     dir: &Path,
     name: &str,
     number: u32,
     source: &KeySource,
-) -> Result<Secrets> {
+) -> Result<SecretKeys> {
     let (log, cose) = match source {
         KeySource::Signers { .. } => {
-            let secrets = given(&*host.vfs, source, name)?
+            let secrets = provided_secrets(&*host.vfs, source, name)?
                 .expect("`given` returns the secrets of this source");
             check_name(&secrets, name)?;
             return Ok(secrets);
         }
         KeySource::Command(command) => {
-            let log = CommandSigner::ask(command, KeyKind::Log, name)?
+            let log = CommandSigner::request_key(command, KeyKind::Log, name)?
                 .ok_or_else(|| Error::invalid(format!("{command} holds no key for checkpoints")))?;
-            let cose = CommandSigner::ask(command, KeyKind::Cose, name)?;
+            let cose = CommandSigner::request_key(command, KeyKind::Cose, name)?;
             let cose = cose.map(|cose| Arc::new(cose) as Arc<dyn Signer>);
-            return Ok(Secrets { log: Arc::new(log), cose });
+            return Ok(SecretKeys { log: Arc::new(log), cose });
         }
         KeySource::Files { log, cose } => (log.clone(), cose.clone()),
         KeySource::Folder => {
-            make_folder(&*host.vfs, dir)?;
+            create_key_folder(&*host.vfs, dir)?;
             let [log, cose] = key_paths(dir, number);
             (log, Some(cose))
         }
@@ -78,14 +78,14 @@ pub(super) fn made(
     let key = |path: &Path, kind: KeyKind| -> Result<Arc<dyn Signer>> {
         let key = match read_key(&*host.vfs, path, name, kind)? {
             Some(key) => key,
-            None => make_key(host, path, name, kind)?,
+            None => generate_key(host, path, name, kind)?,
         };
         if key.kind() != kind {
             return Err(Error::invalid(format!("{} is not a {kind:?} key", path.display())));
         }
         Ok(Arc::new(key))
     };
-    let secrets = Secrets {
+    let secrets = SecretKeys {
         log: key(&log, KeyKind::Log)?,
         cose: cose.map(|path| key(&path, KeyKind::Cose)).transpose()?,
     };
@@ -93,7 +93,7 @@ pub(super) fn made(
     Ok(secrets)
 }
 
-fn check_name(secrets: &Secrets, name: &str) -> Result<()> {
+fn check_name(secrets: &SecretKeys, name: &str) -> Result<()> {
     for signer in std::iter::once(&secrets.log).chain(&secrets.cose) {
         let key = signer.verifier();
         if key.name() != name {
@@ -108,33 +108,37 @@ fn check_name(secrets: &Secrets, name: &str) -> Result<()> {
 
 /// The secrets of a recorded pair if the source is a program. The public keys come from the record,
 /// so the database opens even while the program does not respond.
-pub(super) fn behind_command(source: &KeySource, pair: &KeyPair) -> Option<Secrets> {
+pub(super) fn command_signers(source: &KeySource, pair: &KeyPair) -> Option<SecretKeys> {
     let KeySource::Command(command) = source else { return None };
     let signer = |key: &VerifierKey| -> Arc<dyn Signer> {
-        Arc::new(CommandSigner::of(command, key.clone()))
+        Arc::new(CommandSigner::new(command, key.clone()))
     };
-    Some(Secrets { log: signer(&pair.log), cose: pair.cose.as_ref().map(signer) })
+    Some(SecretKeys { log: signer(&pair.log), cose: pair.cose.as_ref().map(signer) })
 }
 
 /// The secrets that the source holds now; `None` for sources without files of their own and for
 /// missing files.
-pub(super) fn given(vfs: &dyn Vfs, source: &KeySource, name: &str) -> Result<Option<Secrets>> {
+pub(super) fn provided_secrets(
+    vfs: &dyn Vfs,
+    source: &KeySource,
+    name: &str,
+) -> Result<Option<SecretKeys>> {
     match source {
         KeySource::Folder | KeySource::Command(_) => Ok(None),
         KeySource::Signers { log, cose } => {
-            Ok(Some(Secrets { log: log.clone(), cose: cose.clone() }))
+            Ok(Some(SecretKeys { log: log.clone(), cose: cose.clone() }))
         }
         KeySource::Files { log, cose } => {
             let Some(key) = read_key(vfs, log, name, KeyKind::Log)? else { return Ok(None) };
             let cose = cose.as_ref().map(|path| read_key(vfs, path, name, KeyKind::Cose));
             let cose = cose.transpose()?.flatten().map(|key| Arc::new(key) as Arc<dyn Signer>);
-            Ok(Some(Secrets { log: Arc::new(key), cose }))
+            Ok(Some(SecretKeys { log: Arc::new(key), cose }))
         }
     }
 }
 
-pub(super) fn read_pair(vfs: &dyn Vfs, dir: &Path, pair: &KeyPair) -> Result<Option<Secrets>> {
+pub(super) fn read_pair(vfs: &dyn Vfs, dir: &Path, pair: &KeyPair) -> Result<Option<SecretKeys>> {
     let [log, cose] = key_paths(dir, pair.number);
     let source = KeySource::Files { log, cose: Some(cose) };
-    given(vfs, &source, pair.log.name())
+    provided_secrets(vfs, &source, pair.log.name())
 }

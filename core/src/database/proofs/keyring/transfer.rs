@@ -4,7 +4,7 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-use super::files::{key_paths, make_folder, read_key, write_key};
+use super::files::{create_key_folder, key_paths, read_key, write_key};
 use super::{KeyManager, Keyring, verifier_lines};
 use crate::database::Options;
 use crate::error::{Code, Error, Result};
@@ -13,10 +13,10 @@ use crate::proof::{KeyKind, SigningKey};
 impl KeyManager<'_> {
     /// The secret keys in the key folder, one per line. Errors: `not_found` if the folder has none.
     pub fn export(&self) -> Result<String> {
-        self.scope.check_open()?;
+        self.handle.check_open()?;
         let env = &self.shard.env;
         let mut lines = String::new();
-        for pair in Keyring::recorded(self.shard)?.iter().filter(|it| it.revocation.is_none()) {
+        for pair in Keyring::read_pairs(self.shard)?.iter().filter(|it| it.revocation.is_none()) {
             let paths = key_paths(&env.dir, pair.number);
             for (path, kind) in paths.iter().zip([KeyKind::Log, KeyKind::Cose]) {
                 if let Some(key) = read_key(&*env.host.vfs, path, pair.log.name(), kind)? {
@@ -40,20 +40,21 @@ impl Options {
     pub fn store_signing_keys(&self, dir: &Path, lines: &str) -> Result<()> {
         let parse = |line: &str| SigningKey::parse(&Zeroizing::new(line.to_owned()));
         let keys: Vec<SigningKey> = lines.split_whitespace().map(parse).collect::<Result<_>>()?;
-        let pairs = Keyring::recorded(&self.clone().read_only(true).open_database(dir)?.shard)?;
-        let secret_of = |public| keys.iter().find(|key| Some(key.verifier()).as_ref() == public);
+        let pairs = Keyring::read_pairs(&self.clone().read_only(true).open_database(dir)?.shard)?;
+        let secret_of =
+            |public_key| keys.iter().find(|key| Some(key.verifier()).as_ref() == public_key);
         if pairs.last().is_none_or(|newest| secret_of(Some(&newest.log)).is_none()) {
-            let own = verifier_lines(&pairs, &|_| true)?.join(", ");
+            let database_keys = verifier_lines(&pairs, &|_| true)?.join(", ");
             return Err(Error::invalid(format!(
-                "the signing keys do not belong to the database in {}, which has the keys {own}",
+                "the signing keys do not belong to the database in {}, which has the keys {database_keys}",
                 dir.display()
             )));
         }
-        make_folder(&*self.host.vfs, dir)?;
+        create_key_folder(&*self.host.vfs, dir)?;
         for pair in &pairs {
             let paths = key_paths(dir, pair.number);
-            for (path, public) in paths.iter().zip([Some(&pair.log), pair.cose.as_ref()]) {
-                if let Some(key) = secret_of(public) {
+            for (path, public_key) in paths.iter().zip([Some(&pair.log), pair.cose.as_ref()]) {
+                if let Some(key) = secret_of(public_key) {
                     write_key(&*self.host.vfs, path, key)?;
                 }
             }

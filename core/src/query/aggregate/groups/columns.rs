@@ -3,54 +3,59 @@
 
 use std::borrow::Cow;
 
-use super::added::Added;
-use super::adder::Adder;
-use super::classes::{Class, Classes};
-use super::measured::Measured;
-use super::partitions::{Batch, Pairs, Place};
-use super::scattered::Scattered;
-use super::{elements, put_period};
+use super::accumulators::Accumulators;
+use super::partial_aggregate::PartialAggregate;
+use super::partitioned_batch::PartitionedBatch;
+use super::partitions::{DistinctCollector, GroupBatch, GroupSlot};
+use super::row_classes::{RowClass, RowClasses};
+use super::writer::GroupWriter;
+use super::{encode_distinct_elements, encode_period};
 use crate::error::Result;
-use crate::query::Reached;
+use crate::query::PathValues;
 use crate::query::aggregate::Measure;
+use crate::query::aggregate::exact_sum::ExactSum;
+use crate::query::aggregate::partition_range::partition_of;
 use crate::query::aggregate::period::Calendar;
-use crate::query::aggregate::share::partition_of;
-use crate::query::aggregate::total::Total;
-use crate::query::column::{Column, NULL, Row, Stripe, first_code};
+use crate::query::column::{Column, NULL_CODE, RowIndex, Stripe, first_matching_code};
 
 /// The memory that one batch may add to the functions of the groups. It is checked only after each batch.
 const STATES_BYTES_MAX: usize = 8 << 20;
 
-impl Adder<'_> {
+impl GroupWriter<'_> {
     /// Adds the records of `rows`, whose values must all be in the columns. Returns those that must be added as
     /// records: rows whose group is an array from several objects, or all if a function cannot use one of the
     /// values. Adding the records then gives the error, with the key of the record.
-    pub fn add_rows(&mut self, stripe: &Stripe, mut rows: Vec<Row>) -> Result<Vec<Row>> {
+    pub fn add_rows(&mut self, stripe: &Stripe, mut rows: Vec<RowIndex>) -> Result<Vec<RowIndex>> {
         let aggregation = self.groups.aggregation;
-        let column = |target| stripe.needed(target);
+        let column = |target| stripe.required_column(target);
         let has_arrays = |target| stripe.column(target).is_some_and(Column::has_elements);
         // With arrays in both, the pairs of their elements could be very many.
-        let each = aggregation.each.map(|at| column(&aggregation.by[at])).transpose()?;
-        let each = each.filter(|each| each.has_elements() && each.flat().has_plain_values());
-        let each = each.filter(|_| !aggregation.measures.iter().any(|it| has_arrays(&it.target)));
-        let is_single = |at: &usize| each.is_none() || aggregation.each != Some(*at);
-        let single = (0..aggregation.by.len()).filter(is_single).map(|at| &aggregation.by[at]);
-        let time = aggregation.times.iter().map(|times| &times.target);
-        let mut left = stripe.take_arrays(single.chain(time), &mut rows);
+        let unnested =
+            aggregation.unnest_index.map(|at| column(&aggregation.group_by[at])).transpose()?;
+        let unnested = unnested.filter(|unnested| {
+            unnested.has_elements() && unnested.flat_column().has_plain_values()
+        });
+        let unnested =
+            unnested.filter(|_| !aggregation.measures.iter().any(|it| has_arrays(&it.target)));
+        let is_single = |at: &usize| unnested.is_none() || aggregation.unnest_index != Some(*at);
+        let single =
+            (0..aggregation.group_by.len()).filter(is_single).map(|at| &aggregation.group_by[at]);
+        let time = aggregation.time_grouping.iter().map(|time_grouping| &time_grouping.target);
+        let mut fallback_rows = stripe.take_array_rows(single.chain(time), &mut rows);
 
-        let pairs = each.map(|each| each.different_elements(&rows));
-        let owners = pairs.as_ref().map_or(&rows, |(owners, _)| owners);
+        let pairs = unnested.map(|unnested| unnested.distinct_elements(&rows));
+        let parent_rows = pairs.as_ref().map_or(&rows, |(parent_rows, _)| parent_rows);
         let mut by = Vec::new();
-        for (at, target) in aggregation.by.iter().enumerate() {
+        for (at, target) in aggregation.group_by.iter().enumerate() {
             by.push(match pairs.as_ref().filter(|_| !is_single(&at)) {
-                Some((_, elements)) => (column(target)?.flat(), &elements[..]),
-                None => (column(target)?, &owners[..]),
+                Some((_, elements)) => (column(target)?.flat_column(), &elements[..]),
+                None => (column(target)?, &parent_rows[..]),
             });
         }
-        if !self.add_classes(stripe, owners, &by)? {
-            left.append(&mut rows);
+        if !self.add_classes(stripe, parent_rows, &by)? {
+            fallback_rows.append(&mut rows);
         }
-        Ok(left)
+        Ok(fallback_rows)
     }
 
     /// `by` has the columns that form the groups, each with its row for each of `rows`. Returns false, and adds
@@ -58,53 +63,60 @@ impl Adder<'_> {
     fn add_classes(
         &mut self,
         stripe: &Stripe,
-        rows: &[Row],
-        by: &[(&Column, &[Row])],
+        rows: &[RowIndex],
+        by: &[(&Column, &[RowIndex])],
     ) -> Result<bool> {
         // Divide the rows into classes that have the same values and the same period.
         let aggregation = self.groups.aggregation;
-        let mut classes = Classes::new(rows.len());
-        by.iter().for_each(|(column, rows)| classes.divide_by(column, rows));
-        let times = match &aggregation.times {
-            Some(times) => Some((&times.calendar, stripe.needed(&times.target)?)),
+        let mut classes = RowClasses::new(rows.len());
+        by.iter().for_each(|(column, rows)| classes.split_by_column(column, rows));
+        let time_grouping = match &aggregation.time_grouping {
+            Some(time_grouping) => {
+                Some((&time_grouping.calendar, stripe.required_column(&time_grouping.target)?))
+            }
             None => None,
         };
-        if let Some((calendar, column)) = times {
-            divide_by_period(&mut classes, calendar, column, rows);
+        if let Some((calendar, column)) = time_grouping {
+            split_by_period(&mut classes, calendar, column, rows);
         }
-        let listed = classes.list();
+        let class_list = classes.non_empty();
         // Compute the periods and the measures of all classes first, so that an unusable value
         // leaves the groups unchanged.
         let mut periods = Vec::new();
-        for ((calendar, column), class) in times.into_iter().cycle().zip(&listed) {
-            let time = column.value(column.code(rows[class.example]))?;
+        for ((calendar, column), class) in time_grouping.into_iter().cycle().zip(&class_list) {
+            let time = column.value(column.code(rows[class.sample_row]))?;
             match calendar.start_of(&time) {
-                None if !calendar.leaves_out(&time) => return Ok(false),
+                None if !calendar.belongs_to_null_group(&time) => return Ok(false),
                 start => periods.push(start),
             }
         }
-        let mut added = Vec::with_capacity(aggregation.measures.len());
+        let mut partials = Vec::with_capacity(aggregation.measures.len());
         for measure in &aggregation.measures {
-            match Added::new(measure, stripe.needed(&measure.target)?, rows, &classes)? {
-                Some(one) => added.push(one),
+            match PartialAggregate::new(
+                measure,
+                stripe.required_column(&measure.target)?,
+                rows,
+                &classes,
+            )? {
+                Some(item) => partials.push(item),
                 None => return Ok(false),
             }
         }
         // Read the codes now, because the tables of the groups will evict the columns from the processor's cache.
-        let codes = |(column, rows): &(&Column, &[Row])| -> Vec<u64> {
-            listed.iter().map(|class| column.code(rows[class.example])).collect()
+        let codes = |(column, rows): &(&Column, &[RowIndex])| -> Vec<u64> {
+            class_list.iter().map(|class| column.code(rows[class.sample_row])).collect()
         };
-        let by: Vec<_> = by.iter().map(|one| (one.0, codes(one))).collect();
-        let batch = ClassBatch { classes: &listed, added: &added };
-        let keys_max = STATES_BYTES_MAX / size_of::<Total>() / added.len().max(1);
+        let by: Vec<_> = by.iter().map(|item| (item.0, codes(item))).collect();
+        let batch = ClassBatch { classes: &class_list, partials: &partials };
+        let keys_max = STATES_BYTES_MAX / size_of::<ExactSum>() / partials.len().max(1);
         // The range of the pass can only shrink meanwhile, and the partitions check it again.
-        let share = self.groups.partitions.read().group_share;
+        let range = self.groups.partitions.read().group_range;
         // Encode the keys of each class, and add them to the groups in batches.
-        for at in 0..listed.len() {
+        for at in 0..class_list.len() {
             let keys = &mut self.keys;
             let mut put_key = |element: &[u8]| -> Result<()> {
                 for (position, (column, codes)) in by.iter().enumerate() {
-                    match aggregation.each == Some(position) {
+                    match aggregation.unnest_index == Some(position) {
                         true => keys.strings.bytes.extend_from_slice(element),
                         false => column.encode(codes[at], &mut keys.strings.bytes)?,
                     }
@@ -112,18 +124,22 @@ impl Adder<'_> {
                 periods
                     .get(at)
                     .into_iter()
-                    .for_each(|start| put_period(*start, &mut keys.strings.bytes));
-                keys.end(at, |key| Some(partition_of(key)).filter(|it| share.has(*it)));
+                    .for_each(|start| encode_period(*start, &mut keys.strings.bytes));
+                keys.finish_string(at, |key| {
+                    Some(partition_of(key)).filter(|it| range.contains(*it))
+                });
                 Ok(())
             };
-            match aggregation.each.map(|each| &by[each]) {
+            match aggregation.unnest_index.map(|unnested| &by[unnested]) {
                 None => put_key(&[])?,
                 Some((column, codes)) => {
                     let array = Cow::Owned(column.value(codes[at])?);
-                    elements(&Reached::One(array)).iter().try_for_each(|it| put_key(it))?;
+                    encode_distinct_elements(&PathValues::One(array))
+                        .iter()
+                        .try_for_each(|it| put_key(it))?;
                 }
             }
-            if self.keys.is_full() || self.keys.len() >= keys_max || at + 1 == listed.len() {
+            if self.keys.is_full() || self.keys.len() >= keys_max || at + 1 == class_list.len() {
                 self.add_batch(&batch)?;
             }
         }
@@ -133,53 +149,62 @@ impl Adder<'_> {
 
 /// The partial aggregates of the classes of a stripe. The tag of a key is the position of its class.
 struct ClassBatch<'a> {
-    classes: &'a [Class],
+    classes: &'a [RowClass],
     /// In the order of the functions.
-    added: &'a [Added<'a>],
+    partials: &'a [PartialAggregate<'a>],
 }
 
-impl Batch for ClassBatch<'_> {
+impl GroupBatch for ClassBatch<'_> {
     #[inline]
-    fn count(&self, owner: usize) -> u64 {
-        self.classes[owner].count.into()
+    fn count(&self, tag: usize) -> u64 {
+        self.classes[tag].count.into()
     }
 
     fn add_to(
         &self,
-        number: usize,
+        measure_index: usize,
         measure: &Measure,
-        measured: &mut Measured,
-        places: &[Place],
+        accumulators: &mut Accumulators,
+        slots: &[GroupSlot],
     ) -> Result<u64> {
-        let mut grown = 0;
-        match (&self.added[number], measured) {
-            (Added::Sums(numbers, sums), Measured::Totals(totals)) => {
-                for place in places {
-                    let sum = &sums[self.classes[place.owner()].number];
-                    grown += sum.add_to(&mut totals[place.group()], numbers);
+        let mut added_bytes = 0;
+        match (&self.partials[measure_index], accumulators) {
+            (PartialAggregate::Sums(numbers, sums), Accumulators::Totals(totals)) => {
+                for slot in slots {
+                    let sum = &sums[self.classes[slot.tag()].id];
+                    added_bytes += sum.add_to(&mut totals[slot.group()], numbers);
                 }
             }
-            (Added::Sums(..), _) => unreachable!("only totals have sums"),
-            (Added::Codes(column, codes), measured) => {
-                for place in places {
-                    for &(code, times) in codes.of(&self.classes[place.owner()]) {
+            (PartialAggregate::Sums(..), _) => unreachable!("only totals have sums"),
+            (PartialAggregate::Codes(column, codes), accumulators) => {
+                for slot in slots {
+                    for &(code, record_count) in codes.for_class(&self.classes[slot.tag()]) {
                         let value = column.value(code)?;
-                        let added =
-                            measured.add_value(place.group(), measure, &value, times.into());
-                        grown += added.unwrap_or_default();
+                        let growth = accumulators.add_value(
+                            slot.group(),
+                            measure,
+                            &value,
+                            record_count.into(),
+                        );
+                        added_bytes += growth.unwrap_or_default();
                     }
                 }
             }
         }
-        Ok(grown)
+        Ok(added_bytes)
     }
 
-    fn add_values(&self, number: usize, keys: &Scattered, pairs: &mut Pairs<'_>) -> Result<()> {
-        let Added::Codes(column, codes) = &self.added[number] else {
+    fn add_distinct_values(
+        &self,
+        measure_index: usize,
+        keys: &PartitionedBatch,
+        pairs: &mut DistinctCollector<'_>,
+    ) -> Result<()> {
+        let PartialAggregate::Codes(column, codes) = &self.partials[measure_index] else {
             unreachable!("only totals have sums");
         };
         for key in 0..keys.len() {
-            for (code, _) in codes.of(&self.classes[keys.owner(key)]) {
+            for (code, _) in codes.for_class(&self.classes[keys.tag(key)]) {
                 pairs.add(key, |out| column.encode(*code, out))?;
             }
         }
@@ -188,14 +213,20 @@ impl Batch for ClassBatch<'_> {
 }
 
 /// Separates rows whose times are in different periods. Rows of one period may get several classes.
-fn divide_by_period(classes: &mut Classes, calendar: &Calendar, column: &Column, rows: &[Row]) {
+fn split_by_period(
+    classes: &mut RowClasses,
+    calendar: &Calendar,
+    column: &Column,
+    rows: &[RowIndex],
+) {
     let has_format = calendar.event_time.as_ref().is_some_and(|time| time.has_format());
-    if let Some(minute) = column.numbers().filter(|_| !has_format).and_then(|it| it.local_minute())
+    if let Some(minute) =
+        column.numbers().filter(|_| !has_format).and_then(|it| it.local_minute_decoder())
     {
-        return classes.divide(column.codes(rows).map(&minute), minute(column.highest()) + 1);
+        return classes.split(column.codes(rows).map(&minute), minute(column.max_code()) + 1);
     }
     let Some(ends) = period_ends(calendar, column, rows.len()) else {
-        return classes.divide_by(column, rows);
+        return classes.split_by_column(column, rows);
     };
     // Neighbours are usually in the same period.
     let mut period = 0;
@@ -209,21 +240,21 @@ fn divide_by_period(classes: &mut Classes, calendar: &Calendar, column: &Column,
         }
         period as u64
     });
-    classes.divide(periods, ends.len() as u64);
+    classes.split(periods, ends.len() as u64);
 }
 
 /// The code after the last one of each period, beginning with that of null. `None` if the column has no scale of
 /// times, or if finding the periods would take longer than looking at each row.
 fn period_ends(calendar: &Calendar, column: &Column, rows: usize) -> Option<Vec<u64>> {
-    let seconds = column.numbers()?.seconds()?;
-    let end = column.highest() + 1;
-    let mut ends = vec![NULL + 1];
+    let seconds = column.numbers()?.seconds_decoder()?;
+    let end = column.max_code() + 1;
+    let mut ends = vec![NULL_CODE + 1];
     while let Some(&next) = ends.last().filter(|next| **next < end) {
         if ends.len() > rows {
             return None;
         }
-        let change = calendar.next_change(seconds(next))?;
-        ends.push(first_code(next + 1..end, |code| seconds(code) >= change));
+        let change = calendar.next_boundary(seconds(next))?;
+        ends.push(first_matching_code(next + 1..end, |code| seconds(code) >= change));
     }
     Some(ends)
 }

@@ -14,7 +14,7 @@ use crate::document::{Document, Object, Timestamp, Value};
 pub(super) struct Case {
     pub records: BTreeMap<u64, Record>,
     pub indexes: Vec<(Vec<String>, bool)>,
-    pub questions: Vec<(Object, Vec<String>)>,
+    pub queries: Vec<(Object, Vec<String>)>,
     pub seed: u64,
     pub limit: Option<u64>,
 }
@@ -22,16 +22,10 @@ pub(super) struct Case {
 pub(super) fn case() -> impl Strategy<Value = Case> {
     let records = any::<bool>().prop_flat_map(records);
     let indexes = prop::collection::vec(index(), 1..5);
-    let questions = prop::collection::vec((filter(), sort()), 6..10);
+    let queries = prop::collection::vec((filter(), sort()), 6..10);
     let limit = prop::option::of(0..20_u64);
-    (records, indexes, questions, any::<u64>(), limit).prop_map(
-        |(records, indexes, questions, seed, limit)| Case {
-            records,
-            indexes,
-            questions,
-            seed,
-            limit,
-        },
+    (records, indexes, queries, any::<u64>(), limit).prop_map(
+        |(records, indexes, queries, seed, limit)| Case { records, indexes, queries, seed, limit },
     )
 }
 
@@ -51,7 +45,7 @@ pub(super) fn case_with_words() -> impl Strategy<Value = Case> {
         }
         let owned = |fields: &[&str]| fields.iter().map(|field| (*field).to_owned()).collect();
         case.indexes.extend(indexes.into_iter().map(|(fields, sparse)| (owned(fields), sparse)));
-        for ((filter, _), (search, is_alone)) in case.questions.iter_mut().zip(searches) {
+        for ((filter, _), (search, is_alone)) in case.queries.iter_mut().zip(searches) {
             let both = vec![search.clone(), std::mem::take(filter)];
             *filter = if is_alone { search } else { Object::from_iter([("$and", both)]) };
         }
@@ -76,7 +70,7 @@ fn search() -> impl Strategy<Value = Object> {
         path.map_or(words.clone(), |path| Object::from_iter([(path, words)]))
     });
     one.prop_recursive(2, 6, 3, |inner| {
-        let other = own().prop_map(|condition| Object::from_iter([condition]));
+        let other = metadata_condition().prop_map(|condition| Object::from_iter([condition]));
         let branches = prop::collection::vec(prop_oneof![5 => inner.clone(), 1 => other], 2..4);
         prop_oneof![
             4 => (select(vec!["$and", "$or"]), branches).prop_map(|it| Object::from_iter([it])),
@@ -86,7 +80,7 @@ fn search() -> impl Strategy<Value = Object> {
 }
 
 /// Amounts and times in all types that filters compare with each other.
-fn readable() -> impl Strategy<Value = Value> {
+fn coercible_value() -> impl Strategy<Value = Value> {
     const NOON: i64 = 1_772_625_600;
     let texts = [
         ["1", "1.0", "1.50", "-1", "+2", "10"],
@@ -116,7 +110,7 @@ fn decimal() -> impl Strategy<Value = Value> {
 
 fn scalar() -> impl Strategy<Value = Value> {
     prop_oneof![
-        5 => readable(),
+        5 => coercible_value(),
         2 => Just(Value::Null),
         1 => any::<bool>().prop_map(Value::Bool),
         4 => (0..4_i64).prop_map(Value::Int),
@@ -198,9 +192,12 @@ fn index() -> impl Strategy<Value = (Vec<String>, bool)> {
     let paths = prop_oneof![wide, few];
     (paths, prop::collection::vec(any::<bool>(), 3), any::<bool>()).prop_map(
         |(paths, directions, sparse)| {
-            let sign = |down: &bool| if *down { "-" } else { "" };
+            let sign = |descending: &bool| if *descending { "-" } else { "" };
             let fields = paths.iter().zip(&directions);
-            (fields.map(|(path, down)| format!("{}{path}", sign(down))).collect(), sparse)
+            (
+                fields.map(|(path, descending)| format!("{}{path}", sign(descending))).collect(),
+                sparse,
+            )
         },
     )
 }
@@ -215,15 +212,15 @@ fn operators() -> impl Strategy<Value = Object> {
         3 => prop::collection::vec(value(true), 0..4).prop_map(|list| ("$in", Value::Array(list))),
         2 => prop::collection::vec(0..4_i64, 2..4).prop_map(|list| ("$in", Value::from(list))),
         1 => prop::collection::vec(scalar(), 0..3).prop_map(|list| ("$nin", Value::Array(list))),
-        2 => any::<bool>().prop_map(|there| ("$exists", Value::Bool(there))),
+        2 => any::<bool>().prop_map(|must_exist| ("$exists", Value::Bool(must_exist))),
         2 => select(vec!["", "a", "ab"]).prop_map(|text| ("$prefix", Value::from(text))),
     ];
     prop::collection::vec(one, 1..4).prop_map(|operators| operators.into_iter().collect())
 }
 
 /// Conditions on a record's metadata.
-fn own() -> impl Strategy<Value = (String, Value)> {
-    let side = select(vec!["$eq", "$gt", "$gte", "$lt", "$lte", "$ne"]);
+fn metadata_condition() -> impl Strategy<Value = (String, Value)> {
+    let comparison = select(vec!["$eq", "$gt", "$gte", "$lt", "$lte", "$ne"]);
     let key = (0..18_u32).prop_map(|at| Value::String(format!("k{at:02}")));
     let seq = prop_oneof![
         (0..30_i64).prop_map(Value::Int),
@@ -233,7 +230,7 @@ fn own() -> impl Strategy<Value = (String, Value)> {
     let one = |name: &'static str, operand: BoxedStrategy<Value>| {
         let list = prop::collection::vec(operand.clone(), 0..4)
             .prop_map(|list| ("$in", Value::Array(list)));
-        let operator = prop_oneof![3 => (side.clone(), operand), 1 => list];
+        let operator = prop_oneof![3 => (comparison.clone(), operand), 1 => list];
         prop::collection::vec(operator, 1..3).prop_map(move |operators| {
             (name.to_owned(), Value::Object(operators.into_iter().collect()))
         })
@@ -255,7 +252,7 @@ fn condition() -> impl Strategy<Value = (String, Value)> {
         3 => (path(), scalar()),
         8 => (path(), operators().prop_map(Value::Object)),
         1 => (path(), not.prop_map(Value::Object)),
-        3 => own(),
+        3 => metadata_condition(),
     ]
 }
 
@@ -281,10 +278,12 @@ fn filter() -> impl Strategy<Value = Object> {
 fn sort() -> impl Strategy<Value = Vec<String>> {
     let names = [&PATHS[..], &["$key", "$key", "$seq", "$seq", "$time", "$time"]].concat();
     let field = (select(names), any::<bool>())
-        .prop_map(|(name, down)| format!("{}{name}", if down { "-" } else { "" }));
-    let own = (select(vec!["$seq", "$time", "$key"]), any::<bool>())
-        .prop_map(|(name, down)| vec![format!("{}{name}", if down { "-" } else { "" })]);
-    let fields = prop_oneof![3 => prop::collection::vec(field, 0..4), 1 => own];
+        .prop_map(|(name, descending)| format!("{}{name}", if descending { "-" } else { "" }));
+    let metadata_sort =
+        (select(vec!["$seq", "$time", "$key"]), any::<bool>()).prop_map(|(name, descending)| {
+            vec![format!("{}{name}", if descending { "-" } else { "" })]
+        });
+    let fields = prop_oneof![3 => prop::collection::vec(field, 0..4), 1 => metadata_sort];
     fields.prop_map(|fields| {
         let mut seen = BTreeSet::new();
         let new = |field: &String| seen.insert(field.trim_start_matches('-').to_owned());

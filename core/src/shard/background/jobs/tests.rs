@@ -4,14 +4,14 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use crate::archive::memory::MemoryStores;
-use crate::disk::simulated::{Fault, SimDisk};
+use crate::disk::simulated::{DiskFault, SimDisk};
 use crate::host::Host;
 use crate::host::simulated::SimClock;
 use crate::{ArchiveSettings, Code, CollectionOptions, Durability, Options, Tuning, doc};
 
 const DAY_US: u64 = 86_400_000_000;
 
-fn machine() -> (SimDisk, SimClock, Options) {
+fn simulated_host() -> (SimDisk, SimClock, Options) {
     let disk = SimDisk::new();
     let clock = SimClock::new(1_700_000_000_000_000);
     let tuning = Tuning { ledger_segment_bytes: 4 << 10, ..Tuning::for_memory(4 << 20) };
@@ -21,7 +21,7 @@ fn machine() -> (SimDisk, SimClock, Options) {
 
 #[test]
 fn a_simulation_expires_records_and_writes_the_toml_files() {
-    let (disk, clock, options) = machine();
+    let (disk, clock, options) = simulated_host();
     let db = options.open("/db").unwrap();
     let logs =
         db.create_collection("logs", CollectionOptions::new().set("retain_max_days", 1)).unwrap();
@@ -35,7 +35,7 @@ fn a_simulation_expires_records_and_writes_the_toml_files() {
 
 #[test]
 fn a_simulation_moves_segments_and_an_outage_is_not_a_failure() {
-    let (_, clock, options) = machine();
+    let (_, clock, options) = simulated_host();
     let stores = MemoryStores::default();
     let settings =
         ArchiveSettings { place: "s3://old".into(), after: "0s".into(), ..Default::default() };
@@ -53,15 +53,15 @@ fn a_simulation_moves_segments_and_an_outage_is_not_a_failure() {
             db.database().shard.archive_problem().is_some(),
         )
     };
-    stores.held().away_from = Some(0);
+    stores.state().fail_from_request = Some(0);
     assert_eq!(work(), (false, true));
-    stores.held().away_from = None;
+    stores.state().fail_from_request = None;
     assert_eq!(work(), (true, false));
 }
 
 #[test]
 fn a_simulation_syncs_the_log_after_its_interval() {
-    let (disk, clock, options) = machine();
+    let (disk, clock, options) = simulated_host();
     let db = options.durability(Durability::Interval(5)).open("/db").unwrap();
     db.create_collection("events", Default::default()).unwrap().insert(doc! {}).unwrap();
     db.run_background().unwrap();
@@ -74,9 +74,9 @@ fn a_simulation_syncs_the_log_after_its_interval() {
 #[test]
 fn a_failed_flush_disables_writes_unless_the_disk_is_full() {
     for (fault, code) in
-        [(Fault::NoSpace, None), (Fault::Once(ErrorKind::Other), Some(Code::StorageFailed))]
+        [(DiskFault::NoSpace, None), (DiskFault::Once(ErrorKind::Other), Some(Code::StorageFailed))]
     {
-        let (disk, _, options) = machine();
+        let (disk, _, options) = simulated_host();
         let db = options.open("/db").unwrap();
         let events = db.create_collection("events", Default::default()).unwrap();
         events.insert(doc! {}).unwrap();

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::disk::simulated::{CrashMode, Fault, Op, OpKind, SimDisk};
+use crate::disk::simulated::{CrashMode, DiskFault, DiskOp, DiskOpKind, SimDisk};
 use crate::host::simulated::SimClock;
 use crate::host::{Clock, Host};
-use crate::shard::commit::committer::Work;
+use crate::shard::commit::committer::CommitWork;
 use crate::{Code, CollectionOptions, Db, Options, VerifyOptions, doc};
 
 fn options(disk: &SimDisk) -> Options {
@@ -13,19 +13,19 @@ fn options(disk: &SimDisk) -> Options {
 }
 
 /// The files and folders that are synced while `action` runs.
-fn syncs(disk: &SimDisk, act: impl FnOnce()) -> Vec<String> {
+fn synced_paths(disk: &SimDisk, action: impl FnOnce()) -> Vec<String> {
     disk.record_trace(true);
-    act();
+    action();
     let trace = disk.trace();
     disk.record_trace(false);
     trace.iter().filter(|op| is_sync(op)).map(|op| op.path.display().to_string()).collect()
 }
 
-fn is_sync(op: &Op) -> bool {
-    matches!(op.kind, OpKind::SyncData | OpKind::SyncDir)
+fn is_sync(op: &DiskOp) -> bool {
+    matches!(op.kind, DiskOpKind::SyncData | DiskOpKind::SyncDir)
 }
 
-fn check(db: &Db, collections: usize, records: u64) {
+fn assert_intact(db: &Db, collections: usize, records: u64) {
     for number in 0..collections {
         let found = db.collection(&format!("c-{number}")).count().unwrap();
         assert_eq!(found, records, "records of c-{number}");
@@ -46,14 +46,14 @@ fn a_command_that_inserts_one_record_needs_ten_syncs() {
     db.create_collection("c-0", CollectionOptions::new()).unwrap();
     db.close().unwrap();
     insert();
-    let synced = syncs(&disk, insert);
+    let synced = synced_paths(&disk, insert);
     assert_eq!(synced.len(), 10, "{synced:#?}");
     for mode in CrashMode::HONEST {
         for seed in 0..8 {
-            let lost = disk.crash_image(mode, seed);
-            check(&options(&lost).read_only(true).open("/db").unwrap(), 1, 2);
-            let db = options(&lost).open("/db").unwrap();
-            check(&db, 1, 2);
+            let crashed = disk.crash_image(mode, seed);
+            assert_intact(&options(&crashed).read_only(true).open("/db").unwrap(), 1, 2);
+            let db = options(&crashed).open("/db").unwrap();
+            assert_intact(&db, 1, 2);
             db.close().unwrap();
         }
     }
@@ -72,28 +72,28 @@ fn closing_many_collections_on_a_slow_disk_takes_about_a_second_and_loses_nothin
         records.unwrap().insert(("a", doc! { "n": 1 })).unwrap();
     }
     let slow = clock.clone();
-    disk.observe(Some(Arc::new(move |_: &SimDisk, op: &Op| {
+    disk.set_observer(Some(Arc::new(move |_: &SimDisk, op: &DiskOp| {
         if is_sync(op) {
             slow.advance_us(SYNC_US);
         }
     })));
-    let begun_us = clock.monotonic_us();
+    let started_us = clock.monotonic_us();
     db.close().unwrap();
-    let took_us = clock.monotonic_us() - begun_us;
+    let took_us = clock.monotonic_us() - started_us;
     assert!((500_000..2_000_000).contains(&took_us), "{took_us} us");
-    disk.observe(None);
+    disk.set_observer(None);
 
     let images = CrashMode::HONEST.map(|mode| disk.crash_image(mode, 1));
     for image in std::iter::once(&disk).chain(&images) {
         let reader = options(image).read_only(true).open("/db").unwrap();
         assert!(reader.recovery().unwrap().clean, "the log was closed");
-        check(&reader, COLLECTIONS, 1);
+        assert_intact(&reader, COLLECTIONS, 1);
         let db = options(image).open("/db").unwrap();
-        check(&db, COLLECTIONS, 1);
+        assert_intact(&db, COLLECTIONS, 1);
         db.database().close_completely().unwrap();
         let db = options(image).open("/db").unwrap();
         assert_eq!(db.recovery().unwrap().entries_replayed, 0);
-        check(&db, COLLECTIONS, 1);
+        assert_intact(&db, COLLECTIONS, 1);
     }
 }
 
@@ -113,21 +113,21 @@ fn a_replica_without_time_to_sync_its_ledgers_keeps_the_earlier_restart_point() 
 }
 
 #[test]
-fn long_work_is_given_up_while_the_database_is_being_closed() {
+fn long_work_is_cancelled_during_shutdown() {
     let disk = SimDisk::new();
     let db = options(&disk).open("/db").unwrap();
     let records = db.create_collection("c-0", CollectionOptions::new()).unwrap();
     records.insert(("a", doc! {})).unwrap();
     let shard = &db.database().shard;
     shard.seal_all().unwrap();
-    shard.env.stopping.request();
+    shard.env.stopping.cancel();
     assert_eq!(shard.make_restart_point().unwrap_err().code(), Code::Closed);
     assert_eq!(shard.signing.sign_unsigned(shard, u64::MAX).unwrap_err().code(), Code::Closed);
-    shard.env.stopping.withdraw();
+    shard.env.stopping.reset();
     records.insert(("b", doc! {})).unwrap();
     db.close().unwrap();
     let db = options(&disk).read_only(true).open("/db").unwrap();
-    check(&db, 1, 2);
+    assert_intact(&db, 1, 2);
     let signed = db.collection("c-0").last_checkpoint().unwrap();
     assert!(signed.is_some(), "closing signs what is left");
 }
@@ -139,12 +139,12 @@ fn a_running_call_cannot_write_after_a_close_that_has_failed() {
     let records = db.create_collection("c-0", CollectionOptions::new()).unwrap();
     records.insert(("a", doc! {})).unwrap();
     let shard = db.database().shard.clone();
-    disk.fail_at(disk.ops(), Fault::NoSpace);
+    disk.fail_at(disk.ops(), DiskFault::NoSpace);
     db.close().unwrap_err();
     disk.clear_faults();
     // Another process can open the folder now.
-    shard.commit(Work::Seal(Vec::new())).unwrap_err();
-    check(&options(&disk).open("/db").unwrap(), 1, 1);
+    shard.commit(CommitWork::Seal(Vec::new())).unwrap_err();
+    assert_intact(&options(&disk).open("/db").unwrap(), 1, 1);
 }
 
 #[test]
@@ -172,22 +172,22 @@ fn damage_after_a_quick_close_is_corrected_and_the_correction_survives_a_power_l
     for number in 0..COLLECTIONS {
         db.collection(&name(number)).insert(("b", doc! { "n": 2 })).unwrap();
     }
-    disk.observe(Some(Arc::new(move |_: &SimDisk, op: &Op| {
+    disk.set_observer(Some(Arc::new(move |_: &SimDisk, op: &DiskOp| {
         if is_sync(op) {
             clock.advance_us(10_000);
         }
     })));
     db.close().unwrap();
-    disk.observe(None);
+    disk.set_observer(None);
 
     for (file, offset) in [("MANIFEST", 80), ("blockchain_000001.dat", 164)] {
         let damaged = disk.process_crash_image();
-        damaged.flip(dir.join(file), offset, 1);
+        damaged.flip_bits(dir.join(file), offset, 1);
         let db = options(&damaged).open("/db").unwrap();
-        check(&db, COLLECTIONS, 2);
+        assert_intact(&db, COLLECTIONS, 2);
         for mode in CrashMode::HONEST {
-            let lost = options(&damaged.crash_image(mode, 1)).open("/db").unwrap();
-            assert_eq!(lost.collection(&last).count().unwrap(), 2, "{file}, {mode:?}");
+            let crashed = options(&damaged.crash_image(mode, 1)).open("/db").unwrap();
+            assert_eq!(crashed.collection(&last).count().unwrap(), 2, "{file}, {mode:?}");
         }
         db.close().unwrap();
     }

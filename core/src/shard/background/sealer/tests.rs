@@ -10,8 +10,8 @@ use crate::disk::simulated::SimDisk;
 use crate::host::Host;
 use crate::host::cancel::CancelFlag;
 use crate::host::simulated::SimClock;
-use crate::shard::background::jobs::{Next, Thread, run_round};
-use crate::shard::replica::agreement::Agreement;
+use crate::shard::background::jobs::{NextRun, WorkerKind, run_round};
+use crate::shard::replica::consensus::Consensus;
 use crate::{Code, CollectionOptions, Db, Error, Options, Result, Tuning, doc};
 
 /// Opens an empty database without worker threads.
@@ -26,16 +26,16 @@ fn blocks_that_are_sealed_while_others_are_written_wait_for_the_next_call() {
     let options = CollectionOptions::new().block_records(1);
     let records = db.create_collection("c", options).unwrap();
     let shard = &db.database().shard;
-    shard.settle().unwrap();
+    shard.quiesce().unwrap();
     let insert = |number: i64| records.insert((format!("{number:04}"), doc! { "n": number }));
     for number in 0..200 {
         insert(number).unwrap();
     }
-    let seen = shard.env.progress.seen();
+    let seen = shard.env.progress_signal.count();
     std::thread::scope(|scope| {
         scope.spawn(|| {
             // Wait until the first block is written.
-            shard.env.progress.wait(seen, Some(wait::TIMEOUT));
+            shard.env.progress_signal.wait(seen, Some(wait::TIMEOUT));
             for number in 200..250 {
                 insert(number).unwrap();
             }
@@ -70,13 +70,16 @@ fn a_worker_flushes_while_another_one_syncs_a_ledger() {
     let db = open(Tuning::for_memory(64 << 20));
     let records = db.create_collection("c", CollectionOptions::new()).unwrap();
     let shard = &db.database().shard;
-    shard.settle().unwrap();
+    shard.quiesce().unwrap();
     records.insert(("a", doc! {})).unwrap();
     db.rotate("c").unwrap();
     let collection = shard.snapshot().by_name("c").unwrap().collection.clone();
-    shard.sealer.unsynced.lock().insert(collection.id);
-    let syncing = shard.sealer.syncing.lock();
-    assert_eq!(run_round(shard, Thread::Tables, &CancelFlag::default()).unwrap(), Next::Again);
+    shard.sealer.early_sync_queue.lock().insert(collection.id);
+    let syncing = shard.sealer.early_sync_lock.lock();
+    assert_eq!(
+        run_round(shard, WorkerKind::Tables, &CancelFlag::default()).unwrap(),
+        NextRun::Immediately
+    );
     assert_eq!(collection.tables.load().level(0).len(), 1, "the memtable was flushed");
     drop(syncing);
     assert!(
@@ -87,9 +90,9 @@ fn a_worker_flushes_while_another_one_syncs_a_ledger() {
 }
 
 /// A group whose node has stopped.
-struct Stopped;
+struct StoppedConsensus;
 
-impl Agreement for Stopped {
+impl Consensus for StoppedConsensus {
     fn propose(&self, _: Bytes) -> Result<()> {
         Err(Error::new(Code::NotLeader, "the node has stopped"))
     }
@@ -103,7 +106,7 @@ impl Agreement for Stopped {
 fn a_database_closes_properly_after_a_health_check_of_its_stopped_node() {
     let db = open(Tuning::for_memory(64 << 20));
     let shard = &db.database().shard;
-    shard.join(Arc::new(Stopped)).unwrap();
+    shard.join_group(Arc::new(StoppedConsensus)).unwrap();
     assert_eq!(shard.probe_write().unwrap_err().code(), Code::Closed);
     db.close().unwrap();
 }

@@ -1,8 +1,8 @@
-//! Tests of column files. `answers.rs` compares results with and without them, and `lives.rs` follows the files
+//! Tests of column files. `equivalence.rs` compares results with and without them, and `lifecycle.rs` follows the files
 //! through erasures, damage and crashes. `workers.rs` compares results with one thread and with several.
 
-mod answers;
-mod lives;
+mod equivalence;
+mod lifecycle;
 mod workers;
 
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ fn column_files(disk: &SimDisk) -> Vec<PathBuf> {
 }
 
 /// The columns that a filter uses, and the number of records that it reads.
-fn used(collection: &Collection, filter: Document) -> (Vec<String>, u64) {
+fn explain_columns(collection: &Collection, filter: Document) -> (Vec<String>, u64) {
     let explain = collection.find(filter).unwrap().explain().unwrap();
     let names = explain.plan.get("columns").cloned().map(serde_json::from_value);
     (names.transpose().unwrap().unwrap_or_default(), explain.records_read)

@@ -9,13 +9,13 @@ use std::thread::{JoinHandle, Scope, ScopedJoinHandle};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use super::answers::{Dice, FIELDS, answers};
+use super::equivalence::{FIELDS, QueryGenerator, query_results};
 use super::{ROWS, erase, open, options, verify};
 use crate::cases::cases;
 use crate::disk::simulated::SimDisk;
 use crate::host::simulated::SimClock;
 use crate::host::threads::RealThreads;
-use crate::host::{Background, Host, Threads};
+use crate::host::{BackgroundMode, Host, ThreadSpawner};
 use crate::{CollectionOptions, Db};
 
 /// Queries get helpers only after some stripes.
@@ -23,12 +23,12 @@ const RECORDS: i64 = 10 * ROWS as i64;
 
 /// A host with a fixed number of processors, which counts the helper threads that queries start.
 #[derive(Debug)]
-struct Machine {
+struct CountingThreads {
     processors: usize,
-    helpers: AtomicU64,
+    started_threads: AtomicU64,
 }
 
-impl Threads for Machine {
+impl ThreadSpawner for CountingThreads {
     fn start(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<JoinHandle<()>> {
         RealThreads.start(name, body)
     }
@@ -39,7 +39,7 @@ impl Threads for Machine {
         name: &str,
         body: Box<dyn FnOnce() + Send + 'scope>,
     ) -> io::Result<ScopedJoinHandle<'scope, ()>> {
-        self.helpers.fetch_add(1, Ordering::Relaxed);
+        self.started_threads.fetch_add(1, Ordering::Relaxed);
         RealThreads.start_scoped(scope, name, body)
     }
 
@@ -49,16 +49,16 @@ impl Threads for Machine {
 }
 
 /// A disk with records, among them replaced and erased ones.
-fn filled(columns: &str) -> SimDisk {
+fn filled_disk(columns: &str) -> SimDisk {
     let disk = SimDisk::new();
     let db = open(&disk);
     let options = CollectionOptions::new().revisions(true).set("columns", columns);
     let records = db.create_collection("records", options).unwrap();
-    let mut dice = Dice(StdRng::seed_from_u64(1));
+    let mut generator = QueryGenerator(StdRng::seed_from_u64(1));
     for first in (0..RECORDS).step_by(128) {
-        let items = (first..first + 128).map(|at| (format!("k{at}"), dice.document(at / 2)));
+        let items = (first..first + 128).map(|at| (format!("k{at}"), generator.document(at / 2)));
         records.insert_many(items).unwrap();
-        records.put(&format!("k{}", first / 2), dice.document(first), None).unwrap();
+        records.put(&format!("k{}", first / 2), generator.document(first), None).unwrap();
     }
     erase(&records, &["k7", "k1500"]).unwrap();
     db.settle().unwrap();
@@ -66,28 +66,29 @@ fn filled(columns: &str) -> SimDisk {
     disk
 }
 
-fn reader(disk: &SimDisk, machine: Arc<Machine>) -> Db {
+fn reader(disk: &SimDisk, machine: Arc<CountingThreads>) -> Db {
     let clock = SimClock::new(0);
     let simulated = Host::simulated(Arc::new(disk.clone()), clock.clone(), 1);
-    let host = Host { background: Background::Threads, threads: machine, ..simulated };
+    let host = Host { background: BackgroundMode::Threads, threads: machine, ..simulated };
     options(disk, &clock).host(host).read_only(true).open("/db").unwrap()
 }
 
 fn compare(columns: &str, seeds: u64) {
-    let disk = filled(columns);
-    let machines = [1, 5].map(|processors| Arc::new(Machine { processors, helpers: 0.into() }));
-    let [alone, shared] = machines.clone().map(|machine| reader(&disk, machine));
+    let disk = filled_disk(columns);
+    let machines = [1, 5]
+        .map(|processors| Arc::new(CountingThreads { processors, started_threads: 0.into() }));
+    let [sequential, parallel] = machines.clone().map(|machine| reader(&disk, machine));
     for seed in 0..seeds {
-        let expected = answers(&alone.collection("records"), seed);
-        let found = answers(&shared.collection("records"), seed);
+        let expected = query_results(&sequential.collection("records"), seed);
+        let found = query_results(&parallel.collection("records"), seed);
         for ((query, found), (_, expected)) in found.into_iter().zip(expected) {
             let [found, expected] = [found, expected].map(|it| it.map_err(|it| it.to_string()));
             assert_eq!(found, expected, "seed {seed}: {query}");
         }
     }
-    let [none, many] = machines.map(|machine| machine.helpers.load(Ordering::Relaxed));
+    let [none, many] = machines.map(|machine| machine.started_threads.load(Ordering::Relaxed));
     assert!(none == 0 && many > seeds, "{none} and {many} helpers");
-    assert_eq!(verify(&shared), []);
+    assert_eq!(verify(&parallel), []);
 }
 
 #[test]

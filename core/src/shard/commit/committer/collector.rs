@@ -8,61 +8,61 @@ use std::sync::Arc;
 
 use crate::error::Result;
 use crate::shard::Shard;
-use crate::shard::commit::committer::{Committed, Work};
-use crate::shard::commit::ticket::{Role, Ticket};
+use crate::shard::commit::committer::{CommitOutcome, CommitWork};
+use crate::shard::commit::write_queue::{WriteTicket, WriterRole};
 
 /// The role of the committer. Dropping it passes the role on.
 ///
 /// No other thread commits meanwhile. So the holder must not wait for locks, for background work or for the archive,
 /// and must not call [`Shard::commit`].
-pub struct Collector<'a> {
+pub struct WriteCollector<'a> {
     shard: &'a Shard,
     /// False after a panic in a group, which has passed the role on.
     has_role: bool,
 }
 
-impl<'a> Collector<'a> {
+impl<'a> WriteCollector<'a> {
     /// Waits until the group in progress has ended, and takes the role.
     pub fn new(shard: &'a Shard) -> Self {
         let ticket = shard.committer.queue.lock().add_collector();
         if let Some(ticket) = ticket {
             ticket.wait();
         }
-        Collector { shard, has_role: true }
+        WriteCollector { shard, has_role: true }
     }
 
     /// Commits independent work items, together with the work of all waiting writers. Each has its own result, as from
     /// [`Shard::commit`].
-    pub fn commit_each(&mut self, works: Vec<Work>) -> Vec<Result<Committed>> {
+    pub fn commit_each(&mut self, works: Vec<CommitWork>) -> Vec<Result<CommitOutcome>> {
         assert!(self.has_role, "a collector is dropped after a panic");
         let shard = self.shard;
-        let tickets: Vec<Arc<Ticket>> = works.into_iter().map(Ticket::of).collect();
-        let mut left = {
+        let tickets: Vec<Arc<WriteTicket>> = works.into_iter().map(WriteTicket::new).collect();
+        let mut remaining = {
             let mut queue = shard.committer.queue.lock();
             queue.waiting.extend(tickets.iter().cloned());
             queue.waiting.len()
         };
-        while left > 0 {
+        while remaining > 0 {
             self.has_role = false;
             let group = shard.commit_next();
             self.has_role = true;
             // The group can include writers that arrived after the count.
-            left = left.saturating_sub(group.tickets.len());
+            remaining = remaining.saturating_sub(group.tickets.len());
             group.deliver();
         }
-        tickets.iter().map(|ticket| shard.outcome(ticket, Role::Follow)).collect()
+        tickets.iter().map(|ticket| shard.wait_for_commit(ticket, WriterRole::Follow)).collect()
     }
 
     /// Whether another collector waits for the role. It commits nothing until this one is dropped.
-    pub fn is_awaited(&self) -> bool {
+    pub fn has_waiters(&self) -> bool {
         !self.shard.committer.queue.lock().collectors.is_empty()
     }
 }
 
-impl Drop for Collector<'_> {
+impl Drop for WriteCollector<'_> {
     fn drop(&mut self) {
         if self.has_role {
-            self.shard.pass_role(&mut self.shard.committer.queue.lock());
+            self.shard.pass_committer_role(&mut self.shard.committer.queue.lock());
         }
     }
 }

@@ -7,33 +7,33 @@ use std::thread::spawn;
 
 use blockdb_test_support::wait;
 
-use super::Work;
+use super::CommitWork;
 use crate::collection::{CollectionId, CollectionOptions};
-use crate::disk::simulated::{Fault, SimDisk};
+use crate::disk::simulated::{DiskFault, SimDisk};
 use crate::doc;
 use crate::host::Host;
 use crate::host::simulated::SimClock;
 use crate::proof::LeafKind;
-use crate::shard::entry::requests::Mark;
+use crate::shard::entry::idempotency::IdempotencyKey;
 use crate::shard::entry::{BatchBuilder, NewRecord, Proposal};
-use crate::shard::epoch::Permit;
+use crate::shard::epoch::WritePermit;
 use crate::{Code, Collection, Options, Tuning};
 
-fn proposal(permit: Permit, collection: CollectionId, key: &str) -> Proposal {
-    proposal_of(None, permit, collection, key)
+fn proposal(permit: WritePermit, collection: CollectionId, key: &str) -> Proposal {
+    proposal_in_txn(None, permit, collection, key)
 }
 
-fn proposal_of(
+fn proposal_in_txn(
     txn: Option<[u8; 16]>,
-    permit: Permit,
+    permit: WritePermit,
     collection: CollectionId,
     key: &str,
 ) -> Proposal {
     let mut batch = BatchBuilder::new(permit, txn);
-    batch.part(collection);
+    batch.begin_part(collection);
     let body = doc! { "n": 1 };
     let record = NewRecord::unkeyed(LeafKind::Record, &body, [7; 16]);
-    batch.record(&NewRecord { key: Some(key.as_bytes()), ..record });
+    batch.add_record(&NewRecord { key: Some(key.as_bytes()), ..record });
     batch.finish()
 }
 
@@ -44,10 +44,12 @@ fn two_transactions_of_one_request_are_not_both_committed_in_one_group() {
     let records = db.create_collection("c", CollectionOptions::new()).unwrap();
     let shard = &db.database().shard;
     let id = shard.snapshot().by_name("c").unwrap().collection.id;
-    let mark = Mark { lane: [9; 16], number: 1, digest: 1, keep_seconds: 60 };
+    let idempotency_key =
+        IdempotencyKey { request_slot: [9; 16], number: 1, digest: 1, ttl_seconds: 60 };
     let write = |txn: u8, key| {
-        Work::Write(
-            proposal_of(Some([txn; 16]), shard.permit().unwrap(), id, key).named(Some(mark)),
+        CommitWork::Write(
+            proposal_in_txn(Some([txn; 16]), shard.write_permit().unwrap(), id, key)
+                .with_idempotency_key(Some(idempotency_key)),
         )
     };
     let results = shard.commit_group(vec![write(1, "a"), write(2, "b")]);
@@ -66,22 +68,22 @@ fn records_that_join_the_group_of_a_rotation_belong_to_the_next_memtable() {
         db.create_collection("c", CollectionOptions::new()).unwrap();
         let shard = &db.database().shard;
         let id = shard.snapshot().by_name("c").unwrap().collection.id;
-        let proposal = |key: &str| proposal(shard.permit().unwrap(), id, key);
+        let proposal = |key: &str| proposal(shard.write_permit().unwrap(), id, key);
         for number in 0..before {
-            shard.commit(Work::Write(proposal(&format!("a{number}")))).unwrap();
+            shard.commit(CommitWork::Write(proposal(&format!("a{number}")))).unwrap();
         }
         let group = vec![
-            Work::Write(proposal("b")),
-            Work::Rotate(id),
-            Work::Write(proposal("c")),
-            Work::Rotate(id),
-            Work::Rotate(id),
-            Work::Write(proposal("d")),
+            CommitWork::Write(proposal("b")),
+            CommitWork::Rotate(id),
+            CommitWork::Write(proposal("c")),
+            CommitWork::Rotate(id),
+            CommitWork::Rotate(id),
+            CommitWork::Write(proposal("d")),
         ];
         for result in shard.commit_group(group) {
             result.unwrap();
         }
-        shard.settle().unwrap();
+        shard.quiesce().unwrap();
         shard.env.check_healthy().unwrap();
         let state = shard.snapshot();
         let view = &state.collections[&id];
@@ -103,12 +105,12 @@ fn a_segment_with_needed_entries_is_kept_after_a_full_disk() {
     let db = open(disk.clone(), 1);
     let records = db.create_collection("c", CollectionOptions::new()).unwrap();
     let shard = &db.database().shard;
-    shard.settle().unwrap();
+    shard.quiesce().unwrap();
     let insert =
         |key: &str, bytes: usize| records.insert((key, doc! { "text": "x".repeat(bytes) }));
 
     // This record needs a new segment, for which there is not enough space.
-    disk.fail_at(disk.ops(), Fault::NoSpace);
+    disk.fail_at(disk.ops(), DiskFault::NoSpace);
     assert_eq!(insert("refused", 64 << 10).unwrap_err().code(), Code::StorageFull);
     disk.clear_faults();
     insert("old segment", 10).unwrap();
@@ -154,10 +156,10 @@ fn a_panic_while_a_group_is_applied_refuses_all_writers_until_the_next_opening()
     }));
     let committer = spawn(insert("half"));
     is_applied.recv_timeout(wait::TIMEOUT).unwrap();
-    let (answer, answers) = mpsc::channel();
+    let (sender, results) = mpsc::channel();
     let waiting = insert("waiting");
-    spawn(move || answer.send(waiting()).unwrap());
-    let woken = answers.recv_timeout(wait::TIMEOUT).expect("the waiting writer wakes up");
+    spawn(move || sender.send(waiting()).unwrap());
+    let woken = results.recv_timeout(wait::TIMEOUT).expect("the waiting writer wakes up");
     assert!(committer.join().is_err(), "the caller that committed gets the panic");
 
     for refused in [woken, insert("late")()] {

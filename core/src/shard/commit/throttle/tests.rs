@@ -16,8 +16,8 @@ struct WaitCounter(Arc<AtomicU64>);
 
 impl WaitCounter {
     /// Runs `action`, and counts its waits.
-    fn observe<T>(&self, act: impl FnOnce() -> T) -> T {
-        supervision::under(Rc::new(self.clone()), act)
+    fn observe<T>(&self, action: impl FnOnce() -> T) -> T {
+        supervision::with_supervisor(Rc::new(self.clone()), action)
     }
 
     /// Returns when the observed thread has begun to wait three more times.
@@ -40,11 +40,11 @@ impl Supervisor for WaitCounter {
         Ok(())
     }
 
-    fn rest(&self) {
+    fn release_cpu(&self) {
         self.0.fetch_add(1, SeqCst);
     }
 
-    fn take_memory(&self) -> Result<MemoryPermit> {
+    fn acquire_memory(&self) -> Result<MemoryPermit> {
         Ok(Arc::new(()))
     }
 }
@@ -69,14 +69,14 @@ fn writers_are_slowed_and_stopped_by_late_compaction_and_continue_after_it() {
     let shard = &db.database().shard;
     let collection = shard.snapshot().by_name("events").unwrap().collection.clone();
     let oldest = collection.tables.load().level(0)[0].meta().number;
-    collection.table_work.lock().busy.insert(oldest);
+    collection.lsm_state.lock().compacting.insert(oldest);
 
     let written = AtomicU64::new(0);
-    let enough = AtomicBool::new(false);
+    let should_stop = AtomicBool::new(false);
     let waits = WaitCounter::default();
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            while !enough.load(SeqCst) {
+            while !should_stop.load(SeqCst) {
                 let number = written.load(SeqCst);
                 let key = format!("k-{:05}", number * 7919 % 100_003);
                 waits.observe(|| events.insert((key, doc! { "n": number as i64 }))).unwrap();
@@ -97,11 +97,11 @@ fn writers_are_slowed_and_stopped_by_late_compaction_and_continue_after_it() {
         assert!(stats.slowdowns.count > 0, "it was stopped without being slowed: {stats:?}");
         assert!(events.get("a").unwrap().is_some(), "readers go on");
 
-        collection.table_work.lock().busy.remove(&oldest);
-        shard.tables.queue_compaction(collection.id);
-        shard.env.work.notify();
+        collection.lsm_state.lock().compacting.remove(&oldest);
+        shard.table_workers.queue_compaction(collection.id);
+        shard.env.work_signal.notify();
         wait::until("the writer continues", || written.load(SeqCst) >= stopped_at + 500);
-        enough.store(true, SeqCst);
+        should_stop.store(true, SeqCst);
     });
     db.settle().unwrap();
     let stats = db.stats().unwrap();
@@ -129,12 +129,12 @@ fn a_writer_that_waits_for_memory_ends_the_blocks_of_other_writes() {
     // No timer ends the block of this record.
     large.insert(("a", doc! { "text": "x".repeat(600 << 10) })).unwrap();
     std::thread::scope(|scope| {
-        let (answer, written) = mpsc::channel();
+        let (sender, written) = mpsc::channel();
         let writer = &large;
         let waits = WaitCounter::default();
         let counter = waits.clone();
         scope
-            .spawn(move || answer.send(counter.observe(|| writer.insert(("b", doc! {})))).unwrap());
+            .spawn(move || sender.send(counter.observe(|| writer.insert(("b", doc! {})))).unwrap());
         waits.wait_for_more();
         assert!(written.try_recv().is_err(), "the writer did not wait for memory");
         drop(sealer);

@@ -7,19 +7,19 @@ use std::sync::Arc;
 
 use crate::error::{Code, Error, Result};
 use crate::host::cancel::Cancel;
-use crate::maps::{Builder, Run};
+use crate::maps::{MapRun, MapRunBuilder};
 use crate::proof::Positions;
 use crate::proof::answer::Definition;
 use crate::shard::Shard;
 use crate::shard::background::sealer::Sealer;
-use crate::shard::environment::Environment;
+use crate::shard::environment::ShardEnv;
 use crate::shard::open_collection::OpenCollection;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
 /// The units of the longest run. An erasure writes a whole run again.
 const UNITS_MAX: u64 = 1024;
 /// While older leaves are read, this many units are merged as soon as they exist.
-const UNITS_AT_ONCE: u64 = 64;
+const BACKFILL_MERGE_UNITS: u64 = 64;
 /// A caller that waits for a commitment also does the merges of this many units. It leaves longer ones to the workers,
 /// unless the map has more than `SURPLUS_RUNS_MAX` runs too many. This happens if only short commands open the
 /// database.
@@ -30,7 +30,7 @@ const SURPLUS_RUNS_MAX: usize = 4;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MapProgress {
     /// The share of the whole units that its runs cover, from 0 to 1.
-    pub built: f64,
+    pub built_fraction: f64,
     /// The length of its files.
     pub bytes: u64,
     /// The error of the last build step, if it has failed.
@@ -46,7 +46,7 @@ fn layout(units: u64) -> Vec<Range<u64>> {
 }
 
 /// Returns the runs from the first leaf up to the first gap, and the position at which they end.
-pub(in crate::shard) fn unbroken(runs: &[Arc<Run>]) -> (&[Arc<Run>], u64) {
+pub(in crate::shard) fn contiguous_prefix(runs: &[Arc<MapRun>]) -> (&[Arc<MapRun>], u64) {
     let mut end = 0;
     let count = runs
         .iter()
@@ -62,44 +62,45 @@ pub(in crate::shard) fn unbroken(runs: &[Arc<Run>]) -> (&[Arc<Run>], u64) {
 
 /// Returns the leaves of the next run to build. `is_foreground` skips long merges, for which a caller need not wait.
 fn next_run(
-    runs: &[Arc<Run>],
+    runs: &[Arc<MapRun>],
     unit: u64,
     end_seq: u64,
     erased: &Positions,
-    has_caller: bool,
+    is_foreground: bool,
 ) -> Option<Range<u64>> {
     if let Some(outdated) = runs.iter().find(|run| run.compare_erased(erased).is_lt()) {
         return Some(outdated.seqs());
     }
-    let (runs, covered) = unbroken(runs);
-    let is_whole = |seqs: &Range<u64>| {
+    let (runs, covered_seq) = contiguous_prefix(runs);
+    let is_in_one_run = |seqs: &Range<u64>| {
         runs.iter().any(|run| run.seqs().start <= seqs.start && seqs.end <= run.seqs().end)
     };
-    if covered + unit <= end_seq {
-        let last = covered.saturating_sub(UNITS_AT_ONCE * unit)..covered;
-        let is_due =
-            covered > 0 && covered.is_multiple_of(UNITS_AT_ONCE * unit) && !is_whole(&last);
-        return Some(if is_due { last } else { covered..covered + unit });
+    if covered_seq + unit <= end_seq {
+        let last = covered_seq.saturating_sub(BACKFILL_MERGE_UNITS * unit)..covered_seq;
+        let is_due = covered_seq > 0
+            && covered_seq.is_multiple_of(BACKFILL_MERGE_UNITS * unit)
+            && !is_in_one_run(&last);
+        return Some(if is_due { last } else { covered_seq..covered_seq + unit });
     }
-    let wanted = layout(covered / unit);
-    let may_be_long = !has_caller || runs.len() > wanted.len() + SURPLUS_RUNS_MAX;
-    let due = wanted
+    let target_layout = layout(covered_seq / unit);
+    let may_be_long = !is_foreground || runs.len() > target_layout.len() + SURPLUS_RUNS_MAX;
+    let due = target_layout
         .into_iter()
         .filter(|units| may_be_long || units.end - units.start <= SHORT_MERGE_UNITS);
-    due.map(|units| units.start * unit..units.end * unit).find(|seqs| !is_whole(seqs))
+    due.map(|units| units.start * unit..units.end * unit).find(|seqs| !is_in_one_run(seqs))
 }
 
 /// Builds the runs of the maps of one collection.
 pub(in crate::shard) struct RunBuilder<'a> {
-    env: &'a Environment,
+    env: &'a ShardEnv,
     sealer: &'a Sealer,
-    view: &'a View,
+    view: &'a CollectionView,
     /// Ends a build with an error.
     cancel: &'a dyn Cancel,
 }
 
 impl<'a> RunBuilder<'a> {
-    pub fn new(shard: &'a Shard, view: &'a View, cancel: &'a dyn Cancel) -> Self {
+    pub fn new(shard: &'a Shard, view: &'a CollectionView, cancel: &'a dyn Cancel) -> Self {
         RunBuilder { env: &shard.env, sealer: &shard.sealer, view, cancel }
     }
 
@@ -107,10 +108,10 @@ impl<'a> RunBuilder<'a> {
     pub fn build_next(&self) -> Result<bool> {
         let maps = &self.view.collection.maps;
         // A caller that holds the lock builds the same runs, but may skip long merges.
-        let Some(_turn) = maps.building.try_lock() else { return Ok(false) };
+        let Some(_build_guard) = maps.build_lock.try_lock() else { return Ok(false) };
         let built = self.build_run(false);
-        if let Some(held) = &mut *maps.held.lock() {
-            held.problem = built.as_ref().err().map(Error::to_string);
+        if let Some(loaded) = &mut *maps.loaded.lock() {
+            loaded.last_error = built.as_ref().err().map(Error::to_string);
         }
         // `describe` shows each failure. Only a disk error counts as damage.
         built.or_else(
@@ -120,42 +121,43 @@ impl<'a> RunBuilder<'a> {
 
     /// Builds the next full run of a collection, and deletes those that are not needed any more. Returns false if none
     /// was due. The caller holds `build_lock`.
-    pub(in crate::shard) fn build_run(&self, has_caller: bool) -> Result<bool> {
+    pub(in crate::shard) fn build_run(&self, is_foreground: bool) -> Result<bool> {
         let &RunBuilder { env, view, cancel, .. } = self;
         let collection = &view.collection;
-        let wanted = view.descriptor.maps()?;
-        collection.sweep_maps(env, &wanted)?;
+        let definitions = view.descriptor.map_definitions()?;
+        collection.delete_unused_runs(env, &definitions)?;
         let erasures = collection.erasures_for_table();
         let unit = collection.unit_leaves();
         let end_seq = collection.ledger.position().end_seq;
-        for definition in &wanted {
-            let known = collection.with_maps(|held| Ok(held.full_of(definition)))?;
-            let Some(seqs) = next_run(&known, unit, end_seq, &erasures.positions, has_caller)
+        for definition in &definitions {
+            let existing = collection.with_maps(|loaded| Ok(loaded.full_runs_of(definition)))?;
+            let Some(seqs) = next_run(&existing, unit, end_seq, &erasures.positions, is_foreground)
             else {
                 continue;
             };
             // A purge may have deleted the files since the view was taken.
             view.check_live()?;
-            self.sealer.note_maps(env)?;
+            self.sealer.enable_maps_feature(env)?;
             // Runs must not be what fills the disk.
-            let inputs = known.iter().filter(|run| seqs.contains(&run.seqs().start));
+            let inputs = existing.iter().filter(|run| seqs.contains(&run.seqs().start));
             let needed = inputs.map(|run| run.bytes).sum::<u64>() + 2 * env.tuning.log_bytes_max;
             collection.check_space(env, "building the maps", needed)?;
             let builder = collection.map_builder(definition, &erasures.positions, cancel);
-            match builder.make(seqs, &known) {
+            match builder.build(seqs, &existing) {
                 Ok(run) => {
                     // The sweep of the next step deletes its inputs.
                     collection.maps.folder.sync()?;
-                    collection.with_maps(|held| {
-                        held.add_file(&run);
-                        held.add_full(run);
+                    collection.with_maps(|loaded| {
+                        loaded.add_file(&run);
+                        loaded.add_full_run(run);
                         Ok(())
                     })?;
                 }
                 Err(error) => {
-                    if let Some(_no_tails) = collection.maps.tails.try_lock() {
-                        collection
-                            .with_maps(|held| collection.maps.folder.keep_only(&held.files))?;
+                    if let Some(_no_tails) = collection.maps.tail_lock.try_lock() {
+                        collection.with_maps(|loaded| {
+                            collection.maps.folder.remove_all_except(&loaded.files)
+                        })?;
                     }
                     collection.recover_build(env, &builder, error)?;
                 }
@@ -166,14 +168,14 @@ impl<'a> RunBuilder<'a> {
     }
 }
 
-impl View {
+impl CollectionView {
     /// Reports progress to waiting callers. Fails if the work on the maps has to end.
-    pub(in crate::shard) fn go_on_mapping(
+    pub(in crate::shard) fn report_map_progress(
         &self,
-        env: &Environment,
+        env: &ShardEnv,
         cancel: &dyn Cancel,
     ) -> Result<()> {
-        cancel.check().and(self.check_live()).map(|()| env.workers.advance())
+        cancel.check().and(self.check_live()).map(|()| env.workers.record_progress())
     }
 }
 
@@ -184,21 +186,21 @@ impl OpenCollection {
         map: &'a Definition,
         erased: &'a Positions,
         cancel: &'a dyn Cancel,
-    ) -> Builder<'a> {
-        Builder::new(&self.ledger, &self.maps.folder, map, erased, cancel)
+    ) -> MapRunBuilder<'a> {
+        MapRunBuilder::new(&self.ledger, &self.maps.folder, map, erased, cancel)
     }
 
     /// Returns `error`, unless the build can be repeated: a record was erased meanwhile, or an input is damaged.
     pub(in crate::shard) fn recover_build(
         &self,
-        env: &Environment,
-        builder: &Builder<'_>,
+        env: &ShardEnv,
+        builder: &MapRunBuilder<'_>,
         error: Error,
     ) -> Result<()> {
         let is_erased =
             builder.missing_seq.get().is_some_and(|seq| self.erasures_for_table().contains(seq));
         if error.code() == Code::Corrupt {
-            env.pool.damages().note(&error);
+            env.pool.damages().report(&error);
         }
         if is_erased || self.discard_run(env, &error)? { Ok(()) } else { Err(error) }
     }
@@ -206,13 +208,17 @@ impl OpenCollection {
     /// How far a map is built.
     pub fn map_progress(&self, definition: &Definition) -> MapProgress {
         let due = self.ledger.position().end_seq / self.unit_leaves() * self.unit_leaves();
-        let progress = self.with_maps(|held| {
-            let (_, covered) = unbroken(&held.full_of(definition));
-            let files = held.files.iter().filter(|run| run.footer.definition == *definition);
+        let progress = self.with_maps(|loaded| {
+            let (_, covered_seq) = contiguous_prefix(&loaded.full_runs_of(definition));
+            let files = loaded.files.iter().filter(|run| run.footer.definition == *definition);
             Ok(MapProgress {
-                built: if covered >= due { 1.0 } else { covered as f64 / due as f64 },
+                built_fraction: if covered_seq >= due {
+                    1.0
+                } else {
+                    covered_seq as f64 / due as f64
+                },
                 bytes: files.map(|run| run.bytes).sum(),
-                problem: held.problem.clone(),
+                problem: loaded.last_error.clone(),
             })
         });
         progress.unwrap_or_else(|error| MapProgress {

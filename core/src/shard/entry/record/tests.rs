@@ -4,15 +4,15 @@
 use super::*;
 use crate::collection::CollectionId;
 use crate::proof::split_keyed;
-use crate::shard::entry::{Batch, BatchBuilder, Entry, decode};
-use crate::shard::epoch::Permit;
+use crate::shard::entry::{BatchBuilder, LogEntry, WriteBatch, decode};
+use crate::shard::epoch::WritePermit;
 
 /// Encodes records of one collection and gives them the sequence numbers from `first_seq` on.
-fn batch(records: &[NewRecord<'_>], first_seq: u64) -> Batch {
-    let mut batch = BatchBuilder::new(Permit::to_read(), None);
-    batch.part(CollectionId([1; 16]));
-    records.iter().for_each(|record| batch.record(record));
-    batch.finish().number(5, &[first_seq])
+fn batch(records: &[NewRecord<'_>], first_seq: u64) -> WriteBatch {
+    let mut batch = BatchBuilder::new(WritePermit::read_only(), None);
+    batch.begin_part(CollectionId([1; 16]));
+    records.iter().for_each(|record| batch.add_record(record));
+    batch.finish().assign_seqs(5, &[first_seq])
 }
 
 fn record<'a>(key: &'a [u8], prev_seq: Option<u64>) -> NewRecord<'a> {
@@ -40,7 +40,7 @@ fn a_record_has_the_fields_with_which_it_was_logged() {
         })
         .collect();
     let written = batch(&records, 40);
-    let Ok(Entry::Batch(read)) = decode(written.payload.clone(), None) else {
+    let Ok(LogEntry::Batch(read)) = decode(written.payload.clone(), None) else {
         panic!("the log contains a batch");
     };
     for batch in [written, read] {
@@ -61,7 +61,7 @@ fn a_body_with_its_key_is_in_one_piece() {
         let record = NewRecord { actor: Some("ada"), ..record(&key, Some(11)) };
         let mut payload = Vec::new();
         let written = record.encode(None, true, &mut payload);
-        let read = decode_slot(&mut Reader { bytes: &payload, at: 0 }).unwrap();
+        let read = decode_slot(&mut EntryReader { bytes: &payload, offset: 0 }).unwrap();
         for slot in [written, read] {
             assert_eq!(
                 (slot.key(&payload), slot.document(&payload)),
@@ -74,18 +74,18 @@ fn a_body_with_its_key_is_in_one_piece() {
         }
         let head = payload.len() - record.body.len() - key_bytes - 1;
         payload[head] ^= 1;
-        assert!(decode_slot(&mut Reader { bytes: &payload, at: 0 }).is_err());
+        assert!(decode_slot(&mut EntryReader { bytes: &payload, offset: 0 }).is_err());
     }
 }
 
 #[test]
 fn a_previous_revision_in_the_same_batch_gets_its_number() {
-    let batch = batch(&[record(b"a", None), record(b"a", Some(own_seq(0)))], 40);
+    let batch = batch(&[record(b"a", None), record(b"a", Some(relative_seq(0)))], 40);
     let slots = &batch.parts[0].slots;
     assert_eq!(slots[1].prev_seq(&batch.payload), Some(40));
 }
 
 #[test]
 fn a_pending_record_needs_sixteen_bytes_besides_its_payload() {
-    assert_eq!(size_of::<Slot>(), 16);
+    assert_eq!(size_of::<RecordSlot>(), 16);
 }

@@ -23,14 +23,14 @@ fn expired_records_are_erased_in_steps_and_held_ones_stay() {
     let (db, clock) = open(false);
     let logs = db.collection("logs");
     let item = |number: u64| (format!("{number:06}"), doc! {});
-    logs.insert_many((0..LEAVES_AT_ONCE + 10).map(item)).unwrap();
+    logs.insert_many((0..LEAVES_PER_STEP + 10).map(item)).unwrap();
     logs.hold("case-7", &["000003"], None).unwrap();
     clock.advance_us(2 * DAY_US);
     logs.insert(("new", doc! {})).unwrap();
     let shard = &db.database().shard;
-    let act = super::Act::begin(shard).unwrap();
+    let admin_op = super::AdminOp::begin(shard).unwrap();
     let mut steps = 0;
-    while shard.expiring.erase_some(&act).unwrap() {
+    while shard.expiry.run_step(&admin_op).unwrap() {
         steps += 1;
         assert!(steps < 5);
     }
@@ -52,8 +52,9 @@ fn a_revision_written_during_the_search_keeps_its_key_readable() {
     let shard = &db.database().shard;
     let view = || shard.snapshot().by_name("logs").unwrap().clone();
     let before = view();
-    let expired = Expired::find(shard, &before, 0, shard.clock().trusted_times().unwrap()).unwrap();
-    assert_eq!((expired.records, expired.newest.len(), expired.next_seq), (2, 2, None));
+    let expired =
+        ExpiredRecords::find(shard, &before, 0, shard.clock().trusted_times().unwrap()).unwrap();
+    assert_eq!((expired.records, expired.newest_seqs.len(), expired.next_seq), (2, 2, None));
     logs.put("a", doc! {}, None).unwrap();
-    assert_eq!(expired.keys(&before, &view()).unwrap(), 1);
+    assert_eq!(expired.erased_key_count(&before, &view()).unwrap(), 1);
 }

@@ -32,7 +32,7 @@ fn a_damaged_file_of_a_dropped_collection_prevents_neither_writes_nor_opening() 
         let dir = shard.snapshot().by_name("dropped").unwrap().collection.dir.clone();
         // A purge cannot pass over a damaged file header.
         let ledger = dir.join("blockchain_000001.dat");
-        (40..44).for_each(|at| disk.flip(&ledger, at, 1));
+        (40..44).for_each(|at| disk.flip_bits(&ledger, at, 1));
 
         match (purges_at_once, db.drop_collection("dropped", purges_at_once)) {
             (true, Err(error)) => {
@@ -40,17 +40,17 @@ fn a_damaged_file_of_a_dropped_collection_prevents_neither_writes_nor_opening() 
                 assert!(error.detail().contains("were not deleted"), "{error}");
             }
             (false, Ok(_)) => {
-                assert_eq!(shard.purges.purge_expired(shard, Duration::ZERO).unwrap(), 1)
+                assert_eq!(shard.purger.purge_expired(shard, Duration::ZERO).unwrap(), 1)
             }
             (_, result) => panic!("{result:?}"),
         }
         other.insert(("b", doc! {})).unwrap();
         db.settle().unwrap();
 
-        let again = open(disk.process_crash_image(), 2);
-        assert!(again.collection("other").get("b").unwrap().is_some());
-        again.collection("other").insert(("c", doc! {})).unwrap();
-        again.close().unwrap();
+        let reopened = open(disk.process_crash_image(), 2);
+        assert!(reopened.collection("other").get("b").unwrap().is_some());
+        reopened.collection("other").insert(("c", doc! {})).unwrap();
+        reopened.close().unwrap();
     }
 }
 
@@ -61,13 +61,13 @@ fn the_purge_of_a_dropped_collection_leaves_a_newer_one_with_its_name() {
     db.drop_collection("events", false).unwrap();
     db.create_collection("events", Default::default()).unwrap().insert(("a", doc! {})).unwrap();
     let shard = &db.database().shard;
-    assert_eq!(shard.purges.purge_expired(shard, Duration::ZERO).unwrap(), 1);
+    assert_eq!(shard.purger.purge_expired(shard, Duration::ZERO).unwrap(), 1);
     assert!(db.collection("events").get("a").unwrap().is_some());
 }
 
 /// A text in each purged document. It is too irregular for LZ4 to encode any part of it as a repetition of an earlier
 /// part.
-const MARK: &[u8] = b"7qXw-Zk3vBn9-hT5mRc1-yLp8eGd4-sJf2aUo6";
+const SENTINEL: &[u8] = b"7qXw-Zk3vBn9-hT5mRc1-yLp8eGd4-sJf2aUo6";
 const START_US: i64 = 1_767_225_600_000_000;
 
 /// Opens a database whose log, tables and memory are so small that every part of the engine is used.
@@ -85,14 +85,14 @@ fn open_small(disk: &SimDisk, seed: u64) -> Db {
     Options::new().host(host).tuning(tuning).open("/db").unwrap()
 }
 
-fn marked(number: usize) -> Document {
-    let mark = String::from_utf8_lossy(MARK);
+fn sentinel_document(number: usize) -> Document {
+    let mark = String::from_utf8_lossy(SENTINEL);
     doc! { "n": number as i64, "text": format!("{mark} {mark}"), "more": "the same in each document ".repeat(4) }
 }
 
-/// The files in which `MARK` is found, as it is or in a compressed frame of a ledger.
-fn marked_files(disk: &SimDisk) -> Vec<PathBuf> {
-    let has_mark = |bytes: &[u8]| bytes.windows(MARK.len()).any(|found| found == MARK);
+/// The files in which `SENTINEL` is found, as it is or in a compressed frame of a ledger.
+fn files_with_sentinel(disk: &SimDisk) -> Vec<PathBuf> {
+    let has_mark = |bytes: &[u8]| bytes.windows(SENTINEL.len()).any(|found| found == SENTINEL);
     let is_marked = |path: &PathBuf| {
         let bytes = disk.read_file(path);
         has_mark(&bytes) || frames(&bytes).iter().any(|frame| has_mark(frame))
@@ -130,13 +130,13 @@ fn fill(db: &Db) {
     let kept = db.create_collection("kept", CollectionOptions::new()).unwrap();
     for round in 0..8 {
         for number in 0..40 {
-            erased.insert((format!("e-{round}-{number}"), marked(number))).unwrap();
+            erased.insert((format!("e-{round}-{number}"), sentinel_document(number))).unwrap();
             kept.insert((format!("k-{round}-{number}"), doc! { "n": number as i64 })).unwrap();
         }
         db.rotate("erased").unwrap();
         db.run_background().unwrap();
     }
-    erased.insert(("newest", marked(0))).unwrap();
+    erased.insert(("newest", sentinel_document(0))).unwrap();
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn a_purged_document_is_in_no_file_when_the_call_returns() {
     let disk = SimDisk::new();
     let db = open_small(&disk, 1);
     fill(&db);
-    let found = marked_files(&disk);
+    let found = files_with_sentinel(&disk);
     let is_found = |part: &str| found.iter().any(|path| path.to_string_lossy().contains(part));
     for part in ["blockchain_", "wal_", "spare_", "by_text_"] {
         assert!(is_found(part), "the documents are in no {part} before: {found:?}");
@@ -153,7 +153,7 @@ fn a_purged_document_is_in_no_file_when_the_call_returns() {
 
     let dropped = db.drop_collection("erased", true).unwrap();
     assert!(dropped.erased);
-    assert_eq!(marked_files(&disk), Vec::<PathBuf>::new());
+    assert_eq!(files_with_sentinel(&disk), Vec::<PathBuf>::new());
     let is_table =
         |path: &PathBuf| path.extension().is_some_and(|end| end == "sst" || end == "idx");
     let tables = disk.files().into_iter().filter(|path| path.starts_with(&dir) && is_table(path));
@@ -162,11 +162,11 @@ fn a_purged_document_is_in_no_file_when_the_call_returns() {
     for number in 0..400 {
         db.collection("kept").insert((format!("later-{number}"), doc! {})).unwrap();
     }
-    assert_eq!(marked_files(&disk), Vec::<PathBuf>::new());
+    assert_eq!(files_with_sentinel(&disk), Vec::<PathBuf>::new());
     db.close().unwrap();
-    assert_eq!(marked_files(&disk), Vec::<PathBuf>::new());
-    let again = open_small(&disk, 2);
-    assert_eq!(again.collection("kept").count().unwrap(), 8 * 40 + 400);
+    assert_eq!(files_with_sentinel(&disk), Vec::<PathBuf>::new());
+    let reopened = open_small(&disk, 2);
+    assert_eq!(reopened.collection("kept").count().unwrap(), 8 * 40 + 400);
 }
 
 #[test]
@@ -175,12 +175,12 @@ fn a_purge_after_the_retention_time_removes_the_documents_from_the_log() {
     let db = open_small(&disk, 1);
     fill(&db);
     assert!(!db.drop_collection("erased", false).unwrap().erased);
-    assert!(!marked_files(&disk).is_empty());
+    assert!(!files_with_sentinel(&disk).is_empty());
     assert_eq!(
-        db.database().shard.purges.purge_expired(&db.database().shard, Duration::ZERO).unwrap(),
+        db.database().shard.purger.purge_expired(&db.database().shard, Duration::ZERO).unwrap(),
         1
     );
-    assert_eq!(marked_files(&disk), Vec::<PathBuf>::new());
+    assert_eq!(files_with_sentinel(&disk), Vec::<PathBuf>::new());
 }
 
 #[test]
@@ -191,24 +191,24 @@ fn after_a_crash_at_any_step_the_collection_exists_or_no_file_has_its_documents(
     let images = Arc::new(Mutex::new(Vec::new()));
     let taken = images.clone();
     let modes = [CrashMode::M0, CrashMode::M1, CrashMode::M2, CrashMode::M3];
-    disk.observe(Some(Arc::new(move |disk, _| {
+    disk.set_observer(Some(Arc::new(move |disk, _| {
         let mut taken = taken.lock();
         let number = taken.len();
         taken.push(disk.crash_image(modes[number % modes.len()], number as u64));
     })));
     db.drop_collection("erased", true).unwrap();
-    disk.observe(None);
+    disk.set_observer(None);
     let images = std::mem::take(&mut *images.lock());
     let mut exists = Vec::new();
     for (step, image) in images.iter().enumerate() {
-        let again = open_small(image, 2 + step as u64);
-        let is_live = again.collections("").unwrap().iter().any(|info| info.name == "erased");
+        let reopened = open_small(image, 2 + step as u64);
+        let is_live = reopened.collections("").unwrap().iter().any(|info| info.name == "erased");
         exists.push(is_live);
         match is_live {
-            true => assert_eq!(again.collection("erased").count().unwrap(), 8 * 40 + 1),
-            false => assert_eq!(marked_files(image), Vec::<PathBuf>::new(), "step {step}"),
+            true => assert_eq!(reopened.collection("erased").count().unwrap(), 8 * 40 + 1),
+            false => assert_eq!(files_with_sentinel(image), Vec::<PathBuf>::new(), "step {step}"),
         }
-        assert_eq!(again.collection("kept").count().unwrap(), 8 * 40, "step {step}");
+        assert_eq!(reopened.collection("kept").count().unwrap(), 8 * 40, "step {step}");
     }
     assert!(exists.contains(&true) && exists.contains(&false), "{exists:?}");
 }

@@ -7,28 +7,28 @@ use std::sync::Arc;
 
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
-use crate::host::supervision::{self, LargeMemory};
-use crate::ledger::{Slot, StoredLeaf};
+use crate::host::supervision::{self, MemoryReservation};
+use crate::ledger::{BodySlot, StoredLeaf};
 use crate::limits::DISTINCT_RECORDS_MAX;
-use crate::lsm::{Scan, TableSet};
+use crate::lsm::{TableSet, TableSetScan};
 use crate::proof::Erasures;
 use crate::query::plan::ByteRange;
-use crate::query::{Filter, IndexEntry, Plan, RunBy, Runs};
-use crate::shard::index::Index;
-use crate::shard::state::View;
+use crate::query::{Filter, IndexEntry, PartialSort, QueryPlan, RunGrouping};
+use crate::shard::secondary_index::SecondaryIndex;
+use crate::shard::state::CollectionView;
 
-/// Memory of an entry of [`Seen`].
-const SEEN_BYTES: u64 = 32;
+/// Memory of an entry of [`SeqSet`].
+const SEQ_SET_ENTRY_BYTES: u64 = 32;
 
 /// A set of sequence numbers, with one bit for each number of a group of 64. A query holds it until the client has
 /// read the whole response, so it should rarely need a permit for much memory.
 #[derive(Default)]
-struct Seen {
+struct SeqSet {
     groups: HashMap<u64, u64>,
     count: usize,
 }
 
-impl Seen {
+impl SeqSet {
     /// Adds `seq`. Returns false if it was there.
     fn insert(&mut self, seq: u64) -> bool {
         let group = self.groups.entry(seq / 64).or_default();
@@ -40,7 +40,7 @@ impl Seen {
     }
 
     fn bytes(&self) -> u64 {
-        self.groups.len() as u64 * SEEN_BYTES
+        self.groups.len() as u64 * SEQ_SET_ENTRY_BYTES
     }
 }
 
@@ -61,9 +61,11 @@ impl FieldRuns {
     /// Returns the runs of `plan` that are sorted while they are read. `None` if the whole result is one run, or if
     /// runs have equal commit times. Then the general sort is used, which keeps only as many records as the limit
     /// allows.
-    pub fn of(plan: &Plan) -> Option<Self> {
-        match plan.runs {
-            Some(Runs { by: RunBy::Fields(fields), newest_first }) if !plan.sorted => {
+    pub fn from_plan(plan: &QueryPlan) -> Option<Self> {
+        match plan.partial_sort {
+            Some(PartialSort { grouping: RunGrouping::Fields(fields), newest_first })
+                if !plan.sorted =>
+            {
                 Some(FieldRuns { fields, newest_first })
             }
             _ => None,
@@ -73,63 +75,65 @@ impl FieldRuns {
 
 /// Iterates over the entries of some ranges of an index, in order. If requested, it returns each record only once.
 pub(super) struct IndexScan {
-    doubts: Option<Arc<super::Doubts>>,
-    index: Arc<Index>,
-    set: Arc<TableSet>,
+    mismatches: Option<Arc<super::MismatchTracker>>,
+    index: Arc<SecondaryIndex>,
+    tables: Arc<TableSet>,
     ranges: VecDeque<ByteRange>,
     reverse: bool,
     end_seq: u64,
-    scan: Option<Scan>,
+    scan: Option<TableSetScan>,
     /// The records returned so far, if each may be returned only once.
-    seen: Option<Seen>,
+    seen: Option<SeqSet>,
     runs: Option<FieldRuns>,
     run: VecDeque<EncodedEntry>,
-    ahead: Option<EncodedEntry>,
-    memory: LargeMemory,
+    lookahead: Option<EncodedEntry>,
+    memory: MemoryReservation,
     /// The erased records. Their entries may still be in tables.
     erasures: Arc<Erasures>,
 }
 
 impl IndexScan {
     pub fn new(
-        view: &View,
-        index: Arc<Index>,
+        view: &CollectionView,
+        index: Arc<SecondaryIndex>,
         ranges: &[ByteRange],
         reverse: bool,
         distinct: bool,
         runs: Option<FieldRuns>,
     ) -> Self {
         IndexScan {
-            set: index.tables.load_full(),
+            tables: index.tables.load_full(),
             index,
             ranges: ranges.to_vec().into(),
             reverse,
             end_seq: view.end_seq,
-            doubts: view.doubts.clone(),
+            mismatches: view.mismatches.clone(),
             scan: None,
-            seen: distinct.then(Seen::default),
+            seen: distinct.then(SeqSet::default),
             runs,
             run: VecDeque::new(),
-            ahead: None,
-            memory: LargeMemory::default(),
+            lookahead: None,
+            memory: MemoryReservation::default(),
             erasures: view.collection.erasures.load_full(),
         }
     }
 
     /// Skips all entries before that of `leaf`. If runs are sorted, skips only to the beginning of its run.
-    pub fn begin_at(&mut self, leaf: &StoredLeaf) -> Result<()> {
-        let Slot::Live { body, .. } = &leaf.slot else { return Ok(()) };
+    pub fn seek_to(&mut self, leaf: &StoredLeaf) -> Result<()> {
+        let BodySlot::Live { body, .. } = &leaf.slot else { return Ok(()) };
         let fields = &self.index.fields;
         let document = Document::from_trusted(body.clone()).try_to_object()?;
         // A document that exceeds the limits cannot be sorted by the index.
-        let Ok(keys) = fields.keys_by(&document, leaf.actor.as_deref()) else { return Ok(()) };
+        let Ok(keys) = fields.keys_with_actor(&document, leaf.actor.as_deref()) else {
+            return Ok(());
+        };
         let [key] = &keys.keys[..] else { return Ok(()) };
-        let shared = match self.runs {
+        let prefix_len = match self.runs {
             None => key.len(),
             Some(runs) => fields.prefix_bytes(key, runs.fields).unwrap_or(0),
         };
         // No encoded value begins with 255, so this byte sorts after all keys with the same prefix.
-        let (from, to) = (&key[..shared], [&key[..shared], &[u8::MAX]].concat());
+        let (from, to) = (&key[..prefix_len], [&key[..prefix_len], &[u8::MAX]].concat());
         for range in self.ranges.iter_mut() {
             match self.reverse {
                 false if range.from[..] < *from => range.from = from.to_vec(),
@@ -141,7 +145,7 @@ impl IndexScan {
         Ok(())
     }
 
-    fn entry(&mut self) -> Result<Option<EncodedEntry>> {
+    fn next_unsorted(&mut self) -> Result<Option<EncodedEntry>> {
         loop {
             supervision::check()?;
             if self.scan.is_none() {
@@ -151,7 +155,7 @@ impl IndexScan {
                 };
                 let Some(range) = range else { return Ok(None) };
                 let (from, to) = (Bound::Included(&range.from[..]), Bound::Excluded(&range.to[..]));
-                self.scan = Some(self.set.scan(from, to, self.end_seq, self.reverse));
+                self.scan = Some(self.tables.scan(from, to, self.end_seq, self.reverse));
             }
             let Some(entry) = self.scan.as_mut().and_then(Iterator::next) else {
                 self.scan = None;
@@ -181,26 +185,26 @@ impl IndexScan {
 
     /// Returns the next entry, with runs sorted.
     pub fn next(&mut self) -> Result<Option<EncodedEntry>> {
-        let Some(runs) = self.runs else { return self.entry() };
+        let Some(runs) = self.runs else { return self.next_unsorted() };
         if let Some(entry) = self.run.pop_front() {
             return Ok(Some(entry));
         }
         let Some(first) =
-            self.ahead.take().map_or_else(|| self.entry(), |entry| Ok(Some(entry)))?
+            self.lookahead.take().map_or_else(|| self.next_unsorted(), |entry| Ok(Some(entry)))?
         else {
             return Ok(None);
         };
         // The last run was returned. Other queries can use its memory while the client reads short runs.
         self.run = VecDeque::new();
         if self.seen.is_none() {
-            self.memory = LargeMemory::default();
+            self.memory = MemoryReservation::default();
         }
         let prefix = self.prefix(runs.fields, &first.key).to_vec();
         let mut run = vec![first];
         let mut bytes = 0;
-        while let Some(entry) = self.entry()? {
+        while let Some(entry) = self.next_unsorted()? {
             if self.prefix(runs.fields, &entry.key) != prefix {
-                self.ahead = Some(entry);
+                self.lookahead = Some(entry);
                 break;
             }
             if run.len() >= DISTINCT_RECORDS_MAX {
@@ -224,11 +228,15 @@ impl IndexScan {
     }
 
     /// Whether the index entry matches the remaining filter.
-    pub fn decides(&self, filter: &Filter, entry: &EncodedEntry) -> Result<bool> {
+    pub fn entry_matches(&self, filter: &Filter, entry: &EncodedEntry) -> Result<bool> {
         if filter.is_all() {
             return Ok(true);
         }
-        super::Doubts::check(self.doubts.as_deref(), filter, &self.decode(entry)?)
+        super::MismatchTracker::check_filter(
+            self.mismatches.as_deref(),
+            filter,
+            &self.decode(entry)?,
+        )
     }
 
     fn decode(&self, entry: &EncodedEntry) -> Result<IndexEntry<'_>> {
@@ -248,7 +256,7 @@ impl IndexScan {
     ) -> Result<()> {
         let mut equal: Option<(EncodedEntry, u64)> = None;
         while let Some(entry) = self.next()? {
-            if !self.decides(filter, &entry)? {
+            if !self.entry_matches(filter, &entry)? {
                 continue;
             }
             if let Some((first, count)) = &mut equal
@@ -275,7 +283,7 @@ mod tests {
 
     #[test]
     fn a_query_that_finds_neighbouring_records_remembers_them_in_little_memory() {
-        let mut seen = Seen::default();
+        let mut seen = SeqSet::default();
         assert!((0..100_000).all(|seq| seen.insert(seq) && !seen.insert(seq)));
         assert!(seen.insert(u64::MAX) && !seen.insert(99_999));
         assert_eq!(seen.count, 100_001);

@@ -7,49 +7,51 @@
 //! ```text
 //!   Plan ──► index entries ────────► records in batches, by position ──► newest? ──► filter ─┐
 //!            or records themselves  ─────────────────────────────────────────────────────────┤
-//!            or columns (`sweep.rs`) ──► rows that match, and records that may ──────────────┤
+//!            or columns (`column_scan.rs`) ──► rows that match, and records that may ──────────────┤
 //!                                                       ◄── order, limit, cursor ◄───────────┘
 //! ```
 //!
 //! Several workers share a long range of the ledger. For counts and groups, each takes whole pieces
-//! (`Matches::share`). Where the order matters, they work ahead of one reader (`scan.rs`, `sweep.rs`).
+//! (`MatchIter::fold_parallel`). Where the order matters, they work ahead of one reader (`ledger_scan.rs`, `column_scan.rs`).
 
-mod doubts;
-mod grouped;
+mod aggregate;
+mod column_plan;
+mod column_scan;
 mod index_scan;
+mod ledger_scan;
 mod matches;
 mod postings;
-mod replaced;
 mod revisions;
-mod scan;
-mod selector;
-mod sorted;
-mod sweep;
-mod usable;
+mod row_selector;
+mod sort;
+mod superseded;
+mod warnings;
 
 use std::ops::Bound;
 use std::sync::Arc;
 
-pub use self::doubts::Doubts;
-use self::matches::Matches;
-pub(crate) use self::matches::encoded;
-use self::revisions::Revisions;
-use self::sorted::{Sorted, sort_key};
-pub use self::sweep::ColumnReads;
+pub use self::column_scan::ColumnReads;
+use self::matches::MatchIter;
+pub(crate) use self::matches::query_record;
+use self::revisions::RevisionIter;
+use self::sort::{SortedRecords, sort_key};
+pub use self::warnings::MismatchTracker;
 use crate::error::Result;
 use crate::host::sync::atomic::Ordering;
 use crate::ledger::StoredLeaf;
-use crate::query::{self, Access, Filter, IndexStat, Plan, Sort, Statistics};
-use crate::shard::index::Index;
+use crate::query::{
+    self, Filter, PlannerIndex, PlannerStatistics, QueryAccessPath, QueryPlan, Sort,
+};
 use crate::shard::read::KeyRange;
-use crate::shard::state::View;
+use crate::shard::secondary_index::SecondaryIndex;
+use crate::shard::state::CollectionView;
 
 /// Maximum number of records that are resolved together.
 const BATCH_MAX: usize = 128;
 
 /// A parsed query.
 #[derive(Clone, Debug)]
-pub struct Query {
+pub struct ShardQuery {
     /// Condition that records must match.
     pub filter: Filter,
     /// Requested order.
@@ -62,7 +64,7 @@ pub struct Query {
 
 /// Numbers of items read to answer a query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reads {
+pub struct ReadCounts {
     /// Index entries.
     pub entries: u64,
     /// Records.
@@ -70,12 +72,12 @@ pub struct Reads {
 }
 
 /// Estimates for the query planner.
-struct Figures<'a> {
-    view: &'a View,
-    indexes: &'a [Arc<Index>],
+struct PlannerStats<'a> {
+    view: &'a CollectionView,
+    indexes: &'a [Arc<SecondaryIndex>],
 }
 
-impl Statistics for Figures<'_> {
+impl PlannerStatistics for PlannerStats<'_> {
     fn records(&self) -> u64 {
         self.view.records
     }
@@ -84,7 +86,7 @@ impl Statistics for Figures<'_> {
         let Some(index) = self.indexes.get(index) else { return u64::MAX };
         let (lower, upper) = (Bound::Included(from), Bound::Excluded(to));
         // An unreadable table is only estimated as expensive here. If the plan uses it, reading it returns the error.
-        index.tables.load().estimate(lower, upper).unwrap_or(u64::MAX)
+        index.tables.load().estimate_entries(lower, upper).unwrap_or(u64::MAX)
     }
 
     fn has_entries(&self, index: usize, from: &[u8], to: &[u8]) -> bool {
@@ -95,13 +97,13 @@ impl Statistics for Figures<'_> {
     }
 
     fn key_range_entries(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> u64 {
-        self.view.collection.tables.load().estimate(lower, upper).unwrap_or(u64::MAX)
+        self.view.collection.tables.load().estimate_entries(lower, upper).unwrap_or(u64::MAX)
     }
 }
 
-impl View {
+impl CollectionView {
     /// Returns the indexes that queries on this snapshot may use.
-    fn ready_indexes(&self) -> Vec<Arc<Index>> {
+    fn ready_indexes(&self) -> Vec<Arc<SecondaryIndex>> {
         let running = self.collection.indexes.load();
         let ready = self.descriptor.indexes.iter().filter(|index| index.is_ready());
         ready
@@ -112,56 +114,58 @@ impl View {
     }
 
     /// Chooses a plan for a query. Returns the plan and the index it uses.
-    pub fn plan(&self, query: &Query) -> Result<(Plan, Option<Arc<Index>>)> {
-        if query.sort.reads_times() {
+    pub fn plan(&self, query: &ShardQuery) -> Result<(QueryPlan, Option<Arc<SecondaryIndex>>)> {
+        if query.sort.uses_event_time() {
             let (plan, index) =
-                self.plan(&Query { sort: Sort::default(), limit: None, ..query.clone() })?;
-            return Ok((Plan { sorted: false, runs: None, ..plan }, index));
+                self.plan(&ShardQuery { sort: Sort::default(), limit: None, ..query.clone() })?;
+            return Ok((QueryPlan { sorted: false, partial_sort: None, ..plan }, index));
         }
-        let (mut plan, index) = self.plan_with(|stats, figures| {
-            query::plan(&query.filter, &query.sort, query.limit, stats, figures)
+        let (mut plan, index) = self.plan_with(|stats, estimates| {
+            query::plan(&query.filter, &query.sort, query.limit, stats, estimates)
         })?;
         if self.shows_all_revisions {
             revisions::correct_order(&mut plan, &query.sort);
         }
-        if !plan.sorted && plan.runs.is_none() && query.limit.is_some() {
-            let other =
-                || query::plan(&query.filter, &query.sort, query.limit, &[], &self.figures());
-            if let Some(other) = self.plan_for_columns(&plan, true, &query.sort.targets(), other)? {
-                return Ok((other, None));
+        if !plan.sorted && plan.partial_sort.is_none() && query.limit.is_some() {
+            let scan_plan =
+                || query::plan(&query.filter, &query.sort, query.limit, &[], &self.planner_stats());
+            if let Some(scan_plan) =
+                self.plan_for_columns(&plan, true, &query.sort.targets(), scan_plan)?
+            {
+                return Ok((scan_plan, None));
             }
         }
         Ok((plan, index))
     }
 
     /// The estimates for a plan without indexes.
-    fn figures(&self) -> Figures<'_> {
-        Figures { view: self, indexes: &[] }
+    fn planner_stats(&self) -> PlannerStats<'_> {
+        PlannerStats { view: self, indexes: &[] }
     }
 
     fn plan_with(
         &self,
-        choose: impl FnOnce(&[IndexStat<'_>], &dyn Statistics) -> Plan,
-    ) -> Result<(Plan, Option<Arc<Index>>)> {
+        choose: impl FnOnce(&[PlannerIndex<'_>], &dyn PlannerStatistics) -> QueryPlan,
+    ) -> Result<(QueryPlan, Option<Arc<SecondaryIndex>>)> {
         let indexes = self.ready_indexes();
         let mut stats = Vec::with_capacity(indexes.len());
         for (id, index) in indexes.iter().enumerate() {
             let holds_arrays = index.holds_arrays(self.end_seq)?;
-            stats.push(IndexStat {
+            stats.push(PlannerIndex {
                 name: &index.name,
                 id,
                 fields: &index.fields,
-                unique: index.unique && !self.is_past && !self.shows_all_revisions,
+                unique: index.unique && !self.is_historical && !self.shows_all_revisions,
                 sparse: index.sparse,
                 holds_arrays,
                 has_overflow: holds_arrays && index.has_overflow(self.end_seq)?,
-                entries: index.tables.load().entries(),
+                entries: index.tables.load().entry_count(),
             });
         }
-        let figures = Figures { view: self, indexes: &indexes };
-        let plan = choose(&stats, &figures);
+        let estimates = PlannerStats { view: self, indexes: &indexes };
+        let plan = choose(&stats, &estimates);
         let used = match &plan.access {
-            Access::Index { index, .. } | Access::Words { index, .. } => {
+            QueryAccessPath::Index { index, .. } | QueryAccessPath::Words { index, .. } => {
                 indexes.get(*index).cloned()
             }
             _ => None,
@@ -170,25 +174,30 @@ impl View {
     }
 
     /// Plans and executes a query.
-    pub fn find(&self, query: &Query) -> Result<Found> {
+    pub fn find(&self, query: &ShardQuery) -> Result<QueryExecution> {
         let (plan, index) = self.plan(query)?;
-        self.find_by(query, &plan, index)
+        self.execute_plan(query, &plan, index)
     }
 
-    /// Executes a query with the plan and index that [`View::plan`] returned.
-    pub fn find_by(&self, query: &Query, plan: &Plan, index: Option<Arc<Index>>) -> Result<Found> {
-        note_use(index.as_deref());
+    /// Executes a query with the plan and index that [`CollectionView::plan`] returned.
+    pub fn execute_plan(
+        &self,
+        query: &ShardQuery,
+        plan: &QueryPlan,
+        index: Option<Arc<SecondaryIndex>>,
+    ) -> Result<QueryExecution> {
+        count_index_use(index.as_deref());
         let after = query.after_seq.map(|seq| self.collection.read(seq)).transpose()?;
         let after_key = after.as_ref().map(|leaf| sort_key(&query.sort, leaf)).transpose()?;
         let values = (!plan.sorted).then(|| query.sort.targets());
         let matches =
-            Matches::new(self, plan, index, after.as_ref(), query.limit, values.as_deref())?;
-        let order = match matches.in_order {
+            MatchIter::new(self, plan, index, after.as_ref(), query.limit, values.as_deref())?;
+        let source = match matches.in_order {
             true => {
                 let skip = after_key.map(|key| (query.sort.clone(), key));
-                InOrder::Direct { matches, skip }
+                ResultSource::Direct { matches, skip }
             }
-            false => InOrder::Sorted(Sorted::new(
+            false => ResultSource::Sorted(SortedRecords::new(
                 self,
                 matches,
                 &query.sort,
@@ -196,80 +205,85 @@ impl View {
                 after_key.as_deref(),
             )?),
         };
-        let doubts = self.doubts.clone().inspect(|doubts| doubts.examine_again());
-        Ok(Found { order, left: query.limit, doubts: doubts.map(|it| (it, query.sort.clone())) })
+        let mismatches =
+            self.mismatches.clone().inspect(|mismatches| mismatches.restart_sampling());
+        Ok(QueryExecution {
+            source,
+            remaining: query.limit,
+            mismatches: mismatches.map(|it| (it, query.sort.clone())),
+        })
     }
 
     /// Returns the number of matching records. For all records of an earlier moment, reads all keys.
     pub fn count(&self, filter: &Filter) -> Result<u64> {
         if filter.is_all() && self.shows_all_revisions {
-            return Revisions::in_range(self, KeyRange::all()).count_entries();
+            return RevisionIter::in_range(self, KeyRange::all()).count_entries();
         }
         if filter.is_all() {
-            return match self.is_past {
+            return match self.is_historical {
                 true => self.scan(&KeyRange::all()).count_keys(),
                 false => Ok(self.readable_keys()),
             };
         }
         let (plan, index) =
-            self.plan_with(|stats, figures| query::plan_count(filter, stats, figures))?;
+            self.plan_with(|stats, estimates| query::plan_count(filter, stats, estimates))?;
         let reads_records = !plan.covered || self.hides_old_revisions();
-        let other = || query::plan_count(filter, &[], &self.figures());
-        let other = self.plan_for_columns(&plan, reads_records, &[], other)?;
-        let (plan, index) = other.map_or((plan, index), |other| (other, None));
-        note_use(index.as_deref());
-        Matches::new(self, &plan, index, None, None, Some(&[]))?.count()
+        let scan_plan = || query::plan_count(filter, &[], &self.planner_stats());
+        let scan_plan = self.plan_for_columns(&plan, reads_records, &[], scan_plan)?;
+        let (plan, index) = scan_plan.map_or((plan, index), |scan_plan| (scan_plan, None));
+        count_index_use(index.as_deref());
+        MatchIter::new(self, &plan, index, None, None, Some(&[]))?.count()
     }
 }
 
-fn note_use(index: Option<&Index>) {
+fn count_index_use(index: Option<&SecondaryIndex>) {
     if let Some(index) = index {
-        index.uses.fetch_add(1, Ordering::Relaxed);
+        index.query_count.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 #[allow(clippy::large_enum_variant, reason = "a query has only one")]
-enum InOrder {
-    Direct { matches: Matches, skip: Option<(Sort, Vec<u8>)> },
-    Sorted(Sorted),
+enum ResultSource {
+    Direct { matches: MatchIter, skip: Option<(Sort, Vec<u8>)> },
+    Sorted(SortedRecords),
 }
 
 /// Iterates over the results of a query. Records are read on demand.
-pub struct Found {
-    order: InOrder,
-    left: Option<u64>,
-    doubts: Option<(Arc<Doubts>, Sort)>,
+pub struct QueryExecution {
+    source: ResultSource,
+    remaining: Option<u64>,
+    mismatches: Option<(Arc<MismatchTracker>, Sort)>,
 }
 
-impl Found {
+impl QueryExecution {
     /// Whether the limit is reached.
-    pub fn is_full(&self) -> bool {
-        self.left == Some(0)
+    pub fn is_at_limit(&self) -> bool {
+        self.remaining == Some(0)
     }
 
     /// Returns how many index entries and records were read so far.
-    pub fn reads(&self) -> Reads {
-        match &self.order {
-            InOrder::Direct { matches, .. } => matches.reads,
-            InOrder::Sorted(sorted) => sorted.reads,
+    pub fn reads(&self) -> ReadCounts {
+        match &self.source {
+            ResultSource::Direct { matches, .. } => matches.reads,
+            ResultSource::Sorted(sorted) => sorted.reads,
         }
     }
 
     /// Returns what was read from columns so far.
     pub fn column_reads(&self) -> ColumnReads {
-        match &self.order {
-            InOrder::Direct { matches, .. } => matches.column_reads(),
-            InOrder::Sorted(sorted) => sorted.column_reads.clone(),
+        match &self.source {
+            ResultSource::Direct { matches, .. } => matches.column_reads(),
+            ResultSource::Sorted(sorted) => sorted.column_reads.clone(),
         }
     }
 
     fn step(&mut self) -> Result<Option<StoredLeaf>> {
-        if self.left == Some(0) {
+        if self.remaining == Some(0) {
             return Ok(None);
         }
-        let leaf = match &mut self.order {
-            InOrder::Sorted(sorted) => sorted.next()?,
-            InOrder::Direct { matches, skip } => loop {
+        let leaf = match &mut self.source {
+            ResultSource::Sorted(sorted) => sorted.next()?,
+            ResultSource::Direct { matches, skip } => loop {
                 let leaf = matches.next_record()?;
                 match (&leaf, &*skip) {
                     (Some(found), Some((sort, after))) if sort_key(sort, found)? <= *after => {}
@@ -281,22 +295,22 @@ impl Found {
             },
         };
         if let Some(leaf) = &leaf {
-            if let Some((doubts, sort)) = &self.doubts {
-                sorted::examine(doubts, sort, leaf)?;
+            if let Some((mismatches, sort)) = &self.mismatches {
+                sort::sample_record(mismatches, sort, leaf)?;
             }
-            self.left = self.left.map(|left| left - 1);
+            self.remaining = self.remaining.map(|remaining| remaining - 1);
         }
         Ok(leaf)
     }
 }
 
-impl Iterator for Found {
+impl Iterator for QueryExecution {
     type Item = Result<StoredLeaf>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let step = self.step();
         if step.is_err() {
-            self.left = Some(0);
+            self.remaining = Some(0);
         }
         step.transpose()
     }

@@ -8,23 +8,23 @@ use std::ops::Bound;
 use crate::error::Result;
 use crate::host::supervision;
 use crate::ledger::{LedgerReader, StoredLeaf};
-use crate::lsm::Scan;
-use crate::query::{Access, Plan, Sort, Target};
+use crate::lsm::TableSetScan;
+use crate::query::{QueryAccessPath, QueryPlan, Sort, Target};
 use crate::shard::read::KeyRange;
-use crate::shard::state::View;
+use crate::shard::state::CollectionView;
 
 /// Corrects the order of a plan that reads by key. The planner assumes one record per key.
-pub(super) fn correct_order(plan: &mut Plan, sort: &Sort) {
-    if !matches!(plan.access, Access::Keys { .. } | Access::KeyRange { .. }) {
+pub(super) fn correct_order(plan: &mut QueryPlan, sort: &Sort) {
+    if !matches!(plan.access, QueryAccessPath::Keys { .. } | QueryAccessPath::KeyRange { .. }) {
         return;
     }
-    let is_one_key = matches!(&plan.access, Access::Keys { points } if points.len() == 1);
-    let among_revisions = match sort.fields() {
+    let is_one_key = matches!(&plan.access, QueryAccessPath::Keys { points } if points.len() == 1);
+    let revision_order = match sort.fields() {
         [first, rest @ ..] if first.target == Target::Key => Some(rest),
         all => Some(all).filter(|all| is_one_key || all.is_empty()),
     };
-    plan.runs = None;
-    plan.sorted = match among_revisions {
+    plan.partial_sort = None;
+    plan.sorted = match revision_order {
         Some([]) => true,
         Some([next, ..]) => {
             matches!(next.target, Target::Seq | Target::Revision) && !next.descending
@@ -34,33 +34,33 @@ pub(super) fn correct_order(plan: &mut Plan, sort: &Sort) {
 }
 
 /// Iterates over the revisions in some ranges of keys, without erased ones.
-pub(super) struct Revisions {
-    view: View,
+pub(super) struct RevisionIter {
+    view: CollectionView,
     ranges: VecDeque<KeyRange>,
-    entries: Option<Peekable<Scan>>,
+    entries: Option<Peekable<TableSetScan>>,
     /// The remaining positions of the current key, the newest first.
     seqs: Vec<u64>,
     reader: LedgerReader,
 }
 
-impl Revisions {
+impl RevisionIter {
     /// The revisions of the keys in `range`.
-    pub fn in_range(view: &View, range: KeyRange) -> Self {
-        Revisions::new(view, VecDeque::from([range]))
+    pub fn in_range(view: &CollectionView, range: KeyRange) -> Self {
+        RevisionIter::new(view, VecDeque::from([range]))
     }
 
     /// The revisions of `keys`, in their order.
-    pub fn of_keys(view: &View, keys: &[String]) -> Self {
-        let only = |key: &String| {
+    pub fn for_keys(view: &CollectionView, keys: &[String]) -> Self {
+        let point_range = |key: &String| {
             let bound = Bound::Included(key.as_bytes().to_vec());
             KeyRange { lower: bound.clone(), upper: bound, reverse: false }
         };
-        Revisions::new(view, keys.iter().map(only).collect())
+        RevisionIter::new(view, keys.iter().map(point_range).collect())
     }
 
-    fn new(view: &View, ranges: VecDeque<KeyRange>) -> Self {
+    fn new(view: &CollectionView, ranges: VecDeque<KeyRange>) -> Self {
         let reader = view.collection.ledger.reader();
-        Revisions { view: view.clone(), ranges, entries: None, seqs: Vec::new(), reader }
+        RevisionIter { view: view.clone(), ranges, entries: None, seqs: Vec::new(), reader }
     }
 
     /// Counts the revisions. Reads their keys, but no documents.
@@ -115,7 +115,7 @@ impl Revisions {
     }
 }
 
-impl Iterator for Revisions {
+impl Iterator for RevisionIter {
     type Item = Result<StoredLeaf>;
 
     fn next(&mut self) -> Option<Self::Item> {

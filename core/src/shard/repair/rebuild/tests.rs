@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::disk::Access;
+use crate::disk::FileAccess;
 use crate::shard::open_collection::OpenCollection;
 use crate::{Code, Db, Durability, IndexOptions, Options, Tuning, VerifyOptions, doc};
 
@@ -39,7 +39,7 @@ fn check(path: &Path) {
     let index = collection.indexes.load()[0].clone();
     for tables in [collection.tables.load_full(), index.tables.load_full()] {
         assert!(tables.memtables().iter().all(|memtable| memtable.is_empty()));
-        assert_eq!(tables.entries(), RECORDS);
+        assert_eq!(tables.entry_count(), RECORDS);
         let filled = (0..tables.level_count()).filter(|level| !tables.level(*level).is_empty());
         assert_eq!(filled.collect::<Vec<_>>(), [1]);
     }
@@ -89,7 +89,7 @@ fn a_repair_keeps_the_keys_and_index_entries_of_damaged_documents() {
     let folder = collection(&db).dir.clone();
     db.close().unwrap();
     // The ledger ends with documents.
-    let ledger = vfs.open(&folder.join("blockchain_000001.dat"), Access::ReadWrite).unwrap();
+    let ledger = vfs.open(&folder.join("blockchain_000001.dat"), FileAccess::ReadWrite).unwrap();
     let end = ledger.size().unwrap() - 9;
     let mut bytes = [0; 9];
     ledger.read_exact_at(&mut bytes, end).unwrap();
@@ -101,8 +101,8 @@ fn a_repair_keeps_the_keys_and_index_entries_of_damaged_documents() {
     let lost: Vec<&String> = events.lost.iter().flat_map(|lost| &lost.keys).collect();
     assert_eq!(lost.len(), events.lost.len(), "each is one record with a known key");
     let db = Db::open(&path).unwrap();
-    assert_eq!(collection(&db).tables.load().entries(), RECORDS);
-    assert_eq!(collection(&db).indexes.load()[0].tables.load().entries(), RECORDS);
+    assert_eq!(collection(&db).tables.load().entry_count(), RECORDS);
+    assert_eq!(collection(&db).indexes.load()[0].tables.load().entry_count(), RECORDS);
     let error = db.collection("events").get(lost[0]).unwrap_err();
     assert_eq!(error.code(), Code::Corrupt, "{error}");
     let tiles = vfs.list(&folder.join("tiles")).unwrap();

@@ -8,20 +8,20 @@ use crate::disk::simulated::SimDisk;
 use crate::host::Host;
 use crate::host::simulated::SimClock;
 use crate::shard::Shard;
-use crate::shard::member::LogPosition;
-use crate::shard::replica::agreement::Agreement;
+use crate::shard::member::RaftPosition;
+use crate::shard::replica::consensus::Consensus;
 use crate::{Code, CollectionOptions, Db, Options, doc};
 
 const DIR: &str = "/db";
 const SECRET: &str = "text of a document";
 
 /// A group that agrees to everything, and keeps its entries.
-struct Recording {
+struct RecordingConsensus {
     shard: Arc<Shard>,
     entries: Mutex<Vec<Bytes>>,
 }
 
-impl Agreement for Recording {
+impl Consensus for RecordingConsensus {
     fn propose(&self, entry: Bytes) -> Result<()> {
         self.entries.lock().unwrap().push(entry.clone());
         apply_next(&self.shard, &entry)
@@ -29,7 +29,7 @@ impl Agreement for Recording {
 }
 
 fn apply_next(shard: &Shard, entry: &Bytes) -> Result<()> {
-    shard.apply_agreed(LogPosition { term: 1, index: shard.snapshot().applied + 1 }, entry)
+    shard.apply_replicated(RaftPosition { term: 1, index: shard.snapshot().applied + 1 }, entry)
 }
 
 fn open(disk: &SimDisk, seed: u64) -> Db {
@@ -37,10 +37,10 @@ fn open(disk: &SimDisk, seed: u64) -> Db {
     Options::new().host(host).open(DIR).unwrap()
 }
 
-fn join(db: &Db) -> Arc<Recording> {
+fn join(db: &Db) -> Arc<RecordingConsensus> {
     let shard = db.database().shard.clone();
-    let group = Arc::new(Recording { shard, entries: Mutex::default() });
-    group.shard.join(group.clone()).unwrap();
+    let group = Arc::new(RecordingConsensus { shard, entries: Mutex::default() });
+    group.shard.join_group(group.clone()).unwrap();
     group
 }
 
@@ -53,12 +53,12 @@ fn leader_and_light() -> (Db, Db) {
     let copy = disk.process_crash_image();
     let dir = Path::new(DIR);
     let (id, restart) = RestartPoint::load(&copy, dir, 0).unwrap().unwrap();
-    restart.reduced(id).store(&copy, dir, id, 0).unwrap();
+    restart.for_light_replica(id).store(&copy, dir, id, 0).unwrap();
     (open(&disk, 2), open(&copy, 3))
 }
 
 /// Causes entries of every kind that a database of one group has.
-fn work(db: &Db) {
+fn run_workload(db: &Db) {
     let people =
         db.create_collection("people", CollectionOptions::new().personal_keys(true)).unwrap();
     people.insert(("ada", doc! { "text": SECRET })).unwrap();
@@ -82,16 +82,16 @@ fn a_light_replica_has_the_system_collection_of_its_leader_and_no_document() {
     let group = join(&leader);
     let follower = join(&light).shard.clone();
     group.shard.open_epoch().unwrap();
-    work(&leader);
+    run_workload(&leader);
 
     let system = follower.env.database_id;
     let has_secret = |entry: &Bytes| entry.windows(SECRET.len()).any(|it| it == SECRET.as_bytes());
     let entries = group.entries.lock().unwrap().clone();
     assert!(entries.iter().any(has_secret));
     for entry in entries {
-        let reduced = reduce(&entry, system).unwrap();
+        let reduced = strip_entry(&entry, system).unwrap();
         assert!(!has_secret(&reduced));
-        assert_eq!(reduce(&reduced, system).unwrap(), reduced);
+        assert_eq!(strip_entry(&reduced, system).unwrap(), reduced);
         apply_next(&follower, &reduced).unwrap();
     }
 
@@ -103,16 +103,16 @@ fn a_light_replica_has_the_system_collection_of_its_leader_and_no_document() {
             state.applied,
             state.epoch,
             view.end_seq,
-            view.signed,
-            view.collection.ledger.position().head,
+            view.signed_head,
+            view.collection.ledger.position().head_hash,
         )
     };
     assert_eq!(end(&follower), end(&group.shard));
     let state = follower.snapshot();
     assert_eq!(state.collections.iter().count(), 1);
     assert_eq!(state.by_name("people").unwrap_err().code(), Code::NotLeader);
-    let known = state.light.as_ref().unwrap();
-    assert!(known.by_name("people").unwrap().settings.personal_keys);
-    assert_eq!(known.by_name("old").unwrap().incarnation(), 2);
-    assert!(known.by_name("gone").is_none());
+    let catalog = state.light_catalog.as_ref().unwrap();
+    assert!(catalog.by_name("people").unwrap().settings.personal_keys);
+    assert_eq!(catalog.by_name("old").unwrap().log_generation(), 2);
+    assert!(catalog.by_name("gone").is_none());
 }

@@ -3,108 +3,131 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::host::simulated::Dice;
+use crate::host::simulated::SeededRng;
 
-fn node(region: &str) -> Node {
-    Node { region: region.to_owned(), keeps_replicas: true, answers: true, ..Node::default() }
+fn node(region: &str) -> LayoutNode {
+    LayoutNode {
+        region: region.to_owned(),
+        keeps_replicas: true,
+        is_responsive: true,
+        ..LayoutNode::default()
+    }
 }
 
-fn on(nodes: &[u64]) -> Group {
-    Group { wanted: 3, nodes: nodes.to_vec(), leader: nodes.first().copied(), ..Group::default() }
+fn group_on(nodes: &[u64]) -> LayoutGroup {
+    LayoutGroup {
+        replica_count: 3,
+        nodes: nodes.to_vec(),
+        leader: nodes.first().copied(),
+        ..LayoutGroup::default()
+    }
 }
 
 /// Takes all steps of the plan.
-fn settled(mut layout: Layout, balances: bool) -> Layout {
-    let steps: Vec<_> = layout.clone().plan(balances).take(10_000).collect();
+fn after_plan(mut layout: ClusterLayout, rebalance: bool) -> ClusterLayout {
+    let steps: Vec<_> = layout.clone().plan(rebalance).take(10_000).collect();
     assert!(steps.len() < 10_000, "the plan does not end: {layout:?}");
     steps.into_iter().for_each(|(group, step)| layout.apply(group, step));
     layout
 }
 
-fn counts(layout: &Layout) -> Vec<(usize, usize)> {
-    layout.shares().values().map(|share| (share.replicas, share.leads)).collect()
+fn replicas_and_leaders(layout: &ClusterLayout) -> Vec<(usize, usize)> {
+    layout.node_loads().values().map(|load| (load.replicas, load.led_groups)).collect()
 }
 
 #[test]
 fn new_nodes_get_replicas_only_while_the_cluster_is_balanced() {
     let nodes = (1..=6).map(|number| (number, node(""))).collect();
-    let layout = Layout { nodes, groups: (1..=6).map(|number| (number, on(&[1, 2, 3]))).collect() };
+    let layout = ClusterLayout {
+        nodes,
+        groups: (1..=6).map(|number| (number, group_on(&[1, 2, 3]))).collect(),
+    };
     assert_eq!(
-        counts(&settled(layout.clone(), false)),
+        replicas_and_leaders(&after_plan(layout.clone(), false)),
         [(6, 2), (6, 2), (6, 2), (0, 0), (0, 0), (0, 0)]
     );
-    let balanced = counts(&settled(layout, true));
+    let balanced = replicas_and_leaders(&after_plan(layout, true));
     assert!(balanced.iter().all(|(replicas, leads)| *replicas == 3 && *leads <= 2), "{balanced:?}");
 }
 
 #[test]
 fn a_group_is_led_in_its_region_even_if_it_has_no_replica_there() {
     let nodes = (1..).zip(["eu", "eu", "eu", "us"].map(node)).collect();
-    let group = Group { lead_in: Some("us".to_owned()), ..on(&[1, 2, 3]) };
-    let layout = settled(Layout { nodes, groups: [(1, group)].into() }, false);
+    let group = LayoutGroup { leader_region: Some("us".to_owned()), ..group_on(&[1, 2, 3]) };
+    let layout = after_plan(ClusterLayout { nodes, groups: [(1, group)].into() }, false);
     assert_eq!((layout.groups[&1].leader, layout.groups[&1].nodes.len()), (Some(4), 3));
 }
 
 #[test]
 fn a_node_with_a_wrong_clock_hands_over_its_leads_and_gets_none() {
-    let nodes = (1..=3).map(|number| (number, Node { has_wrong_clock: number == 1, ..node("") }));
-    let groups = (1..=6).map(|number| (number, on(&[1, 2, 3])));
-    let layout = Layout { nodes: nodes.collect(), groups: groups.collect() };
-    assert_eq!(counts(&settled(layout, false)), [(6, 0), (6, 3), (6, 3)]);
+    let nodes =
+        (1..=3).map(|number| (number, LayoutNode { has_wrong_clock: number == 1, ..node("") }));
+    let groups = (1..=6).map(|number| (number, group_on(&[1, 2, 3])));
+    let layout = ClusterLayout { nodes: nodes.collect(), groups: groups.collect() };
+    assert_eq!(replicas_and_leaders(&after_plan(layout, false)), [(6, 0), (6, 3), (6, 3)]);
 }
 
 #[test]
 fn a_running_node_keeps_a_replica_that_has_no_other_place() {
-    let mut layout = Layout {
+    let mut layout = ClusterLayout {
         nodes: (1..=3).map(|number| (number, node(""))).collect(),
-        groups: [(1, on(&[1, 2, 3]))].into(),
+        groups: [(1, group_on(&[1, 2, 3]))].into(),
     };
     layout.nodes.entry(3).and_modify(|node| node.keeps_replicas = false);
     assert_eq!(layout.clone().plan(true).count(), 0);
     layout.nodes.remove(&3);
-    assert_eq!(layout.plan(true).collect::<Vec<_>>(), [(1, Step::Remove(3))]);
+    assert_eq!(layout.plan(true).collect::<Vec<_>>(), [(1, PlacementStep::Remove(3))]);
 }
 
-fn random_layout(seed: u64) -> Layout {
-    let dice = std::cell::RefCell::new(Dice::new(seed));
-    let below = |count: u64| dice.borrow_mut().below(count);
+fn random_layout(seed: u64) -> ClusterLayout {
+    let rng = std::cell::RefCell::new(SeededRng::new(seed));
+    let below = |count: u64| rng.borrow_mut().below(count);
     let count = 1 + below(8);
     let regions = 1 + below(3);
     let nodes = (1..=count).map(|number| {
-        let usual = node(&below(regions).to_string());
-        (number, Node { keeps_replicas: below(8) > 0, is_drained: below(10) == 0, ..usual })
+        let base = node(&below(regions).to_string());
+        (number, LayoutNode { keeps_replicas: below(8) > 0, is_drained: below(10) == 0, ..base })
     });
     let nodes = nodes.collect();
     let groups = (1..=1 + below(8) as u32).map(|number| {
         // The node after the last one was removed.
         let nodes: BTreeSet<u64> = (0..1 + below(3)).map(|_| 1 + below(count + 1)).collect();
-        let lead_in = (below(4) == 0).then(|| below(regions).to_string());
-        (number, Group { lead_in, bytes: below(2) * below(1 << 32), ..on(&Vec::from_iter(nodes)) })
+        let leader_region = (below(4) == 0).then(|| below(regions).to_string());
+        (
+            number,
+            LayoutGroup {
+                leader_region,
+                bytes: below(2) * below(1 << 32),
+                ..group_on(&Vec::from_iter(nodes))
+            },
+        )
     });
-    Layout { nodes, groups: groups.collect() }
+    ClusterLayout { nodes, groups: groups.collect() }
 }
 
 #[test]
 fn the_plans_of_random_clusters_end_and_reach_their_aims() {
     for seed in 0..10_000 {
-        let layout = settled(random_layout(seed), true);
-        let keeping = || layout.nodes.iter().filter(|(_, node)| node.keeps_replicas);
-        let regions: BTreeSet<&str> = keeping().map(|(_, node)| node.region.as_str()).collect();
+        let layout = after_plan(random_layout(seed), true);
+        let eligible_nodes = || layout.nodes.iter().filter(|(_, node)| node.keeps_replicas);
+        let regions: BTreeSet<&str> =
+            eligible_nodes().map(|(_, node)| node.region.as_str()).collect();
         for group in layout.groups.values() {
             let nodes: BTreeSet<u64> = group.nodes.iter().copied().collect();
             assert!(!nodes.is_empty() && nodes.len() == group.nodes.len(), "{seed}: {layout:?}");
-            let kept: Vec<&Node> = keeping()
+            let hosts: Vec<&LayoutNode> = eligible_nodes()
                 .filter(|(number, _)| nodes.contains(number))
                 .map(|(_, node)| node)
                 .collect();
-            assert_eq!(kept.len(), keeping().count().min(3), "{seed}: {layout:?}");
-            let reached: BTreeSet<&str> = kept.iter().map(|node| node.region.as_str()).collect();
-            assert_eq!(reached.len(), regions.len(), "{seed}: {layout:?}");
-            let can_lead_there = kept
+            assert_eq!(hosts.len(), eligible_nodes().count().min(3), "{seed}: {layout:?}");
+            let covered_regions: BTreeSet<&str> =
+                hosts.iter().map(|node| node.region.as_str()).collect();
+            assert_eq!(covered_regions.len(), regions.len(), "{seed}: {layout:?}");
+            let can_lead_there = hosts
                 .iter()
-                .any(|node| Some(&node.region) == group.lead_in.as_ref() && !node.is_drained);
+                .any(|node| Some(&node.region) == group.leader_region.as_ref() && !node.is_drained);
             let is_led_there =
-                group.leader.is_some_and(|leader| layout.is_in_wanted_region(group, leader));
+                group.leader.is_some_and(|leader| layout.is_in_leader_region(group, leader));
             assert!(is_led_there || !can_lead_there, "{seed}: {layout:?}");
         }
     }

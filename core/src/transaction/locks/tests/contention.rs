@@ -5,20 +5,20 @@ use std::sync::Barrier;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::*;
-use crate::host::simulated::Dice;
+use crate::host::simulated::SeededRng;
 
 const KEYS: u64 = 10;
 
 /// Counts of one run.
 #[derive(Debug)]
 #[expect(dead_code, reason = "printed")]
-struct Contest {
+struct RetryStats {
     /// Number of retries after a deadlock, over all transactions.
-    again: u64,
+    retries: u64,
     /// Transactions that needed more than five retries.
-    often: u64,
+    often_retried: u64,
     /// The most retries of one transaction.
-    again_max: u64,
+    retries_max: u64,
 }
 
 /// Runs `threads` threads that execute `clients` transactions each, one after the other. A
@@ -26,61 +26,61 @@ struct Contest {
 /// deadlock it is retried with the same owner, so that it keeps its age.
 fn contend(threads: u64, clients: u64, stack_bytes: usize) {
     let manager = manager();
-    let inside: Vec<AtomicU64> = (0..KEYS).map(|_| AtomicU64::new(0)).collect();
-    let [done, again, often, again_max] = [0; 4].map(AtomicU64::new);
+    let holder_counts: Vec<AtomicU64> = (0..KEYS).map(|_| AtomicU64::new(0)).collect();
+    let [done, retries, often_retried, retries_max] = [0; 4].map(AtomicU64::new);
     let barrier = Barrier::new(threads as usize);
     let start = Instant::now();
     std::thread::scope(|scope| {
         for thread in 0..threads {
             let manager = &manager;
-            let inside = &inside;
+            let holder_counts = &holder_counts;
             let barrier = &barrier;
             let done = &done;
-            let again = &again;
-            let often = &often;
-            let again_max = &again_max;
+            let retries = &retries;
+            let often_retried = &often_retried;
+            let retries_max = &retries_max;
             let client = move || {
-                let mut dice = Dice::new(thread);
+                let mut rng = SeededRng::new(thread);
                 barrier.wait();
                 for _ in 0..clients {
-                    let keys: [u64; 3] = std::array::from_fn(|_| dice.below(KEYS));
+                    let keys: [u64; 3] = std::array::from_fn(|_| rng.below(KEYS));
                     let mut owner = manager.begin();
                     let mut tries = 0;
-                    while let Err(error) = transaction(&mut owner, inside, keys) {
+                    while let Err(error) = transaction(&mut owner, holder_counts, keys) {
                         assert_eq!(error.code(), Code::Deadlock);
                         tries += 1;
                         owner.restart();
                     }
                     done.fetch_add(1, Ordering::Relaxed);
-                    again.fetch_add(tries, Ordering::Relaxed);
-                    often.fetch_add(u64::from(tries > 5), Ordering::Relaxed);
-                    again_max.fetch_max(tries, Ordering::Relaxed);
+                    retries.fetch_add(tries, Ordering::Relaxed);
+                    often_retried.fetch_add(u64::from(tries > 5), Ordering::Relaxed);
+                    retries_max.fetch_max(tries, Ordering::Relaxed);
                 }
             };
             let builder = std::thread::Builder::new().stack_size(stack_bytes);
             builder.spawn_scoped(scope, client).expect("thread started");
         }
     });
-    let contest = Contest {
-        again: again.into_inner(),
-        often: often.into_inner(),
-        again_max: again_max.into_inner(),
+    let stats = RetryStats {
+        retries: retries.into_inner(),
+        often_retried: often_retried.into_inner(),
+        retries_max: retries_max.into_inner(),
     };
     let clients = threads * clients;
-    println!("{clients} clients, {threads} threads: {:?}, {contest:?}", start.elapsed());
-    assert_before_some_day(&manager);
+    println!("{clients} clients, {threads} threads: {:?}, {stats:?}", start.elapsed());
+    assert_before_far_deadline(&manager);
     assert_eq!(done.into_inner(), clients);
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
-fn transaction(owner: &mut Owner, inside: &[AtomicU64], keys: [u64; 3]) -> Result<()> {
+fn transaction(owner: &mut LockOwner, holder_counts: &[AtomicU64], keys: [u64; 3]) -> Result<()> {
     for key in keys {
-        owner.lock(key << 58, Mode::Exclusive, SOME_DAY)?;
+        owner.lock(key << 58, LockMode::Exclusive, FAR_DEADLINE)?;
         std::thread::yield_now();
     }
     for key in BTreeSet::from(keys) {
-        assert_eq!(inside[key as usize].fetch_add(1, Ordering::SeqCst), 0, "two holders");
-        inside[key as usize].fetch_sub(1, Ordering::SeqCst);
+        assert_eq!(holder_counts[key as usize].fetch_add(1, Ordering::SeqCst), 0, "two holders");
+        holder_counts[key as usize].fetch_sub(1, Ordering::SeqCst);
     }
     Ok(())
 }

@@ -4,46 +4,47 @@ use std::sync::Barrier;
 
 use super::*;
 use crate::error::Error;
-use Mode::{Exclusive, Shared};
+use LockMode::{Exclusive, Shared};
 
 /// Each of `parties` owners holds a lock and requests that of its successor, in the order of
 /// `arrivals`, so that the last request closes a ring. Returns the owners and their errors, by
 /// position in the ring.
 fn ring(parties: usize, arrivals: &[usize]) -> (Vec<OwnerId>, Vec<Option<Error>>) {
     let manager = manager();
-    let owners: Vec<Owner> =
-        (0..parties).map(|place| holding(&manager, place as u64, Exclusive)).collect();
-    let ids = owners.iter().map(Owner::id).collect();
-    let mut owners: Vec<Option<Owner>> = owners.into_iter().map(Some).collect();
-    let mut ends: Vec<Option<Error>> = (0..parties).map(|_| None).collect();
+    let owners: Vec<LockOwner> = (0..parties)
+        .map(|position| owner_with_lock(&manager, position as u64, Exclusive))
+        .collect();
+    let ids = owners.iter().map(LockOwner::id).collect();
+    let mut owners: Vec<Option<LockOwner>> = owners.into_iter().map(Some).collect();
+    let mut outcomes: Vec<Option<Error>> = (0..parties).map(|_| None).collect();
     std::thread::scope(|scope| {
-        let mut takings: Vec<(usize, Taking)> = Vec::new();
-        for (order, place) in arrivals.iter().enumerate() {
-            let next = (place + 1) % parties;
-            let owner = owners[*place].take().expect("each arrives once");
+        let mut requests: Vec<(usize, PendingRequest)> = Vec::new();
+        for (order, position) in arrivals.iter().enumerate() {
+            let next = (position + 1) % parties;
+            let owner = owners[*position].take().expect("each arrives once");
             let all_but_last = (order + 1).min(parties - 1);
-            let taking = Taking::start(
+            let request = PendingRequest::start(
                 scope,
                 &manager,
                 owner,
-                taking(next as u64, Exclusive),
+                lock_request(next as u64, Exclusive),
                 // The last request closes the ring, so that one of the waits ends at once.
                 all_but_last,
             );
-            takings.push((*place, taking));
+            requests.push((*position, request));
         }
-        while !takings.is_empty() {
+        while !requests.is_empty() {
             let (index, (owner, result)) = wait::until_some("a request in the ring ends", || {
-                let mut all = takings.iter().enumerate();
-                all.find_map(|(index, (_, taking))| Some((index, taking.is_over()?)))
+                let mut all = requests.iter().enumerate();
+                all.find_map(|(index, (_, request))| Some((index, request.try_join()?)))
             });
-            let (place, _) = takings.remove(index);
-            ends[place] = result.err();
+            let (position, _) = requests.remove(index);
+            outcomes[position] = result.err();
             drop(owner);
         }
     });
-    assert_eq!(manager.figures(), LockFigures::default());
-    (ids, ends)
+    assert_eq!(manager.stats(), LockStats::default());
+    (ids, outcomes)
 }
 
 #[test]
@@ -52,15 +53,18 @@ fn a_cycle_of_two_to_ten_aborts_only_its_youngest_member_in_any_order_of_waits()
         for last in 0..parties {
             let mut arrivals: Vec<usize> = (0..parties).collect();
             arrivals.rotate_left(last);
-            let (ids, ends) = ring(parties, &arrivals);
-            let victims: Vec<OwnerId> =
-                ids.iter().zip(&ends).filter_map(|(id, end)| end.as_ref().map(|_| *id)).collect();
+            let (ids, outcomes) = ring(parties, &arrivals);
+            let victims: Vec<OwnerId> = ids
+                .iter()
+                .zip(&outcomes)
+                .filter_map(|(id, end)| end.as_ref().map(|_| *id))
+                .collect();
             assert_eq!(victims, [*ids.last().expect("two or more")], "{parties} parties");
-            let error = ends.into_iter().flatten().next().expect("one victim");
+            let error = outcomes.into_iter().flatten().next().expect("one victim");
             assert_eq!(error.code(), Code::Deadlock);
             for pair in ids.windows(2) {
-                let told = format!("{} waits for {}", pair[0], pair[1]);
-                assert!(error.detail().contains(&told), "{}", error.detail());
+                let expected = format!("{} waits for {}", pair[0], pair[1]);
+                assert!(error.detail().contains(&expected), "{}", error.detail());
             }
         }
     }
@@ -69,21 +73,21 @@ fn a_cycle_of_two_to_ten_aborts_only_its_youngest_member_in_any_order_of_waits()
 /// A ring of `parties` owners that send their requests at the same time. Returns the number of
 /// victims, and the time until the last victim was aborted. The clock of the manager stands still, so no
 /// timer takes part.
-fn free_ring(parties: u64) -> (usize, Duration) {
+fn concurrent_ring(parties: u64) -> (usize, Duration) {
     let (manager, _clock) = with_stopped_clock();
     let barrier = Barrier::new(parties as usize);
-    let owners: Vec<Owner> =
-        (0..parties).map(|place| holding(&manager, place, Exclusive)).collect();
-    let ends: Vec<Option<Duration>> = std::thread::scope(|scope| {
+    let owners: Vec<LockOwner> =
+        (0..parties).map(|position| owner_with_lock(&manager, position, Exclusive)).collect();
+    let outcomes: Vec<Option<Duration>> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..)
             .zip(owners)
-            .map(|(place, mut owner)| {
+            .map(|(position, mut owner)| {
                 let barrier = &barrier;
                 scope.spawn(move || {
                     barrier.wait();
                     let start = Instant::now();
-                    let next = (place + 1) % parties;
-                    let error = owner.lock(next, Exclusive, SOME_DAY).err()?;
+                    let next = (position + 1) % parties;
+                    let error = owner.lock(next, Exclusive, FAR_DEADLINE).err()?;
                     assert_eq!(error.code(), Code::Deadlock);
                     Some(start.elapsed())
                 })
@@ -91,15 +95,15 @@ fn free_ring(parties: u64) -> (usize, Duration) {
             .collect();
         threads.into_iter().map(|thread| thread.join().expect("no panic")).collect()
     });
-    assert_eq!(manager.figures(), LockFigures::default());
-    let took: Vec<Duration> = ends.into_iter().flatten().collect();
-    (took.len(), took.into_iter().max().unwrap_or_default())
+    assert_eq!(manager.stats(), LockStats::default());
+    let durations: Vec<Duration> = outcomes.into_iter().flatten().collect();
+    (durations.len(), durations.into_iter().max().unwrap_or_default())
 }
 
 #[test]
 fn rings_of_two_to_ten_are_resolved_without_a_timer_by_one_victim_each() {
     for parties in 2..=10 {
-        let victims: Vec<usize> = (0..20).map(|_| free_ring(parties).0).collect();
+        let victims: Vec<usize> = (0..20).map(|_| concurrent_ring(parties).0).collect();
         assert_eq!(victims, [1; 20], "{parties} parties");
     }
 }
@@ -108,10 +112,13 @@ fn rings_of_two_to_ten_are_resolved_without_a_timer_by_one_victim_each() {
 #[ignore = "a measurement, which needs an idle machine"]
 fn rings_of_two_to_ten_are_resolved_within_100_ms() {
     for parties in 2..=10 {
-        let mut took: Vec<Duration> = (0..20).map(|_| free_ring(parties).1).collect();
-        took.sort();
-        println!("{parties} parties: {:?} at the most, {:?} in the middle", took[19], took[10]);
-        assert!(took[10] < Duration::from_millis(100), "{took:?}");
+        let mut durations: Vec<Duration> = (0..20).map(|_| concurrent_ring(parties).1).collect();
+        durations.sort();
+        println!(
+            "{parties} parties: {:?} at the most, {:?} in the middle",
+            durations[19], durations[10]
+        );
+        assert!(durations[10] < Duration::from_millis(100), "{durations:?}");
     }
 }
 
@@ -119,51 +126,58 @@ fn rings_of_two_to_ten_are_resolved_within_100_ms() {
 fn of_two_readers_that_both_upgrade_the_younger_is_aborted() {
     let manager = manager();
     std::thread::scope(|scope| {
-        let older = holding(&manager, 7, Shared);
-        let younger = holding(&manager, 7, Shared);
-        let first = Taking::start(scope, &manager, younger, taking(7, Exclusive), 1);
-        let second = Taking::start(scope, &manager, older, taking(7, Exclusive), 1);
-        let (younger, error) = first.refused();
+        let older = owner_with_lock(&manager, 7, Shared);
+        let younger = owner_with_lock(&manager, 7, Shared);
+        let first = PendingRequest::start(scope, &manager, younger, lock_request(7, Exclusive), 1);
+        let second = PendingRequest::start(scope, &manager, older, lock_request(7, Exclusive), 1);
+        let (younger, error) = first.expect_error();
         assert_eq!(error.code(), Code::Deadlock);
-        assert!(second.is_over().is_none(), "the victim still holds its shared lock");
+        assert!(second.try_join().is_none(), "the victim still holds its shared lock");
         drop(younger);
-        drop(second.granted());
+        drop(second.expect_granted());
     });
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
 #[test]
 fn a_wait_that_closes_two_cycles_aborts_itself_or_one_victim_in_each() {
-    for wanted_is_oldest in [true, false] {
+    for closer_is_oldest in [true, false] {
         let manager = manager();
         std::thread::scope(|scope| {
-            let early = holding(&manager, 1, Exclusive);
-            let readers = [holding(&manager, 7, Shared), holding(&manager, 7, Shared)];
-            let late = holding(&manager, 2, Exclusive);
-            let (closer, lock) = if wanted_is_oldest { (&early, 1) } else { (&late, 2) };
+            let early = owner_with_lock(&manager, 1, Exclusive);
+            let readers =
+                [owner_with_lock(&manager, 7, Shared), owner_with_lock(&manager, 7, Shared)];
+            let late = owner_with_lock(&manager, 2, Exclusive);
+            let (closer, lock) = if closer_is_oldest { (&early, 1) } else { (&late, 2) };
             let closer_id = closer.id();
-            let mut place = 0;
+            let mut position = 0;
             let waiting = readers.map(|reader| {
-                place += 1;
-                Taking::start(scope, &manager, reader, taking(lock, Shared), place)
+                position += 1;
+                PendingRequest::start(scope, &manager, reader, lock_request(lock, Shared), position)
             });
-            let (closer, other) = if wanted_is_oldest { (early, late) } else { (late, early) };
-            let left = if wanted_is_oldest { 1 } else { 2 };
-            let writer = Taking::start(scope, &manager, closer, taking(7, Exclusive), left);
-            if wanted_is_oldest {
+            let (closer, other) = if closer_is_oldest { (early, late) } else { (late, early) };
+            let still_waiting = if closer_is_oldest { 1 } else { 2 };
+            let writer = PendingRequest::start(
+                scope,
+                &manager,
+                closer,
+                lock_request(7, Exclusive),
+                still_waiting,
+            );
+            if closer_is_oldest {
                 for reader in waiting {
-                    assert_eq!(reader.refused().1.code(), Code::Deadlock);
+                    assert_eq!(reader.expect_error().1.code(), Code::Deadlock);
                 }
-                assert_eq!(writer.granted().id(), closer_id);
+                assert_eq!(writer.expect_granted().id(), closer_id);
             } else {
-                let (closer, error) = writer.refused();
+                let (closer, error) = writer.expect_error();
                 assert_eq!((error.code(), closer.id()), (Code::Deadlock, closer_id));
                 drop(closer);
-                waiting.into_iter().for_each(|reader| drop(reader.granted()));
+                waiting.into_iter().for_each(|reader| drop(reader.expect_granted()));
             }
             drop(other);
         });
-        assert_eq!(manager.figures(), LockFigures::default());
+        assert_eq!(manager.stats(), LockStats::default());
     }
 }
 
@@ -173,53 +187,54 @@ fn a_reader_behind_a_writer_in_a_queue_may_close_a_cycle_over_it() {
     std::thread::scope(|scope| {
         // The old reader waits for a lock of the second reader. A writer waits for the old reader.
         // The second reader queues behind the writer.
-        let old = holding(&manager, 7, Shared);
+        let old = owner_with_lock(&manager, 7, Shared);
         let writer = manager.begin();
-        let second = holding(&manager, 8, Exclusive);
+        let second = owner_with_lock(&manager, 8, Exclusive);
         let second_id = second.id();
-        let old = Taking::start(scope, &manager, old, taking(8, Exclusive), 1);
-        let writer = Taking::start(scope, &manager, writer, taking(7, Exclusive), 2);
-        let second = Taking::start(scope, &manager, second, taking(7, Shared), 2);
-        let (second, error) = second.refused();
+        let old = PendingRequest::start(scope, &manager, old, lock_request(8, Exclusive), 1);
+        let writer = PendingRequest::start(scope, &manager, writer, lock_request(7, Exclusive), 2);
+        let second = PendingRequest::start(scope, &manager, second, lock_request(7, Shared), 2);
+        let (second, error) = second.expect_error();
         assert_eq!((error.code(), second.id()), (Code::Deadlock, second_id));
         assert!(error.detail().contains("among 3 transactions"), "{}", error.detail());
         drop(second);
-        drop(old.granted());
-        drop(writer.granted());
+        drop(old.expect_granted());
+        drop(writer.expect_granted());
     });
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
 #[test]
 fn a_batch_and_an_interactive_transaction_may_meet_in_a_cycle() {
     let manager = manager();
     std::thread::scope(|scope| {
-        let interactive = holding(&manager, 9, Exclusive);
-        let batch = |owner: &mut Owner| owner.lock_all(vec![9, 3], Exclusive, SOME_DAY);
-        let batch = Taking::start(scope, &manager, manager.begin(), batch, 1);
-        let interactive = Taking::start(scope, &manager, interactive, taking(3, Exclusive), 1);
-        let (batch, error) = batch.refused();
+        let interactive = owner_with_lock(&manager, 9, Exclusive);
+        let batch = |owner: &mut LockOwner| owner.lock_all(vec![9, 3], Exclusive, FAR_DEADLINE);
+        let batch = PendingRequest::start(scope, &manager, manager.begin(), batch, 1);
+        let interactive =
+            PendingRequest::start(scope, &manager, interactive, lock_request(3, Exclusive), 1);
+        let (batch, error) = batch.expect_error();
         assert_eq!((error.code(), batch.held_count()), (Code::Deadlock, 1));
         drop(batch);
-        drop(interactive.granted());
+        drop(interactive.expect_granted());
     });
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
 #[test]
 fn a_victim_can_continue_and_is_chosen_again_in_the_next_cycle() {
     let manager = manager();
     std::thread::scope(|scope| {
-        let one = holding(&manager, 1, Exclusive);
-        let mut two = holding(&manager, 2, Exclusive);
-        let one = Taking::start(scope, &manager, one, taking(2, Exclusive), 1);
+        let one = owner_with_lock(&manager, 1, Exclusive);
+        let mut two = owner_with_lock(&manager, 2, Exclusive);
+        let one = PendingRequest::start(scope, &manager, one, lock_request(2, Exclusive), 1);
         for _ in 0..3 {
-            let error = two.lock(1, Exclusive, SOME_DAY).expect_err("a cycle each time");
+            let error = two.lock(1, Exclusive, FAR_DEADLINE).expect_err("a cycle each time");
             assert_eq!(error.code(), Code::Deadlock);
-            assert!(one.is_over().is_none());
+            assert!(one.try_join().is_none());
         }
         drop(two);
-        drop(one.granted());
+        drop(one.expect_granted());
     });
 }
 
@@ -227,69 +242,71 @@ fn a_victim_can_continue_and_is_chosen_again_in_the_next_cycle() {
 fn a_wait_that_timed_out_leaves_no_edge_behind() {
     let (manager, clock) = with_stopped_clock();
     std::thread::scope(|scope| {
-        let one = holding(&manager, 1, Exclusive);
-        let two = holding(&manager, 2, Exclusive);
+        let one = owner_with_lock(&manager, 1, Exclusive);
+        let two = owner_with_lock(&manager, 2, Exclusive);
         let soon = manager.deadline_in_ms(20);
-        let impatient = move |owner: &mut Owner| owner.lock(2, Exclusive, soon);
-        let one = Taking::start(scope, &manager, one, impatient, 1);
+        let short_wait = move |owner: &mut LockOwner| owner.lock(2, Exclusive, soon);
+        let one = PendingRequest::start(scope, &manager, one, short_wait, 1);
         clock.advance_us(20_000);
-        let (one, error) = one.refused();
+        let (one, error) = one.expect_error();
         assert_eq!(error.code(), Code::LockTimeout);
-        let two = Taking::start(scope, &manager, two, taking(1, Exclusive), 1);
-        assert!(two.is_over().is_none(), "it waits, but the first owner no longer does");
+        let two = PendingRequest::start(scope, &manager, two, lock_request(1, Exclusive), 1);
+        assert!(two.try_join().is_none(), "it waits, but the first owner no longer does");
         drop(one);
-        drop(two.granted());
+        drop(two.expect_granted());
     });
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
 #[test]
 fn a_function_that_waits_for_its_transaction_is_refused_while_the_transaction_waits_as_well() {
     let manager = manager();
-    let own = holding(&manager, 1, Exclusive);
-    let other = holding(&manager, 2, Exclusive);
-    let id = own.id();
+    let transaction = owner_with_lock(&manager, 1, Exclusive);
+    let other = owner_with_lock(&manager, 2, Exclusive);
+    let id = transaction.id();
     let function = manager.clone();
     std::thread::scope(|scope| {
         // An asynchronous function makes both calls at the same time.
-        let inside = Taking::start(scope, &manager, own, taking(2, Exclusive), 1);
-        let call = move |owner: &mut Owner| {
+        let inside =
+            PendingRequest::start(scope, &manager, transaction, lock_request(2, Exclusive), 1);
+        let call = move |owner: &mut LockOwner| {
             function.enter(id);
-            let taken = owner.lock(1, Exclusive, SOME_DAY);
+            let result = owner.lock(1, Exclusive, FAR_DEADLINE);
             function.leave(id);
-            taken
+            result
         };
-        let outside = Taking::start(scope, &manager, manager.begin(), call, 1);
-        let (_, error) = outside.refused();
+        let outside = PendingRequest::start(scope, &manager, manager.begin(), call, 1);
+        let (_, error) = outside.expect_error();
         assert_eq!(error.code(), Code::InvalidArgument, "{error}");
         drop(other);
-        drop(inside.granted());
+        drop(inside.expect_granted());
     });
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
 #[test]
 fn a_function_that_waits_behind_its_transaction_is_refused_when_the_transaction_gets_the_lock() {
     let manager = manager();
-    let other = holding(&manager, 1, Exclusive);
-    let own = manager.begin();
-    let id = own.id();
+    let other = owner_with_lock(&manager, 1, Exclusive);
+    let transaction = manager.begin();
+    let id = transaction.id();
     let function = manager.clone();
     std::thread::scope(|scope| {
         // An asynchronous function requests the same lock inside and outside of its transaction.
-        let inside = Taking::start(scope, &manager, own, taking(1, Exclusive), 1);
-        let call = move |owner: &mut Owner| {
+        let inside =
+            PendingRequest::start(scope, &manager, transaction, lock_request(1, Exclusive), 1);
+        let call = move |owner: &mut LockOwner| {
             function.enter(id);
-            let taken = owner.lock(1, Exclusive, SOME_DAY);
+            let result = owner.lock(1, Exclusive, FAR_DEADLINE);
             function.leave(id);
-            taken
+            result
         };
-        let outside = Taking::start(scope, &manager, manager.begin(), call, 2);
+        let outside = PendingRequest::start(scope, &manager, manager.begin(), call, 2);
         drop(other);
-        let own = inside.granted();
-        let (_, error) = outside.refused();
+        let transaction = inside.expect_granted();
+        let (_, error) = outside.expect_error();
         assert_eq!(error.code(), Code::InvalidArgument, "{error}");
-        drop(own);
+        drop(transaction);
     });
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }

@@ -6,9 +6,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::*;
 use crate::collection::CollectionId;
 use crate::host::Clock;
-use Mode::{Exclusive, Shared};
+use LockMode::{Exclusive, Shared};
 
-fn try_lock(manager: &LockManager, owner: &mut Owner, lock: u64, mode: Mode) -> Option<Code> {
+fn try_lock(
+    manager: &LockManager,
+    owner: &mut LockOwner,
+    lock: u64,
+    mode: LockMode,
+) -> Option<Code> {
     let now = manager.deadline_in_ms(0);
     owner.lock(lock, mode, now).err().map(|error| error.code())
 }
@@ -16,160 +21,179 @@ fn try_lock(manager: &LockManager, owner: &mut Owner, lock: u64, mode: Mode) -> 
 #[test]
 fn shared_locks_are_compatible_and_exclusive_locks_are_not() {
     let manager = manager();
-    for (held, wanted, free) in [
+    for (held, requested, is_compatible) in [
         (Shared, Shared, true),
         (Shared, Exclusive, false),
         (Exclusive, Shared, false),
         (Exclusive, Exclusive, false),
     ] {
-        let first = holding(&manager, 7, held);
+        let first = owner_with_lock(&manager, 7, held);
         let mut second = manager.begin();
-        let refused = (!free).then_some(Code::LockTimeout);
-        assert_eq!(try_lock(&manager, &mut second, 7, wanted), refused, "{held} {wanted}");
-        assert_eq!(try_lock(&manager, &mut second, 8, wanted), None, "another lock");
+        let expected = (!is_compatible).then_some(Code::LockTimeout);
+        assert_eq!(try_lock(&manager, &mut second, 7, requested), expected, "{held} {requested}");
+        assert_eq!(try_lock(&manager, &mut second, 8, requested), None, "another lock");
         drop(first);
-        assert_eq!(try_lock(&manager, &mut second, 7, wanted), None, "freed by the drop");
+        assert_eq!(try_lock(&manager, &mut second, 7, requested), None, "freed by the drop");
     }
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
 #[test]
 fn a_held_lock_is_granted_again_and_released_once() {
     let manager = manager();
-    let mut owner = holding(&manager, 7, Exclusive);
+    let mut owner = owner_with_lock(&manager, 7, Exclusive);
     for mode in [Shared, Exclusive, Shared] {
         assert_eq!(try_lock(&manager, &mut owner, 7, mode), None);
     }
-    assert_eq!((owner.held_count(), manager.figures().locks), (1, 1));
+    assert_eq!((owner.held_count(), manager.stats().locks), (1, 1));
     let mut other = manager.begin();
     assert!(try_lock(&manager, &mut other, 7, Shared).is_some(), "still exclusive");
     owner.release();
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
 #[test]
 fn the_only_reader_upgrades_at_once_even_if_others_wait() {
     let manager = manager();
     std::thread::scope(|scope| {
-        let mut reader = holding(&manager, 7, Shared);
-        let writer = Taking::start(scope, &manager, manager.begin(), taking(7, Exclusive), 1);
+        let mut reader = owner_with_lock(&manager, 7, Shared);
+        let writer =
+            PendingRequest::start(scope, &manager, manager.begin(), lock_request(7, Exclusive), 1);
         assert_eq!(try_lock(&manager, &mut reader, 7, Exclusive), None);
-        assert!(writer.is_over().is_none());
+        assert!(writer.try_join().is_none());
         assert_eq!(reader.held_count(), 1);
         drop(reader);
-        drop(writer.granted());
+        drop(writer.expect_granted());
     });
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
 #[test]
 fn an_upgrade_waits_for_other_readers_and_precedes_all_waiters() {
     let manager = manager();
     std::thread::scope(|scope| {
-        let one = holding(&manager, 7, Shared);
-        let two = holding(&manager, 7, Shared);
-        let writer = Taking::start(scope, &manager, manager.begin(), taking(7, Exclusive), 1);
-        let upgrade = Taking::start(scope, &manager, one, taking(7, Exclusive), 2);
+        let one = owner_with_lock(&manager, 7, Shared);
+        let two = owner_with_lock(&manager, 7, Shared);
+        let writer =
+            PendingRequest::start(scope, &manager, manager.begin(), lock_request(7, Exclusive), 1);
+        let upgrade = PendingRequest::start(scope, &manager, one, lock_request(7, Exclusive), 2);
         drop(two);
-        let one = upgrade.granted();
-        assert!(writer.is_over().is_none());
+        let one = upgrade.expect_granted();
+        assert!(writer.try_join().is_none());
         drop(one);
-        drop(writer.granted());
+        drop(writer.expect_granted());
     });
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
 #[test]
 fn waiters_are_served_in_the_order_in_which_they_began() {
     let manager = manager();
     std::thread::scope(|scope| {
-        let mut current = holding(&manager, 7, Exclusive);
+        let mut current = owner_with_lock(&manager, 7, Exclusive);
         let mut waiting = std::collections::VecDeque::new();
-        for place in 1..=12 {
+        for position in 1..=12 {
             let owner = manager.begin();
-            waiting.push_back(Taking::start(scope, &manager, owner, taking(7, Exclusive), place));
+            waiting.push_back(PendingRequest::start(
+                scope,
+                &manager,
+                owner,
+                lock_request(7, Exclusive),
+                position,
+            ));
         }
         while let Some(next) = waiting.pop_front() {
             drop(current);
-            current = next.granted();
-            assert!(waiting.iter().all(|later| later.is_over().is_none()), "served out of order");
+            current = next.expect_granted();
+            assert!(waiting.iter().all(|later| later.try_join().is_none()), "served out of order");
         }
     });
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
 #[test]
 fn an_older_transaction_precedes_younger_ones_that_asked_earlier() {
     let manager = manager();
     std::thread::scope(|scope| {
-        let current = holding(&manager, 7, Exclusive);
+        let current = owner_with_lock(&manager, 7, Exclusive);
         let [old, middle, young] = [(); 3].map(|()| manager.begin());
-        let middle = Taking::start(scope, &manager, middle, taking(7, Exclusive), 1);
-        let young = Taking::start(scope, &manager, young, taking(7, Exclusive), 2);
-        let old = Taking::start(scope, &manager, old, taking(7, Exclusive), 3);
+        let middle = PendingRequest::start(scope, &manager, middle, lock_request(7, Exclusive), 1);
+        let young = PendingRequest::start(scope, &manager, young, lock_request(7, Exclusive), 2);
+        let old = PendingRequest::start(scope, &manager, old, lock_request(7, Exclusive), 3);
         drop(current);
-        let old = old.granted();
-        assert!(middle.is_over().is_none() && young.is_over().is_none());
+        let old = old.expect_granted();
+        assert!(middle.try_join().is_none() && young.try_join().is_none());
         drop(old);
-        let middle = middle.granted();
-        assert!(young.is_over().is_none());
+        let middle = middle.expect_granted();
+        assert!(young.try_join().is_none());
         drop(middle);
-        drop(young.granted());
+        drop(young.expect_granted());
     });
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
 #[test]
 fn readers_do_not_overtake_a_writer_and_are_granted_together_after_it() {
     let manager = manager();
     std::thread::scope(|scope| {
-        let first = holding(&manager, 7, Shared);
-        let writer = Taking::start(scope, &manager, manager.begin(), taking(7, Exclusive), 1);
-        let readers: Vec<Taking> = (2..=6)
-            .map(|place| Taking::start(scope, &manager, manager.begin(), taking(7, Shared), place))
+        let first = owner_with_lock(&manager, 7, Shared);
+        let writer =
+            PendingRequest::start(scope, &manager, manager.begin(), lock_request(7, Exclusive), 1);
+        let readers: Vec<PendingRequest> = (2..=6)
+            .map(|position| {
+                PendingRequest::start(
+                    scope,
+                    &manager,
+                    manager.begin(),
+                    lock_request(7, Shared),
+                    position,
+                )
+            })
             .collect();
-        assert!(readers.iter().all(|reader| reader.is_over().is_none()));
+        assert!(readers.iter().all(|reader| reader.try_join().is_none()));
         drop(first);
-        let writer = writer.granted();
+        let writer = writer.expect_granted();
         until_waiting(&manager, 5);
         drop(writer);
-        let together: Vec<Owner> = readers.into_iter().map(Taking::granted).collect();
+        let together: Vec<LockOwner> =
+            readers.into_iter().map(PendingRequest::expect_granted).collect();
         assert_eq!(together.len(), 5);
     });
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
 #[test]
 fn a_wait_ends_at_its_deadline_and_unblocks_later_waiters() {
     let (manager, clock) = with_stopped_clock();
     std::thread::scope(|scope| {
-        let reader = holding(&manager, 7, Shared);
+        let reader = owner_with_lock(&manager, 7, Shared);
         let soon = manager.deadline_in_ms(50);
-        let patient = move |owner: &mut Owner| owner.lock(7, Exclusive, soon);
-        let writer = Taking::start(scope, &manager, manager.begin(), patient, 1);
-        let behind = Taking::start(scope, &manager, manager.begin(), taking(7, Shared), 2);
+        let short_wait = move |owner: &mut LockOwner| owner.lock(7, Exclusive, soon);
+        let writer = PendingRequest::start(scope, &manager, manager.begin(), short_wait, 1);
+        let behind =
+            PendingRequest::start(scope, &manager, manager.begin(), lock_request(7, Shared), 2);
         clock.advance_us(50_000);
-        let (mut writer, error) = writer.refused();
+        let (mut writer, error) = writer.expect_error();
         assert_eq!(error.code(), Code::LockTimeout);
         let holder = format!("held by {}", reader.id());
         assert!(error.detail().contains(&holder), "{}", error.detail());
-        drop(behind.granted());
+        drop(behind.expect_granted());
         assert_eq!(writer.held_count(), 0);
         drop(reader);
         assert_eq!(try_lock(&manager, &mut writer, 7, Exclusive), None, "it may try again");
     });
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
 #[test]
 fn on_a_host_with_one_thread_no_wait_hangs() {
     let clock = SimClock::new(0);
-    let manager = LockManager::new(Arc::new(clock.clone()), Background::Manual);
-    let _holder = holding(&manager, 7, Exclusive);
+    let manager = LockManager::new(Arc::new(clock.clone()), BackgroundMode::Manual);
+    let _holder = owner_with_lock(&manager, 7, Exclusive);
     let mut other = manager.begin();
     let error = other.lock(7, Shared, Deadline::NEVER).expect_err("cannot be granted");
     assert_eq!((error.code(), clock.monotonic_us()), (Code::LockTimeout, 0));
-    assert_eq!(manager.figures().waiting, 0);
+    assert_eq!(manager.stats().waiting, 0);
 }
 
 #[test]
@@ -177,54 +201,54 @@ fn a_batch_takes_each_lock_once_and_continues_after_a_busy_one() {
     let manager = manager();
     std::thread::scope(|scope| {
         let spread = |number: u64| number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let blocker = holding(&manager, spread(500), Exclusive);
-        let batch = move |owner: &mut Owner| {
+        let blocker = owner_with_lock(&manager, spread(500), Exclusive);
+        let batch = move |owner: &mut LockOwner| {
             let locks = (0..1000).chain(0..1000).map(spread).collect();
-            owner.lock_all(locks, Exclusive, SOME_DAY)?;
+            owner.lock_all(locks, Exclusive, FAR_DEADLINE)?;
             Ok(())
         };
-        let taking = Taking::start(scope, &manager, manager.begin(), batch, 1);
+        let taking = PendingRequest::start(scope, &manager, manager.begin(), batch, 1);
         drop(blocker);
-        let owner = taking.granted();
-        assert_eq!((owner.held_count(), manager.figures().locks), (1000, 1000));
+        let owner = taking.expect_granted();
+        assert_eq!((owner.held_count(), manager.stats().locks), (1000, 1000));
     });
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
 #[test]
 fn overlapping_batches_exclude_each_other_and_never_deadlock() {
     let manager = manager();
-    let inside: Vec<AtomicU64> = (0..8).map(|_| AtomicU64::new(0)).collect();
-    let name = |index: u64| lock_of(CollectionId([7; 16]), &index.to_le_bytes());
+    let holder_counts: Vec<AtomicU64> = (0..8).map(|_| AtomicU64::new(0)).collect();
+    let lock_id = |index: u64| key_lock(CollectionId([7; 16]), &index.to_le_bytes());
     std::thread::scope(|scope| {
         for thread in 0..4u64 {
             let manager = &manager;
-            let inside = &inside;
+            let holder_counts = &holder_counts;
             scope.spawn(move || {
                 for round in 0..2000u64 {
-                    let mine = [(thread + round) % 8, (thread * 3 + round * 5) % 8, round % 8];
+                    let indexes = [(thread + round) % 8, (thread * 3 + round * 5) % 8, round % 8];
                     let mut owner = manager.begin();
-                    let locks = mine.iter().map(|index| name(*index)).collect();
-                    owner.lock_all(locks, Exclusive, SOME_DAY).expect("no cycle");
-                    for index in mine.iter().collect::<HashSet<_>>() {
-                        let before = inside[*index as usize].fetch_add(1, Ordering::SeqCst);
+                    let locks = indexes.iter().map(|index| lock_id(*index)).collect();
+                    owner.lock_all(locks, Exclusive, FAR_DEADLINE).expect("no cycle");
+                    for index in indexes.iter().collect::<HashSet<_>>() {
+                        let before = holder_counts[*index as usize].fetch_add(1, Ordering::SeqCst);
                         assert_eq!(before, 0, "two holders of one lock");
                     }
-                    for index in mine.iter().collect::<HashSet<_>>() {
-                        inside[*index as usize].fetch_sub(1, Ordering::SeqCst);
+                    for index in indexes.iter().collect::<HashSet<_>>() {
+                        holder_counts[*index as usize].fetch_sub(1, Ordering::SeqCst);
                     }
                 }
             });
         }
     });
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
 }
 
 #[test]
 fn thousands_may_read_one_key_and_each_leaves_by_itself() {
     let manager = manager();
-    let mut readers: Vec<Owner> =
-        (0..crate::cases::cases(10_000)).map(|_| holding(&manager, 7, Shared)).collect();
+    let mut readers: Vec<LockOwner> =
+        (0..crate::cases::cases(10_000)).map(|_| owner_with_lock(&manager, 7, Shared)).collect();
     let mut writer = manager.begin();
     while let Some(reader) = readers.pop() {
         assert!(try_lock(&manager, &mut writer, 7, Exclusive).is_some());

@@ -4,11 +4,11 @@
 #![allow(clippy::disallowed_methods)] // How long real threads take is asked of the real clock.
 
 #[cfg(not(explored))]
+mod cleanup;
+#[cfg(not(explored))]
 mod contention;
 #[cfg(not(explored))]
 mod deadlock;
-#[cfg(not(explored))]
-mod endings;
 #[cfg(not(explored))]
 mod exclusion;
 #[cfg(not(explored))]
@@ -18,7 +18,7 @@ mod predicate;
 #[cfg(not(explored))]
 mod prepared;
 #[cfg(not(explored))]
-mod scanned;
+mod scan_predicate;
 #[cfg(explored)]
 mod schedules;
 #[cfg(not(explored))]
@@ -35,51 +35,51 @@ use blockdb_test_support::wait;
 
 use super::*;
 use crate::error::{Code, Result};
-use crate::host::Background;
+use crate::host::BackgroundMode;
 use crate::host::real::RealClock;
 use crate::host::simulated::SimClock;
 
 /// Deadline of waits that should end much earlier. When a test fails, its other threads may wait
 /// for each other, and this deadline ends them. The clock starts with the manager.
-const SOME_DAY: Deadline = Deadline::at_us(300_000_000);
+const FAR_DEADLINE: Deadline = Deadline::at_us(300_000_000);
 
 fn manager() -> LockManager {
-    LockManager::new(Arc::new(RealClock::new()), Background::Threads)
+    LockManager::new(Arc::new(RealClock::new()), BackgroundMode::Threads)
 }
 
 /// A manager whose deadlines pass only when the test advances the clock.
 fn with_stopped_clock() -> (LockManager, SimClock) {
     let clock = SimClock::new(0);
-    (LockManager::new(Arc::new(clock.clone()), Background::Threads), clock)
+    (LockManager::new(Arc::new(clock.clone()), BackgroundMode::Threads), clock)
 }
 
 /// Fails if a wait may have lasted until [`FAR_DEADLINE`]. That would hide a lost wakeup.
-fn assert_before_some_day(manager: &LockManager) {
-    assert!(manager.deadline_in_ms(0) < SOME_DAY, "a wait lasted until `SOME_DAY`");
+fn assert_before_far_deadline(manager: &LockManager) {
+    assert!(manager.deadline_in_ms(0) < FAR_DEADLINE, "a wait lasted until `SOME_DAY`");
 }
 
 /// Waits until `count` owners wait.
 #[cfg(not(explored))]
 fn until_waiting(manager: &LockManager, count: usize) {
     wait::until_ok(&format!("{count} owners wait"), || {
-        let figures = manager.figures();
-        if figures.waiting == count { Ok(()) } else { Err(figures) }
+        let stats = manager.stats();
+        if stats.waiting == count { Ok(()) } else { Err(stats) }
     });
 }
 
 /// A lock request on its own thread, which returns the owner afterwards.
-struct Taking(Receiver<(Owner, Result<()>)>);
+struct PendingRequest(Receiver<(LockOwner, Result<()>)>);
 
 #[cfg(not(explored))]
-impl Taking {
+impl PendingRequest {
     /// Starts the request, and returns when `waiting` owners wait, including this one.
     fn start<'scope>(
         scope: &'scope Scope<'scope, '_>,
         manager: &LockManager,
-        mut owner: Owner,
-        take: impl FnOnce(&mut Owner) -> Result<()> + Send + 'scope,
+        mut owner: LockOwner,
+        take: impl FnOnce(&mut LockOwner) -> Result<()> + Send + 'scope,
         waiting: usize,
-    ) -> Taking {
+    ) -> PendingRequest {
         let (send, receive) = channel();
         scope.spawn(move || {
             let result = take(&mut owner);
@@ -87,37 +87,37 @@ impl Taking {
             let _ = send.send((owner, result));
         });
         until_waiting(manager, waiting);
-        Taking(receive)
+        PendingRequest(receive)
     }
 
-    fn is_over(&self) -> Option<(Owner, Result<()>)> {
+    fn try_join(&self) -> Option<(LockOwner, Result<()>)> {
         self.0.try_recv().ok()
     }
 
-    fn end(self) -> (Owner, Result<()>) {
+    fn join(self) -> (LockOwner, Result<()>) {
         self.0.recv_timeout(wait::TIMEOUT).expect("the wait ends")
     }
 
-    fn granted(self) -> Owner {
-        let (owner, result) = self.end();
+    fn expect_granted(self) -> LockOwner {
+        let (owner, result) = self.join();
         result.expect("granted");
         owner
     }
 
-    fn refused(self) -> (Owner, crate::error::Error) {
-        let (owner, result) = self.end();
+    fn expect_error(self) -> (LockOwner, crate::error::Error) {
+        let (owner, result) = self.join();
         (owner, result.expect_err("refused"))
     }
 }
 
 /// Requests one lock and waits for it.
-fn taking(lock: u64, mode: Mode) -> impl FnOnce(&mut Owner) -> Result<()> + Send {
-    move |owner| owner.lock(lock, mode, SOME_DAY)
+fn lock_request(lock: u64, mode: LockMode) -> impl FnOnce(&mut LockOwner) -> Result<()> + Send {
+    move |owner| owner.lock(lock, mode, FAR_DEADLINE)
 }
 
 /// An owner that holds `lock`.
-fn holding(manager: &LockManager, lock: u64, mode: Mode) -> Owner {
+fn owner_with_lock(manager: &LockManager, lock: u64, mode: LockMode) -> LockOwner {
     let mut owner = manager.begin();
-    owner.lock(lock, mode, SOME_DAY).expect("free");
+    owner.lock(lock, mode, FAR_DEADLINE).expect("free");
     owner
 }

@@ -4,31 +4,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::manager::Inner;
-use super::super::predicates::{Covered, EntryRef, Overtaken, SlotNumber};
-use super::super::table::Answer;
-use super::super::waiter::{Outcome, Waiter};
-use super::super::waits::{Queued, Wish};
+use super::super::manager::LockManagerInner;
+use super::super::predicates::{BlockedWrites, EarlierWrites, EntryRef, SlotNumber};
+use super::super::table::AcquireResult;
+use super::super::wait_queues::{QueuedRequest, WaitPurpose};
+use super::super::waiter::{WaitOutcome, Waiter};
 use super::*;
 use crate::cases::sample;
 use crate::collection::CollectionId;
 use crate::doc;
 use crate::document::Document;
-use crate::host::simulated::Dice;
-use Mode::{Exclusive, Shared};
+use crate::host::simulated::SeededRng;
+use LockMode::{Exclusive, Shared};
 
 const COLLECTION: CollectionId = CollectionId([1; 16]);
 
 #[derive(Debug, Default)]
-struct PlainLock {
-    holders: BTreeMap<OwnerId, Mode>,
+struct ModelLock {
+    holders: BTreeMap<OwnerId, LockMode>,
     /// Waiting owners and their modes, the next one first.
-    queue: Vec<(OwnerId, Mode)>,
+    queue: Vec<(OwnerId, LockMode)>,
 }
 
 #[derive(Debug, Default)]
-struct Plain {
-    locks: BTreeMap<u64, PlainLock>,
+struct Model {
+    locks: BTreeMap<u64, ModelLock>,
     /// Owners that hold a predicate over everything.
     scanners: BTreeSet<OwnerId>,
     /// Waiting writers, each with the scanners it waits for.
@@ -36,26 +36,29 @@ struct Plain {
     /// Writers that have registered an intent.
     intents: BTreeSet<OwnerId>,
     /// Scanners in an optional wait, each with the earlier writers it waits for.
-    courteous: BTreeMap<OwnerId, BTreeSet<OwnerId>>,
+    yielding: BTreeMap<OwnerId, BTreeSet<OwnerId>>,
 }
 
 /// Removes `blocker` from all sets. Returns the owners whose sets became empty.
-fn strike(waits: &mut BTreeMap<OwnerId, BTreeSet<OwnerId>>, gone: OwnerId) -> Vec<OwnerId> {
+fn remove_blocker(
+    waits: &mut BTreeMap<OwnerId, BTreeSet<OwnerId>>,
+    blocker: OwnerId,
+) -> Vec<OwnerId> {
     let mut free = Vec::new();
-    waits.retain(|waiter, left| {
-        left.remove(&gone);
-        free.extend(left.is_empty().then_some(*waiter));
-        !left.is_empty()
+    waits.retain(|waiter, blockers| {
+        blockers.remove(&blocker);
+        free.extend(blockers.is_empty().then_some(*waiter));
+        !blockers.is_empty()
     });
     free
 }
 
-fn compatible(left: Mode, right: Mode) -> bool {
+fn compatible(left: LockMode, right: LockMode) -> bool {
     left == Shared && right == Shared
 }
 
-impl PlainLock {
-    fn admits(&self, owner: OwnerId, mode: Mode) -> bool {
+impl ModelLock {
+    fn admits(&self, owner: OwnerId, mode: LockMode) -> bool {
         let mut others = self.holders.iter().filter(|(holder, _)| **holder != owner);
         others.all(|(_, held)| compatible(*held, mode))
     }
@@ -75,9 +78,9 @@ impl PlainLock {
     }
 }
 
-impl Plain {
+impl Model {
     /// Requests a lock. Returns true if it is granted at once.
-    fn request(&mut self, owner: OwnerId, lock: u64, mode: Mode) -> bool {
+    fn request(&mut self, owner: OwnerId, lock: u64, mode: LockMode) -> bool {
         let lock = self.locks.entry(lock).or_default();
         let held = lock.holders.get(&owner).copied();
         if held == Some(Exclusive) || held == Some(mode) {
@@ -101,14 +104,14 @@ impl Plain {
 
     /// All owners that `owner` waits for: incompatible holders, and incompatible waiters before it.
     fn edges(&self, owner: OwnerId) -> BTreeSet<OwnerId> {
-        let waits = [&self.blocked, &self.courteous].map(|waits| waits.get(&owner));
+        let waits = [&self.blocked, &self.yielding].map(|waits| waits.get(&owner));
         let mut edges: BTreeSet<OwnerId> = waits.into_iter().flatten().flatten().copied().collect();
         for lock in self.locks.values() {
-            let Some(place) = lock.queue.iter().position(|(waiter, _)| *waiter == owner) else {
+            let Some(position) = lock.queue.iter().position(|(waiter, _)| *waiter == owner) else {
                 continue;
             };
-            let mode = lock.queue[place].1;
-            let before = lock.queue[..place].iter().map(|(owner, mode)| (owner, mode));
+            let mode = lock.queue[position].1;
+            let before = lock.queue[..position].iter().map(|(owner, mode)| (owner, mode));
             let others = lock.holders.iter().chain(before);
             edges.extend(
                 others.filter(|(_, held)| !compatible(**held, mode)).map(|(other, _)| *other),
@@ -136,14 +139,14 @@ impl Plain {
 
     fn waiting(&self) -> BTreeSet<OwnerId> {
         let queues = self.locks.values().flat_map(|lock| &lock.queue).map(|(owner, _)| *owner);
-        let entries = self.blocked.keys().chain(self.courteous.keys()).copied();
+        let entries = self.blocked.keys().chain(self.yielding.keys()).copied();
         queues.chain(entries).collect()
     }
 
     /// Ends all waits of `owner`. Returns the owners whose waits are granted by this.
     fn stop_waiting(&mut self, owner: OwnerId) -> Vec<OwnerId> {
         self.blocked.remove(&owner);
-        self.courteous.remove(&owner);
+        self.yielding.remove(&owner);
         let mut granted = Vec::new();
         for lock in self.locks.values_mut() {
             lock.queue.retain(|(waiter, _)| *waiter != owner);
@@ -160,7 +163,7 @@ impl Plain {
         }
         self.locks.retain(|_, lock| !lock.holders.is_empty());
         self.scanners.remove(&owner);
-        granted.extend(strike(&mut self.blocked, owner));
+        granted.extend(remove_blocker(&mut self.blocked, owner));
         granted.extend(self.withdraw(owner));
         granted
     }
@@ -168,51 +171,52 @@ impl Plain {
     /// Removes the intent of `owner`.
     fn withdraw(&mut self, owner: OwnerId) -> Vec<OwnerId> {
         self.intents.remove(&owner);
-        strike(&mut self.courteous, owner)
+        remove_blocker(&mut self.yielding, owner)
     }
 }
 
 /// The lock manager and the model, which execute the same steps.
-struct Pair {
+struct Harness {
     manager: LockManager,
-    plain: Plain,
-    owners: BTreeMap<OwnerId, Owner>,
+    model: Model,
+    owners: BTreeMap<OwnerId, LockOwner>,
     waiters: BTreeMap<OwnerId, Arc<Waiter>>,
     /// The slot that has the entries of the collection.
     slot: Option<SlotNumber>,
     victims: u64,
     timeouts: u64,
-    gone_ahead: u64,
+    skipped_waits: u64,
 }
 
-impl Pair {
-    fn of(manager: LockManager) -> Self {
-        Pair {
+impl Harness {
+    fn new(manager: LockManager) -> Self {
+        Harness {
             manager,
-            plain: Plain::default(),
+            model: Model::default(),
             owners: BTreeMap::new(),
             waiters: BTreeMap::new(),
             slot: None,
             victims: 0,
             timeouts: 0,
-            gone_ahead: 0,
+            skipped_waits: 0,
         }
     }
 
-    fn inner(&self) -> Arc<Inner> {
+    fn inner(&self) -> Arc<LockManagerInner> {
         self.manager.0.clone()
     }
 
-    fn request(&mut self, id: OwnerId, lock: u64, mode: Mode) {
+    fn request(&mut self, id: OwnerId, lock: u64, mode: LockMode) {
         let inner = self.inner();
         let mut waits = inner.waits.lock();
-        let answer = inner.table.take_or_queue(id, lock, mode);
-        let free = self.plain.request(id, lock, mode);
-        let waiter = match answer {
-            Answer::Granted | Answer::Held => None,
-            Answer::Busy { upgrade } => {
-                let waiter = inner.queue(&mut waits, lock, Queued { owner: id, mode, upgrade });
-                Some(waiter).filter(|waiter| waiter.outcome() != Some(Outcome::Granted))
+        let result = inner.table.acquire_or_queue(id, lock, mode);
+        let free = self.model.request(id, lock, mode);
+        let waiter = match result {
+            AcquireResult::Granted | AcquireResult::AlreadyHeld => None,
+            AcquireResult::Busy { upgrade } => {
+                let waiter =
+                    inner.enqueue(&mut waits, lock, QueuedRequest { owner: id, mode, upgrade });
+                Some(waiter).filter(|waiter| waiter.outcome() != Some(WaitOutcome::Granted))
             }
         };
         drop(waits);
@@ -222,51 +226,51 @@ impl Pair {
                 self.waiters.insert(id, waiter);
                 self.break_cycles(id);
             }
-            None => self.note_held(id),
+            None => self.sync_held_locks(id),
         }
     }
 
     fn write(&mut self, id: OwnerId) {
         let inner = self.inner();
         let document = doc! {};
-        let covered = inner.predicates.covering(id, COLLECTION, [(&b"k"[..], &document)]);
-        let by = covered.as_ref().map(|covered| &covered.by[..]).unwrap_or_default();
+        let covered = inner.predicates.find_covering(id, COLLECTION, [(&b"k"[..], &document)]);
+        let blockers = covered.as_ref().map(|covered| &covered.blockers[..]).unwrap_or_default();
         let others: BTreeSet<OwnerId> =
-            self.plain.scanners.iter().copied().filter(|scanner| *scanner != id).collect();
-        let found: BTreeSet<OwnerId> = by.iter().map(|entry| entry.owner).collect();
+            self.model.scanners.iter().copied().filter(|scanner| *scanner != id).collect();
+        let found: BTreeSet<OwnerId> = blockers.iter().map(|entry| entry.owner).collect();
         assert_eq!(found, others);
-        let Some(Covered { by, intent, .. }) = covered else { return };
-        let slot = inner.predicates.intend(id, COLLECTION, intent, false);
+        let Some(BlockedWrites { blockers, intent, .. }) = covered else { return };
+        let slot = inner.predicates.register_writes(id, COLLECTION, intent, false);
         self.slot = Some(slot);
-        self.owners.get_mut(&id).expect("lives").note_slot(slot);
-        self.plain.intents.insert(id);
+        self.owners.get_mut(&id).expect("lives").add_slot(slot);
+        self.model.intents.insert(id);
         let watched = |entry: &EntryRef| inner.predicates.watch(entry);
-        assert!(by.iter().all(watched));
-        self.waiters.insert(id, inner.waits.lock().watch(id, by, Wish::Write));
-        self.plain.blocked.insert(id, others);
+        assert!(blockers.iter().all(watched));
+        self.waiters.insert(id, inner.waits.lock().watch(id, blockers, WaitPurpose::Write));
+        self.model.blocked.insert(id, others);
         self.break_cycles(id);
     }
 
-    fn scan(&mut self, id: OwnerId, go_ahead: bool) {
+    fn scan(&mut self, id: OwnerId, skips_intents: bool) {
         let inner = self.inner();
         let everything: Arc<dyn Predicate> = Arc::new(|_: &[u8], _: &Document| true);
-        let mut first: BTreeSet<OwnerId> = BTreeSet::new();
-        if !go_ahead && !self.plain.scanners.contains(&id) {
-            first.extend(self.plain.intents.iter().filter(|writer| **writer != id));
+        let mut earlier_writers: BTreeSet<OwnerId> = BTreeSet::new();
+        if !skips_intents && !self.model.scanners.contains(&id) {
+            earlier_writers.extend(self.model.intents.iter().filter(|writer| **writer != id));
         }
-        match inner.predicates.add(id, COLLECTION, everything, go_ahead) {
+        match inner.predicates.add(id, COLLECTION, everything, skips_intents) {
             Ok(slot) => {
-                assert!(first.is_empty(), "{id} overtakes {first:?}");
-                self.owners.get_mut(&id).expect("lives").note_slot(slot);
-                self.plain.scanners.insert(id);
+                assert!(earlier_writers.is_empty(), "{id} overtakes {earlier_writers:?}");
+                self.owners.get_mut(&id).expect("lives").add_slot(slot);
+                self.model.scanners.insert(id);
             }
-            Err(Overtaken { by, firm }) => {
-                assert!(!firm, "this test has no prepared writes");
-                let found: BTreeSet<OwnerId> = by.iter().map(|entry| entry.owner).collect();
-                assert_eq!(found, first);
-                assert!(by.iter().all(|entry| inner.predicates.watch(entry)));
-                self.waiters.insert(id, inner.waits.lock().watch(id, by, Wish::Yield));
-                self.plain.courteous.insert(id, first);
+            Err(EarlierWrites { blockers, is_prepared }) => {
+                assert!(!is_prepared, "this test has no prepared writes");
+                let found: BTreeSet<OwnerId> = blockers.iter().map(|entry| entry.owner).collect();
+                assert_eq!(found, earlier_writers);
+                assert!(blockers.iter().all(|entry| inner.predicates.watch(entry)));
+                self.waiters.insert(id, inner.waits.lock().watch(id, blockers, WaitPurpose::Yield));
+                self.model.yielding.insert(id, earlier_writers);
                 self.break_cycles(id);
             }
         }
@@ -275,21 +279,21 @@ impl Pair {
     /// Ends the wait of `id` at its deadline.
     fn time_out(&mut self, id: OwnerId) {
         let waiter = self.waiters.remove(&id).expect("it waits");
-        let error = self.inner().give_up(id, &waiter).expect_err("nothing was delivered");
+        let error = self.inner().cancel_wait(id, &waiter).expect_err("nothing was delivered");
         assert_eq!(error.code(), Code::LockTimeout);
         self.timeouts += 1;
-        self.refused(id);
+        self.on_wait_failed(id);
     }
 
     /// Updates the model after the wait of `id` has failed.
-    fn refused(&mut self, id: OwnerId) {
+    fn on_wait_failed(&mut self, id: OwnerId) {
         let of_entries =
-            self.plain.blocked.contains_key(&id) || self.plain.courteous.contains_key(&id);
-        let granted = self.plain.stop_waiting(id);
+            self.model.blocked.contains_key(&id) || self.model.yielding.contains_key(&id);
+        let granted = self.model.stop_waiting(id);
         self.expect_granted(granted);
         if of_entries {
-            self.inner().withdraw(id, self.slot.as_slice());
-            let granted = self.plain.withdraw(id);
+            self.inner().remove_intents(id, self.slot.as_slice());
+            let granted = self.model.withdraw(id);
             self.expect_granted(granted);
         }
     }
@@ -299,43 +303,43 @@ impl Pair {
         let inner = self.inner();
         loop {
             let mut waits = inner.waits.lock();
-            let found = inner.cycle(&waits, start);
-            assert_eq!(found.is_some(), self.plain.is_in_a_cycle(start), "{start} {found:?}");
+            let found = inner.find_cycle(&waits, start);
+            assert_eq!(found.is_some(), self.model.is_in_a_cycle(start), "{start} {found:?}");
             let Some(cycle) = found else { return };
             let members: BTreeSet<OwnerId> = cycle.iter().copied().collect();
             assert_eq!((cycle[0], members.len()), (start, cycle.len()), "{cycle:?}");
             for (owner, next) in cycle.iter().zip(cycle.iter().cycle().skip(1)) {
-                assert!(self.plain.edges(*owner).contains(next), "{owner} {next} of {cycle:?}");
+                assert!(self.model.edges(*owner).contains(next), "{owner} {next} of {cycle:?}");
             }
             inner.break_cycle(&mut waits, &cycle);
             drop(waits);
-            let courteous =
-                cycle.iter().copied().find(|owner| self.plain.courteous.contains_key(owner));
-            let ended = courteous.unwrap_or(*members.last().expect("members"));
+            let yielding =
+                cycle.iter().copied().find(|owner| self.model.yielding.contains_key(owner));
+            let ended = yielding.unwrap_or(*members.last().expect("members"));
             let waiter = self.waiters.remove(&ended).expect("the victim waits");
-            if courteous.is_some() {
-                assert_eq!(waiter.outcome(), Some(Outcome::GoAhead));
-                self.gone_ahead += 1;
-                let granted = self.plain.stop_waiting(ended);
+            if yielding.is_some() {
+                assert_eq!(waiter.outcome(), Some(WaitOutcome::Skipped));
+                self.skipped_waits += 1;
+                let granted = self.model.stop_waiting(ended);
                 self.expect_granted(granted);
                 self.scan(ended, true);
             } else {
-                assert!(matches!(waiter.outcome(), Some(Outcome::Victim(_))));
+                assert!(matches!(waiter.outcome(), Some(WaitOutcome::DeadlockVictim(_))));
                 self.victims += 1;
-                self.refused(ended);
+                self.on_wait_failed(ended);
             }
         }
     }
 
     fn end(&mut self, id: OwnerId) {
         drop(self.owners.remove(&id));
-        let granted = self.plain.end(id);
+        let granted = self.model.end(id);
         self.expect_granted(granted);
     }
 
     /// Sets the locks that `id` has to release at its end.
-    fn note_held(&mut self, id: OwnerId) {
-        let held = self.plain.locks.iter().filter(|(_, lock)| lock.holders.contains_key(&id));
+    fn sync_held_locks(&mut self, id: OwnerId) {
+        let held = self.model.locks.iter().filter(|(_, lock)| lock.holders.contains_key(&id));
         let held = held.map(|(lock, _)| *lock).collect();
         self.owners.get_mut(&id).expect("lives").set_held(held);
     }
@@ -343,22 +347,23 @@ impl Pair {
     fn expect_granted(&mut self, granted: Vec<OwnerId>) {
         for id in granted {
             let waiter = self.waiters.remove(&id).expect("a granted owner has waited");
-            assert_eq!(waiter.outcome(), Some(Outcome::Granted), "{id}");
-            self.note_held(id);
+            assert_eq!(waiter.outcome(), Some(WaitOutcome::Granted), "{id}");
+            self.sync_held_locks(id);
         }
         assert!(self.waiters.values().all(|waiter| waiter.outcome().is_none()));
     }
 
     fn compare(&self) {
         for lock in 0..LOCKS {
-            let holders = self.inner().table.look(lock, |holders| holders.owners().to_vec());
-            let plain = self.plain.locks.get(&lock);
-            let plain: Vec<OwnerId> =
-                plain.map(|lock| lock.holders.keys().copied().collect()).unwrap_or_default();
-            assert_eq!(holders, plain, "lock {lock}");
+            let holders =
+                self.inner().table.with_holders(lock, |holders| holders.owners().to_vec());
+            let expected = self.model.locks.get(&lock);
+            let expected: Vec<OwnerId> =
+                expected.map(|lock| lock.holders.keys().copied().collect()).unwrap_or_default();
+            assert_eq!(holders, expected, "lock {lock}");
         }
-        let waiting = self.plain.waiting();
-        assert_eq!(self.manager.figures().waiting, waiting.len());
+        let waiting = self.model.waiting();
+        assert_eq!(self.manager.stats().waiting, waiting.len());
         assert!(self.waiters.keys().eq(waiting.iter()));
     }
 }
@@ -370,48 +375,50 @@ fn every_state_of_long_random_histories_agrees_with_a_plain_model() {
     let mut histories = 0;
     let mut victims = 0;
     let mut timeouts = 0;
-    let mut gone_ahead = 0;
+    let mut skipped_waits = 0;
     for seed in sample(4, 0..100) {
         histories += 1;
-        let mut dice = Dice::new(seed);
+        let mut rng = SeededRng::new(seed);
         let manager = manager();
-        let mut pair = Pair::of(manager);
+        let mut harness = Harness::new(manager);
         for _ in 0..500 {
-            let free: Vec<OwnerId> = pair.owners.keys().copied().collect();
+            let free: Vec<OwnerId> = harness.owners.keys().copied().collect();
             let free: Vec<OwnerId> =
-                free.into_iter().filter(|id| !pair.waiters.contains_key(id)).collect();
-            let chosen = free.get(dice.below(free.len() as u64) as usize).copied();
-            match (dice.below(20), chosen) {
-                (0..2, _) | (_, None) if pair.owners.len() < 14 => {
-                    let owner = pair.manager.begin();
-                    pair.owners.insert(owner.id(), owner);
+                free.into_iter().filter(|id| !harness.waiters.contains_key(id)).collect();
+            let chosen = free.get(rng.below(free.len() as u64) as usize).copied();
+            match (rng.below(20), chosen) {
+                (0..2, _) | (_, None) if harness.owners.len() < 14 => {
+                    let owner = harness.manager.begin();
+                    harness.owners.insert(owner.id(), owner);
                 }
                 (2..14, Some(id)) => {
-                    let mode = if dice.chance(1, 2) { Shared } else { Exclusive };
-                    pair.request(id, dice.below(LOCKS), mode);
+                    let mode = if rng.chance(1, 2) { Shared } else { Exclusive };
+                    harness.request(id, rng.below(LOCKS), mode);
                 }
-                (14, Some(id)) => pair.scan(id, false),
-                (15..17, Some(id)) => pair.write(id),
-                (17, _) if !pair.waiters.is_empty() => {
-                    let place = dice.below(pair.waiters.len() as u64) as usize;
-                    let id = *pair.waiters.keys().nth(place).expect("below their number");
-                    pair.time_out(id);
+                (14, Some(id)) => harness.scan(id, false),
+                (15..17, Some(id)) => harness.write(id),
+                (17, _) if !harness.waiters.is_empty() => {
+                    let position = rng.below(harness.waiters.len() as u64) as usize;
+                    let id = *harness.waiters.keys().nth(position).expect("below their number");
+                    harness.time_out(id);
                 }
-                (_, Some(id)) => pair.end(id),
+                (_, Some(id)) => harness.end(id),
                 (_, None) => unreachable!("a graph without cycles has an owner that does not wait"),
             }
-            pair.compare();
+            harness.compare();
         }
-        while let Some(id) = pair.owners.keys().copied().find(|id| !pair.waiters.contains_key(id)) {
-            pair.end(id);
-            pair.compare();
+        while let Some(id) =
+            harness.owners.keys().copied().find(|id| !harness.waiters.contains_key(id))
+        {
+            harness.end(id);
+            harness.compare();
         }
-        assert!(pair.owners.is_empty());
-        assert_eq!(pair.manager.figures(), LockFigures::default());
-        victims += pair.victims;
-        timeouts += pair.timeouts;
-        gone_ahead += pair.gone_ahead;
+        assert!(harness.owners.is_empty());
+        assert_eq!(harness.manager.stats(), LockStats::default());
+        victims += harness.victims;
+        timeouts += harness.timeouts;
+        skipped_waits += harness.skipped_waits;
     }
-    println!("{victims} victims, {timeouts} timeouts, {gone_ahead} courtesies given up");
-    assert!(victims > 5 * histories && timeouts > 5 * histories && 2 * gone_ahead > histories);
+    println!("{victims} victims, {timeouts} timeouts, {skipped_waits} courtesies given up");
+    assert!(victims > 5 * histories && timeouts > 5 * histories && 2 * skipped_waits > histories);
 }

@@ -20,9 +20,9 @@ const COLLECTION: CollectionId = CollectionId([1; 16]);
 
 /// A clock that advances by one microsecond with each reading.
 #[derive(Debug, Default)]
-struct Ticking(AtomicU64);
+struct TickingClock(AtomicU64);
 
-impl Clock for Ticking {
+impl Clock for TickingClock {
     fn wall_us(&self) -> i64 {
         0
     }
@@ -33,7 +33,7 @@ impl Clock for Ticking {
 }
 
 fn manager() -> LockManager {
-    LockManager::new(Arc::new(Ticking::default()), Background::Threads)
+    LockManager::new(Arc::new(TickingClock::default()), Background::Threads)
 }
 
 /// Runs all threads of one schedule to their end, and checks that no locks remain.
@@ -48,16 +48,16 @@ fn run<T: Send + 'static>(
             thread::spawn(move || work(manager))
         })
         .collect();
-    let ends = started.into_iter().map(|thread| thread.join().expect("no panic")).collect();
+    let results = started.into_iter().map(|thread| thread.join().expect("no panic")).collect();
     assert_eq!(manager.figures(), LockFigures::default());
-    ends
+    results
 }
 
 /// Counts the holders of a lock. Writers count as a thousand.
 #[derive(Clone, Default)]
-struct Room(Arc<AtomicI64>);
+struct CriticalSection(Arc<AtomicI64>);
 
-impl Room {
+impl CriticalSection {
     fn visit(&self, mode: Mode) {
         let weight = if mode == Exclusive { 1000 } else { 1 };
         let before = self.0.fetch_add(weight, Ordering::SeqCst);
@@ -71,15 +71,15 @@ impl Room {
 fn readers_writers_and_upgrades_exclude_each_other_in_every_schedule() {
     explore(2000, || {
         let manager = manager();
-        let room = Room::default();
+        let section = CriticalSection::default();
         let visit = |mode: Mode, then: Option<Mode>| {
-            let room = room.clone();
+            let section = section.clone();
             let work = move |manager: LockManager| {
                 let mut owner = manager.begin();
                 owner.lock(7, mode, Deadline::NEVER).expect("no cycle with one lock");
-                room.visit(mode);
+                section.visit(mode);
                 match then.map(|then| (then, owner.lock(7, then, Deadline::NEVER))) {
-                    Some((then, Ok(()))) => room.visit(then),
+                    Some((then, Ok(()))) => section.visit(then),
                     Some((_, Err(error))) => assert_eq!(error.code(), Code::Deadlock),
                     None => {}
                 }
@@ -100,11 +100,11 @@ fn readers_writers_and_upgrades_exclude_each_other_in_every_schedule() {
 /// Each owner takes two locks of a ring. Returns which of them were aborted.
 fn ring(manager: &LockManager, parties: u64) -> Vec<(OwnerId, bool)> {
     let owners: Vec<Owner> = (0..parties).map(|_| manager.begin()).collect();
-    let threads = (0..).zip(owners).map(|(place, mut owner)| {
+    let threads = (0..).zip(owners).map(|(position, mut owner)| {
         let work = move |_: LockManager| {
             let taken = owner
-                .lock(place, Exclusive, Deadline::NEVER)
-                .and_then(|()| owner.lock((place + 1) % parties, Exclusive, Deadline::NEVER));
+                .lock(position, Exclusive, Deadline::NEVER)
+                .and_then(|()| owner.lock((position + 1) % parties, Exclusive, Deadline::NEVER));
             if let Err(error) = &taken {
                 assert_eq!(error.code(), Code::Deadlock);
             }
@@ -119,10 +119,10 @@ fn ring(manager: &LockManager, parties: u64) -> Vec<(OwnerId, bool)> {
 fn a_cycle_closes_at_most_once_and_aborts_its_youngest_member_in_every_schedule() {
     for parties in [2, 3, 5] {
         explore(600, move || {
-            let ends = ring(&manager(), parties);
+            let results = ring(&manager(), parties);
             let victims: Vec<OwnerId> =
-                ends.iter().filter(|(_, victim)| *victim).map(|(id, _)| *id).collect();
-            let youngest = ends.iter().map(|(id, _)| *id).max();
+                results.iter().filter(|(_, victim)| *victim).map(|(id, _)| *id).collect();
+            let youngest = results.iter().map(|(id, _)| *id).max();
             assert!(victims.len() <= 1 && victims.iter().all(|id| Some(*id) == youngest));
         });
     }
@@ -132,9 +132,9 @@ fn a_cycle_closes_at_most_once_and_aborts_its_youngest_member_in_every_schedule(
 fn deadlines_timeouts_and_grants_may_race_in_every_schedule() {
     explore(1500, || {
         let manager = manager();
-        let room = Room::default();
+        let section = CriticalSection::default();
         let threads = (0..4u64).map(|number| {
-            let room = room.clone();
+            let section = section.clone();
             let work = move |manager: LockManager| {
                 let mut owner = manager.begin();
                 let deadline = match number {
@@ -143,7 +143,7 @@ fn deadlines_timeouts_and_grants_may_race_in_every_schedule() {
                 };
                 let mode = if number == 2 { Shared } else { Exclusive };
                 match owner.lock(7, mode, deadline) {
-                    Ok(()) => room.visit(mode),
+                    Ok(()) => section.visit(mode),
                     Err(error) => assert_eq!(error.code(), Code::LockTimeout),
                 }
             };
@@ -219,7 +219,7 @@ fn a_scanned_range_stays_unchanged_until_its_reader_ends_in_every_schedule() {
             let records = records.clone();
             let work = move |manager: LockManager| -> Result<()> {
                 let mut owner = manager.begin();
-                let look = || records.load(Ordering::SeqCst);
+                let read_count = || records.load(Ordering::SeqCst);
                 let add = || {
                     records.fetch_add(1, Ordering::SeqCst);
                 };
@@ -228,19 +228,19 @@ fn a_scanned_range_stays_unchanged_until_its_reader_ends_in_every_schedule() {
                         // Scan twice.
                         let mut first = 0;
                         let mut second = 0;
-                        scan(&mut owner, &gate, || first = look())?;
+                        scan(&mut owner, &gate, || first = read_count())?;
                         thread::yield_now();
-                        scan(&mut owner, &gate, || second = look())?;
+                        scan(&mut owner, &gate, || second = read_count())?;
                         assert_eq!(first, second, "a phantom");
-                        assert_eq!(first, look(), "a phantom");
+                        assert_eq!(first, read_count(), "a phantom");
                     }
                     2 => {
                         // Scan, then write depending on the result.
                         let mut seen = 0;
-                        scan(&mut owner, &gate, || seen = look())?;
+                        scan(&mut owner, &gate, || seen = read_count())?;
                         owner.lock(7, Exclusive, Deadline::NEVER)?;
                         write(&mut owner, &gate, || {
-                            assert_eq!(seen, look(), "a phantom");
+                            assert_eq!(seen, read_count(), "a phantom");
                             add();
                         })?;
                     }
@@ -262,9 +262,9 @@ fn a_scanned_range_stays_unchanged_until_its_reader_ends_in_every_schedule() {
             };
             Box::new(work) as Box<dyn FnOnce(LockManager) -> Result<()> + Send>
         });
-        let ends = run(&manager, threads.collect());
-        assert!(ends.iter().any(Result::is_ok), "every transaction was aborted");
-        for error in ends.into_iter().filter_map(Result::err) {
+        let results = run(&manager, threads.collect());
+        assert!(results.iter().any(Result::is_ok), "every transaction was aborted");
+        for error in results.into_iter().filter_map(Result::err) {
             assert_eq!(error.code(), Code::Deadlock);
         }
     });
@@ -274,9 +274,9 @@ fn a_scanned_range_stays_unchanged_until_its_reader_ends_in_every_schedule() {
 fn a_transaction_that_retries_with_its_original_age_succeeds_in_every_schedule() {
     explore(1000, || {
         let manager = manager();
-        let room = Room::default();
+        let section = CriticalSection::default();
         let threads = [[0, 1], [1, 0], [1, 2], [2, 0]].map(|locks| {
-            let room = room.clone();
+            let section = section.clone();
             let work = move |manager: LockManager| {
                 let mut owner = manager.begin();
                 let transaction = |owner: &mut Owner| -> Result<()> {
@@ -284,7 +284,7 @@ fn a_transaction_that_retries_with_its_original_age_succeeds_in_every_schedule()
                         owner.lock(lock, Exclusive, Deadline::NEVER)?;
                     }
                     // Any two of these pairs share a lock.
-                    room.visit(Exclusive);
+                    section.visit(Exclusive);
                     Ok(())
                 };
                 let mut tries = 0;

@@ -10,23 +10,23 @@ use super::*;
 use crate::collection::CollectionId;
 use crate::doc;
 
-fn measure(what: &str, per: usize, mut work: impl FnMut()) {
+fn measure(label: &str, ops_per_round: usize, mut work: impl FnMut()) {
     const ROUNDS: usize = 2000;
     let mut best_ns = f64::INFINITY;
     for _ in 0..5 {
         let start = Instant::now();
         (0..ROUNDS).for_each(|_| work());
-        let ns = start.elapsed().as_nanos() as f64 / (ROUNDS * per) as f64;
+        let ns = start.elapsed().as_nanos() as f64 / (ROUNDS * ops_per_round) as f64;
         best_ns = best_ns.min(ns);
     }
-    println!("{what}: {best_ns:.0} ns");
+    println!("{label}: {best_ns:.0} ns");
 }
 
 /// Baseline: the cheapest possible locks, which are sets of hashes without modes or queues.
 #[derive(Default)]
-struct Sets([Mutex<HashSet<u64>>; 32]);
+struct BaselineLocks([Mutex<HashSet<u64>>; 32]);
 
-impl Sets {
+impl BaselineLocks {
     fn acquire(&self, mut locks: Vec<u64>) -> Vec<u64> {
         locks.sort_unstable();
         locks.dedup();
@@ -52,17 +52,17 @@ fn uncontended_locks() {
         let mut keys = || -> Vec<u64> {
             number += count;
             let keys = number..number + count;
-            keys.map(|key| lock_of(CollectionId([7; 16]), &key.to_le_bytes())).collect()
+            keys.map(|key| key_lock(CollectionId([7; 16]), &key.to_le_bytes())).collect()
         };
         measure(&format!("batch of {count}, hashing, a key"), count as usize, || {
             black_box(keys());
         });
         measure(&format!("batch of {count}, hashed, taken, freed, a key"), count as usize, || {
             let mut owner = manager.begin();
-            owner.lock_all(keys(), Mode::Exclusive, Deadline::NEVER).expect("free");
+            owner.lock_all(keys(), LockMode::Exclusive, Deadline::NEVER).expect("free");
             black_box(owner.held_count());
         });
-        let sets = Sets::default();
+        let sets = BaselineLocks::default();
         measure(
             &format!("batch of {count}, the same with plain sets, a key"),
             count as usize,
@@ -73,7 +73,7 @@ fn uncontended_locks() {
         measure(&format!("batch of {count}, one by one, a key"), count as usize, || {
             let mut owner = manager.begin();
             for key in keys() {
-                owner.lock(key, Mode::Shared, Deadline::NEVER).expect("free");
+                owner.lock(key, LockMode::Shared, Deadline::NEVER).expect("free");
             }
         });
     }

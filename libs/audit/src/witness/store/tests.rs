@@ -11,9 +11,9 @@ use super::*;
 const ORIGIN: &str = "log.example/orders";
 const START_US: i64 = 1_767_225_600_000_000;
 
-fn open(disk: &SimDisk) -> Store {
+fn open(disk: &SimDisk) -> WitnessStore {
     let host = Host::simulated(Arc::new(disk.clone()), SimClock::new(START_US), 7);
-    Store::open(&host, Path::new("/witness"), Some("witness.example")).unwrap()
+    WitnessStore::open(&host, Path::new("/witness"), Some("witness.example")).unwrap()
 }
 
 /// The root of `size` leaves of one of several histories, which differ from leaf 2 on.
@@ -39,9 +39,9 @@ fn submission(history: u8, old_size: u64, size: u64) -> Submission {
     Submission::read(&request, |_| vec![key.verifier()]).unwrap()
 }
 
-fn status(store: &Store, submission: &Submission) -> u16 {
+fn status(store: &WitnessStore, submission: &Submission) -> u16 {
     store
-        .cosign(submission, &Logs::default())
+        .cosign(submission, &AcceptedLogs::default())
         .unwrap()
         .map_or_else(|refusal| refusal.status(), |_| 200)
 }
@@ -69,9 +69,12 @@ fn a_log_that_shrinks_or_forks_is_refused_and_both_notes_are_kept() {
     assert_eq!(status(&store, &fork), 422);
     let [file] = &evidence(&disk)[..] else { panic!("{:?}", evidence(&disk)) };
     assert!(file.ends_with(".fork.evidence-1"), "{file}");
-    let kept = String::from_utf8(disk.read_file(file)).unwrap();
-    assert!(kept.contains(&fork.note.to_string()), "{kept}");
-    assert!(kept.contains("witness.example") && kept.ends_with("end\n"), "{kept}");
+    let evidence_text = String::from_utf8(disk.read_file(file)).unwrap();
+    assert!(evidence_text.contains(&fork.note.to_string()), "{evidence_text}");
+    assert!(
+        evidence_text.contains("witness.example") && evidence_text.ends_with("end\n"),
+        "{evidence_text}"
+    );
 
     // The evidence is also kept if the request does not name the last size.
     assert_eq!(status(&store, &submission(3, 0, 3)), 409);
@@ -96,25 +99,28 @@ fn after_a_power_loss_no_other_tree_of_a_signed_size_is_signed() {
         let disk = SimDisk::new();
         disk.crash_at(op);
         let host = Host::simulated(Arc::new(disk.clone()), SimClock::new(START_US), 7);
-        let mut signed = 0;
-        if let Ok(store) = Store::open(&host, Path::new("/witness"), Some("witness.example")) {
+        let mut signed_size = 0;
+        if let Ok(store) = WitnessStore::open(&host, Path::new("/witness"), Some("witness.example"))
+        {
             for (old_size, size) in [(0, 2), (2, 3)] {
-                if let Ok(Ok(_)) = store.cosign(&submission(1, old_size, size), &Logs::default()) {
-                    signed = size;
+                if let Ok(Ok(_)) =
+                    store.cosign(&submission(1, old_size, size), &AcceptedLogs::default())
+                {
+                    signed_size = size;
                 }
             }
         }
-        signed_count += u64::from(signed > 0);
+        signed_count += u64::from(signed_size > 0);
         for mode in CrashMode::HONEST {
             // Another choice of lost writes for each operation.
             let store = open(&disk.crash_image(mode, op));
             // The witness knows at least the last checkpoint whose signature has left it.
             let Ok(Err(Refusal::OtherSize(size))) =
-                store.cosign(&submission(2, 1, 3), &Logs::default())
+                store.cosign(&submission(2, 1, 3), &AcceptedLogs::default())
             else {
                 panic!("operation {op}: another history was not refused");
             };
-            assert!(size >= signed, "operation {op}: {size} after {signed}");
+            assert!(size >= signed_size, "operation {op}: {size} after {signed_size}");
             let fork = status(&store, &submission(2, size, 3));
             assert!(size < 3 || fork == 422, "operation {op}: {fork}");
         }
@@ -129,8 +135,8 @@ fn a_damaged_checkpoint_is_an_error_and_not_a_new_log() {
     assert_eq!(status(&store, &submission(1, 0, 2)), 200);
     let file = disk.files().into_iter().find(|file| file.starts_with("/witness/logs")).unwrap();
     // The size of the checkpoint.
-    disk.flip(&file, ORIGIN.len() as u64 + 1, 1);
-    let error = store.cosign(&submission(2, 0, 3), &Logs::default()).unwrap_err();
+    disk.flip_bits(&file, ORIGIN.len() as u64 + 1, 1);
+    let error = store.cosign(&submission(2, 0, 3), &AcceptedLogs::default()).unwrap_err();
     assert_eq!(error.code(), Code::Corrupt);
 }
 
@@ -139,7 +145,7 @@ fn a_second_process_cannot_use_the_folder() {
     let disk = SimDisk::new();
     let first = open(&disk);
     let host = Host::simulated(Arc::new(disk.clone()), SimClock::new(START_US), 7);
-    let second = || Store::open(&host, Path::new("/witness"), None);
+    let second = || WitnessStore::open(&host, Path::new("/witness"), None);
     assert_eq!(second().unwrap_err().code(), Code::Locked);
     let keys = first.verifiers().to_vec();
     drop(first);
@@ -157,6 +163,6 @@ fn a_new_witness_gets_one_key_also_if_two_processes_ask_for_it() {
     drop(other);
     let created = keys().unwrap();
     // Reading the keys needs no lock.
-    let _running = Store::open(&host, dir, None).unwrap();
+    let _running = WitnessStore::open(&host, dir, None).unwrap();
     assert_eq!(keys().unwrap(), created);
 }

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use blockdb_postgres::client::Address;
 use blockdb_postgres::{Phase, Settings, remove};
-use blockdb_test_support::postgres::Server;
+use blockdb_test_support::postgres::PostgresServer;
 use blockdb_test_support::wait;
 use serde_json::json;
 
@@ -15,7 +15,7 @@ const SYNC_VERSION: u32 = 170_000;
 
 impl Pair {
     /// Settings with the addresses of both servers, the standby's first.
-    pub fn listing(&self, standby: &Server, tables: &str) -> Settings {
+    pub fn listing(&self, standby: &PostgresServer, tables: &str) -> Settings {
         let first = standby.port();
         let second = self.postgres.port();
         let url = format!("postgres://postgres@127.0.0.1:{first},127.0.0.1:{second}/postgres");
@@ -23,7 +23,7 @@ impl Pair {
     }
 
     /// Makes `standby` a new standby that has the slot: by PostgreSQL's own means, or else as a copy of its files.
-    pub fn equip(&self, standby: &mut Server, running: &mut Running) {
+    pub fn equip(&self, standby: &mut PostgresServer, running: &mut Running) {
         standby.replicate(&self.postgres);
         let begin = standby.psql("SELECT pg_last_wal_replay_lsn()");
         let advance = |running: &mut Running| {
@@ -57,7 +57,7 @@ impl Pair {
     }
 
     /// Promotes the standby, and exchanges the two servers. The former primary must have ended.
-    pub fn promote(&mut self, standby: &mut Server) {
+    pub fn promote(&mut self, standby: &mut PostgresServer) {
         standby.psql("SELECT pg_promote()");
         std::mem::swap(&mut self.postgres, standby);
     }
@@ -67,7 +67,7 @@ impl Pair {
 #[ignore = "needs PostgreSQL"]
 fn a_switchover_loses_nothing_and_a_fork_is_a_recorded_gap() {
     let mut pair = Pair::with("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
-    let mut standby = Server::start();
+    let mut standby = PostgresServer::start();
     standby.replicate(&pair.postgres);
     let mut running = pair.follow_with(pair.listing(&standby, "t"));
     standby.stop();
@@ -135,7 +135,7 @@ fn a_former_primary_leaves_no_column_and_is_used_only_on_its_own_request() {
         pair.catch_up(running);
     };
     migrate(&mut running, "first");
-    let mut other = Server::start();
+    let mut other = PostgresServer::start();
     other.replicate(&pair.postgres);
     other.stop();
     migrate(&mut running, "second");

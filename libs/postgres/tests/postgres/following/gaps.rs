@@ -2,7 +2,7 @@
 
 use blockdb::{Code, Db};
 use blockdb_postgres::{Phase, Progress, Settings, compare, remove};
-use blockdb_test_support::postgres::Server;
+use blockdb_test_support::postgres::PostgresServer;
 use blockdb_test_support::wait;
 
 use super::{JOURNAL, Pair, SLOT, assert_has};
@@ -92,7 +92,7 @@ fn a_slot_that_does_not_continue_the_history_is_a_gap() {
     assert_gap(&pair, "restored from a backup");
 
     // The copies of the tests' data folder have one system identifier, so the database differs by its OID.
-    pair.postgres = Server::start();
+    pair.postgres = PostgresServer::start();
     pair.sql("\\c template1\nDROP DATABASE postgres; CREATE DATABASE postgres");
     pair.sql(SCHEMA);
     assert_gap(&pair, "another server or database");

@@ -23,7 +23,7 @@ use std::thread::{self, JoinHandle};
 use blockdb::{Db, Error, Result, Timestamp};
 use blockdb_postgres::client::{Address, Connection, Mode};
 use blockdb_postgres::{Comparison, Phase, Progress, Settings, Status};
-use blockdb_test_support::postgres::Server;
+use blockdb_test_support::postgres::PostgresServer;
 use blockdb_test_support::wait;
 use serde_json::Value;
 
@@ -35,14 +35,14 @@ const LARGE: &str = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1
 
 /// A PostgreSQL and a BlockDB.
 struct Pair {
-    postgres: Server,
+    postgres: PostgresServer,
     db: Db,
     folder: tempfile::TempDir,
 }
 
 impl Pair {
     fn with(schema: &str) -> Pair {
-        let postgres = Server::start();
+        let postgres = PostgresServer::start();
         let folder = tempfile::tempdir().unwrap();
         postgres.psql(schema);
         Pair { postgres, db: Db::open(folder.path().join("db")).unwrap(), folder }

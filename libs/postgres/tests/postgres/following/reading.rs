@@ -5,7 +5,7 @@ use blockdb::proof::answer::followed::{GAPS_KEY, Gap};
 use blockdb::proof::{Assessment, VerifierKeys};
 use blockdb::{
     Aggregate, AnswerOptions, Code, CollectionOptions, EraseOptions, ErasedRevisions,
-    ProveFindOptions, Tally, Timestamp, doc,
+    ProveFindOptions, QueryWarnings, Timestamp, doc,
 };
 use blockdb_postgres::{Progress, Settings, compare};
 use serde_json::json;
@@ -69,13 +69,13 @@ fn earlier_states_and_proofs_have_the_times_and_gaps_of_postgres() {
     assert_has(&warnings(times[1]), &["is erased"]);
     let early = Timestamp::from_micros(0);
     for (time, expected) in [(within, "t has a gap"), (early, "only begins at"), (covered, "")] {
-        let tallies: [Tally; 4] = Default::default();
+        let tallies: [QueryWarnings; 4] = Default::default();
         let find = |at: usize| t.find(doc! {}).unwrap().as_of(time).tallying(&tallies[at]);
         find(0).all().unwrap();
         find(1).count().unwrap();
         find(2).page(1, None).unwrap();
         t.aggregate_tallying(&Aggregate::new().as_of(time), &tallies[3]).unwrap();
-        for entries in tallies.iter().map(Tally::take) {
+        for entries in tallies.iter().map(QueryWarnings::take) {
             assert_eq!(entries.len(), usize::from(!expected.is_empty()), "{entries:?}");
             entries.iter().for_each(|entry| assert_has(&entry.message, &[expected]));
         }

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 use blockdb::proof::answer::followed::{GAPS_KEY, Gap, committed};
 use blockdb::{Code, EraseOptions, ErasedRevisions, Timestamp};
 use blockdb_postgres::client::Connection;
-use blockdb_test_support::postgres::Server;
+use blockdb_test_support::postgres::PostgresServer;
 use blockdb_test_support::wait;
 
 use super::{LARGE, Pair, Running};
@@ -45,8 +45,8 @@ const TROUBLES: [Trouble; 5] = [
 
 struct World {
     pair: Pair,
-    standby: Server,
-    dice: Dice,
+    standby: PostgresServer,
+    dice: SeededRng,
     numbers: AtomicU64,
     /// The number in the present name of the third table.
     renames: u64,
@@ -54,7 +54,12 @@ struct World {
 }
 
 /// Writes until `has_ended`. No statement may fail.
-fn write(mut session: Connection, mut dice: Dice, numbers: &AtomicU64, has_ended: &AtomicBool) {
+fn write(
+    mut session: Connection,
+    mut dice: SeededRng,
+    numbers: &AtomicU64,
+    has_ended: &AtomicBool,
+) {
     while !has_ended.load(Ordering::Relaxed) {
         let table = ["public.a", "public.b"][dice.below(2) as usize];
         let id = dice.below(40);
@@ -109,7 +114,7 @@ impl World {
     fn work(&mut self, count: usize) {
         let steps: Vec<_> = (0..count).map(|_| (self.migration(), self.dice.below(700))).collect();
         let has_ended = &AtomicBool::new(false);
-        let dice = Dice::new(self.dice.bits());
+        let dice = SeededRng::new(self.dice.next_u64());
         let session = self.pair.session();
         let numbers = &self.numbers;
         let first = numbers.load(Ordering::Relaxed);
@@ -213,11 +218,11 @@ fn the_history_agrees_with_a_trigger_outside_of_recorded_gaps() {
     let seed = number("BLOCKDB_SEED", 1);
     let seconds = number("BLOCKDB_FOLLOW_SECONDS", 0);
     let pair = Pair::with(&format!("{SCHEMA}; INSERT INTO b VALUES (1000, 0)"));
-    let standby = Server::start();
+    let standby = PostgresServer::start();
     let mut world = World {
         pair,
         standby,
-        dice: Dice::new(seed),
+        dice: SeededRng::new(seed),
         numbers: 1.into(),
         renames: 0,
         erased: Vec::new(),

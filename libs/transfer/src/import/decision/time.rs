@@ -299,7 +299,8 @@ impl Request {
         parts.extend(is_derived.then(|| format!("and is stored in {DERIVED_FIELD}")));
         if let Some(zone) = &zone {
             parts.push(format!("in the zone {zone}"));
-        } else if first.is_some_and(|it| !time.is_day(&it) && time.read(&it) != elsewhere.read(&it))
+        } else if first
+            .is_some_and(|it| !time.is_date_only(&it) && time.read(&it) != elsewhere.read(&it))
         {
             parts.push("in UTC unless you configure time_zone".to_owned());
         }

@@ -40,7 +40,7 @@ pub fn read(text: &[u8], parse: &Parse) -> blockdb::Result<(Document, u64)> {
 /// `text` is not a JSON object.
 fn rewritten(text: &[u8], is_valid: &dyn Fn(&str) -> bool) -> Option<String> {
     let text =
-        without_half_pairs(std::str::from_utf8(blockdb::hosting::text::without_mark(text)).ok()?);
+        without_half_pairs(std::str::from_utf8(blockdb::hosting::text::strip_bom(text)).ok()?);
     object(text.trim(), 1, is_valid)
 }
 

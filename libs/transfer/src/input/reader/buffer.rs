@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Cursor, ErrorKind, Read};
 
-use blockdb::hosting::text::without_mark;
+use blockdb::hosting::text::strip_bom;
 use blockdb::{Error, Result};
 
 use super::Documents;
@@ -112,7 +112,7 @@ impl Documents {
         self.has_ended = read == 0;
         let is_beginning = self.has_lines.is_none() && length < READ_BYTES;
         if is_beginning
-            && matches!(without_mark(&self.buffer).trim_ascii_start().first(), Some(b'{' | b'['))
+            && matches!(strip_bom(&self.buffer).trim_ascii_start().first(), Some(b'{' | b'['))
         {
             self.detect_code_page(true)?;
         }

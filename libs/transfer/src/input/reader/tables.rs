@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use blockdb::hosting::text::without_mark;
+use blockdb::hosting::text::strip_bom;
 use blockdb::{Code, Error, Result};
 use memchr::{memchr, memchr_iter};
 use serde::de::IgnoredAny;
@@ -120,7 +120,7 @@ impl Documents {
         if !self.fill_sample(is_named.is_none())? {
             return self.check_options();
         }
-        self.start += self.buffer.len() - without_mark(&self.buffer).len();
+        self.start += self.buffer.len() - strip_bom(&self.buffer).len();
         let beginning = &self.buffer[self.start..];
         if copy::is_dump(beginning) {
             copy::check_line_ends(beginning)?;
@@ -173,7 +173,7 @@ impl Documents {
     /// The first byte of the input that is not white space.
     pub(super) fn first_byte(&mut self) -> Result<Option<u8>> {
         loop {
-            let text = without_mark(&self.buffer[self.start..]).trim_ascii_start();
+            let text = strip_bom(&self.buffer[self.start..]).trim_ascii_start();
             if let Some(first) = text.first() {
                 return Ok(Some(*first));
             }

@@ -4,7 +4,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use blockdb::hosting::text::without_mark;
+use blockdb::hosting::text::strip_bom;
 use blockdb::{Timestamp, Value};
 
 use super::Table;
@@ -34,7 +34,7 @@ pub struct Cells {
 impl Table {
     /// Whether the first line of a text has the heading `$key`.
     pub fn is_export(beginning: &[u8]) -> bool {
-        let line = without_mark(beginning).split(|byte| b"\r\n".contains(byte)).next();
+        let line = strip_bom(beginning).split(|byte| b"\r\n".contains(byte)).next();
         let mut headings = line.unwrap_or_default().split(|byte| SEPARATORS.contains(byte));
         headings.any(|heading| heading == KEY.as_bytes())
     }

@@ -2,7 +2,7 @@
 
 use blockdb::Document;
 use blockdb::document::{FlatValue, FlatWriter};
-use blockdb::hosting::text::without_mark;
+use blockdb::hosting::text::strip_bom;
 
 use super::rows::Splitter;
 use super::{Table, copy};
@@ -43,7 +43,7 @@ impl<'t> RowEncoder<'t> {
     /// Returns `None` for a row that has no document, or that needs a message or another treatment.
     pub fn encode(&mut self, row: &[u8]) -> Option<Document> {
         let table = self.table;
-        if copy::is_end(row) || without_mark(row).len() < row.len() {
+        if copy::is_end(row) || strip_bom(row).len() < row.len() {
             return None;
         }
         self.splitter.split(row).ok()?;

@@ -1,7 +1,7 @@
 //! Finds the tables of a statement that has several, such as holdings, trades and fees.
 
 use blockdb::Result;
-use blockdb::hosting::text::without_mark;
+use blockdb::hosting::text::strip_bom;
 
 use super::options::TableOptions;
 use super::rows::{Dialect, Row, Sample, Splitter, TextRow};
@@ -67,7 +67,7 @@ fn find(sample: Sample<'_>, dialect: Dialect) -> Vec<Section> {
         let open = sections.last_mut().filter(|it| it.end > start);
         if !has_few_digits(&row)
             || row.mistake.is_some()
-            || splitter.split(without_mark(row.text)).is_err()
+            || splitter.split(strip_bom(row.text)).is_err()
         {
             open.into_iter().for_each(|it| it.rows += 1);
             is_apart = false;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use blockdb::hosting::text::without_mark;
+use blockdb::hosting::text::strip_bom;
 use blockdb::{Error, Result};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -251,7 +251,7 @@ fn ends_with_separator(
     let has_date = |fields: &Fields| fields.texts().iter().any(|it| begins_with_date(it));
     let mut is_dated = false;
     for row in sample.rows(dialect).filter(|row| row.mistake.is_none()) {
-        if splitter.split(without_mark(row.text)).is_err() || splitter.fields.filled() == 0 {
+        if splitter.split(strip_bom(row.text)).is_err() || splitter.fields.filled() == 0 {
             continue;
         }
         let fields = &splitter.fields;

@@ -6,7 +6,7 @@
 use std::ops::ControlFlow;
 
 use blockdb::hosting::system::{Host, Workers};
-use blockdb::hosting::text::without_mark;
+use blockdb::hosting::text::strip_bom;
 use blockdb::{Error, Result};
 
 use super::copy;
@@ -97,7 +97,7 @@ pub fn gather(sample: Sample<'_>, table: &Shape<'_>, options: &TableOptions) -> 
     };
     let mut columns: Vec<ColumnSurvey> = table.names.iter().map(begin).collect();
     let mut counts = RowCounts::default();
-    let workers = Workers::of(&Host::real());
+    let workers = Workers::for_host(&Host::real());
     let has_summaries = options.interprets() && table.dialect.notation != Notation::Escaped;
     let mut summaries = match has_summaries {
         true => Summaries::begin(sample, table),
@@ -149,7 +149,7 @@ impl Shape<'_> {
                 counts.has_ended = true;
                 break;
             }
-            if row.mistake.is_some() || splitter.split(without_mark(row.text)).is_err() {
+            if row.mistake.is_some() || splitter.split(strip_bom(row.text)).is_err() {
                 continue;
             }
             let fields = &splitter.fields;

@@ -12,7 +12,7 @@ pub const TEXTS: (&str, &str) = ("+", ":");
 
 /// A buffer for the text of a number.
 #[doc(hidden)]
-pub type Printed = [u8; 32];
+pub type NumberBuffer = [u8; 32];
 
 /// A decimal number of any precision.
 #[derive(Clone, Copy, Debug)]
@@ -40,25 +40,25 @@ impl<'a> Decimal<'a> {
     }
 
     /// The decimal of a number or of a decimal text.
-    pub fn of(value: &'a Value, space: &'a mut Printed) -> Option<Self> {
-        let mut rest = &mut space[..];
+    pub fn of(value: &'a Value, buffer: &'a mut NumberBuffer) -> Option<Self> {
+        let mut rest = &mut buffer[..];
         match value {
             Value::String(text) => return Decimal::parse(text),
             Value::Int(int) => serde_json::to_writer(&mut rest, int).ok()?,
             Value::Float(float) => serde_json::to_writer(&mut rest, float).ok()?,
             _ => return None,
         }
-        let length = size_of::<Printed>() - rest.len();
-        Decimal::read(&space[..length], true)
+        let length = size_of::<NumberBuffer>() - rest.len();
+        Decimal::read(&buffer[..length], true)
     }
 
     /// `is_internal` is true for a text that the engine has printed. Its exponent may be longer, and may have no sign.
-    fn read(text: &'a [u8], is_own: bool) -> Option<Self> {
+    fn read(text: &'a [u8], is_internal: bool) -> Option<Self> {
         let (sign, text) = split_sign(text);
-        let (whole, rest) = split_digits(text);
+        let (integer_part, rest) = split_digits(text);
         let (fraction, rest) = match rest {
             [b'.', rest @ ..] => Some(split_digits(rest)).filter(|(found, _)| !found.is_empty())?,
-            _ if whole.is_empty() => return None,
+            _ if integer_part.is_empty() => return None,
             _ => (&[][..], rest),
         };
         let exponent = match rest {
@@ -66,30 +66,33 @@ impl<'a> Decimal<'a> {
             [b'e' | b'E', rest @ ..] => {
                 let (sign, rest) = split_sign(rest);
                 let (digits, rest) = split_digits(rest);
-                let is_valid = is_own || (sign.is_some() && (1..=3).contains(&digits.len()));
+                let is_valid = is_internal || (sign.is_some() && (1..=3).contains(&digits.len()));
                 if !is_valid || !rest.is_empty() {
                     return None;
                 }
-                let size = digits.iter().fold(0, |size, digit| size * 10 + i32::from(digit - b'0'));
-                if sign == Some(b'-') { -size } else { size }
+                let magnitude = digits
+                    .iter()
+                    .fold(0, |magnitude, digit| magnitude * 10 + i32::from(digit - b'0'));
+                if sign == Some(b'-') { -magnitude } else { magnitude }
             }
             _ => return None,
         };
         let scale = u16::try_from(fraction.len() as i32 - exponent).unwrap_or(0);
-        let whole = without_first_zeros(whole);
-        let rest = if whole.is_empty() { without_first_zeros(fraction) } else { fraction };
-        let first = exponent + whole.len() as i32 - 1 - (fraction.len() - rest.len()) as i32;
-        let rest = without_last_zeros(rest);
-        let parts = [if rest.is_empty() { without_last_zeros(whole) } else { whole }, rest];
-        let is_zero = whole.is_empty() && rest.is_empty();
+        let integer_part = trim_leading_zeros(integer_part);
+        let rest = if integer_part.is_empty() { trim_leading_zeros(fraction) } else { fraction };
+        let first = exponent + integer_part.len() as i32 - 1 - (fraction.len() - rest.len()) as i32;
+        let rest = trim_trailing_zeros(rest);
+        let parts =
+            [if rest.is_empty() { trim_trailing_zeros(integer_part) } else { integer_part }, rest];
+        let is_zero = integer_part.is_empty() && rest.is_empty();
         let first = if is_zero { 0 } else { first };
         Some(Decimal { is_negative: sign == Some(b'-') && !is_zero, parts, first, scale })
     }
 
     /// The significant digits, each from 0 to 9.
     pub fn digits(&self) -> impl Iterator<Item = u8> + use<'a> {
-        let [whole, fraction] = self.parts;
-        whole.iter().chain(fraction).map(|digit| digit - b'0')
+        let [integer_part, fraction] = self.parts;
+        integer_part.iter().chain(fraction).map(|digit| digit - b'0')
     }
 
     /// The number of significant digits.
@@ -104,12 +107,13 @@ impl<'a> Decimal<'a> {
 
     /// The order of the two numbers.
     pub fn compare(&self, other: &Decimal<'_>) -> Ordering {
-        let size = |it: &Decimal<'_>| (it.precision() > 0, it.first);
-        let absolute = size(self).cmp(&size(other)).then_with(|| self.digits().cmp(other.digits()));
+        let magnitude = |it: &Decimal<'_>| (it.precision() > 0, it.first);
+        let absolute =
+            magnitude(self).cmp(&magnitude(other)).then_with(|| self.digits().cmp(other.digits()));
         match (self.is_negative, other.is_negative) {
             (false, false) => absolute,
             (true, true) => absolute.reverse(),
-            (own, others) => others.cmp(&own),
+            (is_negative, is_other_negative) => is_other_negative.cmp(&is_negative),
         }
     }
 
@@ -137,7 +141,8 @@ impl<'a> Decimal<'a> {
     /// The integer or float that prints as this decimal, if there is one.
     pub fn exact(&self) -> Option<Value> {
         self.closest().filter(|number| {
-            Decimal::of(number, &mut Printed::default()).is_some_and(|it| it.compare(self).is_eq())
+            Decimal::of(number, &mut NumberBuffer::default())
+                .is_some_and(|it| it.compare(self).is_eq())
         })
     }
 }
@@ -153,10 +158,14 @@ fn split_digits(text: &[u8]) -> (&[u8], &[u8]) {
     text.split_at(text.iter().take_while(|byte| byte.is_ascii_digit()).count())
 }
 
-fn without_first_zeros(digits: &[u8]) -> &[u8] {
+fn trim_leading_zeros(digits: &[u8]) -> &[u8] {
     &digits[digits.iter().take_while(|digit| **digit == b'0').count()..]
 }
 
-fn without_last_zeros(digits: &[u8]) -> &[u8] {
+fn trim_trailing_zeros(digits: &[u8]) -> &[u8] {
     &digits[..digits.len() - digits.iter().rev().take_while(|digit| **digit == b'0').count()]
 }
+
+// Programs for version 0.1 use this name.
+#[doc(hidden)]
+pub use self::NumberBuffer as Printed;

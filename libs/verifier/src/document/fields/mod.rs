@@ -9,5 +9,9 @@ pub mod reached;
 pub mod reading;
 
 pub use path::{FieldPath, Target};
-pub use reached::Reached;
+pub use reached::PathValues;
 pub use reading::Reading;
+
+// Programs for version 0.1 use this name.
+#[doc(hidden)]
+pub use self::PathValues as Reached;

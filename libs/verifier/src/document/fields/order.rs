@@ -172,8 +172,8 @@ fn encode_ascending(value: &Value, out: &mut Vec<u8>) {
         Value::Null => out.push(tag::NULL),
         Value::Bool(value) => out.push(if *value { tag::TRUE } else { tag::FALSE }),
         Value::Int(value) => {
-            let (floor, above) = int_parts(*value);
-            put_number(floor, above, out);
+            let (floor, distance) = int_parts(*value);
+            put_number(floor, distance, out);
         }
         Value::Float(value) => put_number(*value, 0, out),
         Value::String(text) => {
@@ -219,11 +219,11 @@ fn has_distance(floor: f64) -> bool {
     floor.abs() >= EXACT_INTEGERS_END
 }
 
-fn put_number(floor: f64, above: u16, out: &mut Vec<u8>) {
+fn put_number(floor: f64, distance: u16, out: &mut Vec<u8>) {
     out.push(tag::NUMBER);
     out.extend_from_slice(&sortable_bits(floor).to_be_bytes());
     if has_distance(floor) {
-        out.extend_from_slice(&above.to_be_bytes());
+        out.extend_from_slice(&distance.to_be_bytes());
     }
 }
 

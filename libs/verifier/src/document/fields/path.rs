@@ -4,7 +4,7 @@
 use std::fmt;
 
 use super::Reading;
-use crate::document::{PROTECTED, Route, Unescaped};
+use crate::document::{ESCAPABLE, Route, Unescaped};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{DOCUMENT_DEPTH_MAX, FIELD_PATH_BYTES_MAX};
 
@@ -80,7 +80,7 @@ impl FieldPath {
                 let needs_backslash = match character {
                     '.' => true,
                     '$' => text.is_empty(),
-                    '\\' => characters.peek().is_none_or(|next| PROTECTED.contains(next)),
+                    '\\' => characters.peek().is_none_or(|next| ESCAPABLE.contains(next)),
                     _ => false,
                 };
                 text.extend(needs_backslash.then_some('\\'));
@@ -104,12 +104,14 @@ impl FieldPath {
         let mut path = String::new();
         for piece in list.split(',') {
             path.push_str(piece);
-            if protects_next(&path) {
+            if ends_with_escape(&path) {
                 path.push(',');
                 continue;
             }
             let trimmed = path.trim();
-            paths.push(if protects_next(trimmed) { path.trim_start() } else { trimmed }.to_owned());
+            paths.push(
+                if ends_with_escape(trimmed) { path.trim_start() } else { trimmed }.to_owned(),
+            );
             path.clear();
         }
         // The list ends with a backslash, and not with the comma that was added.
@@ -209,7 +211,7 @@ pub fn argument<'t>(function: &str, text: &'t str) -> Option<&'t str> {
 }
 
 /// Whether `text` ends with a backslash that is not protected itself.
-fn protects_next(text: &str) -> bool {
+fn ends_with_escape(text: &str) -> bool {
     text.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 

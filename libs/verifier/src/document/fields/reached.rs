@@ -12,7 +12,7 @@ use crate::error::Result;
 
 /// The values at a path.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Reached<'a> {
+pub enum PathValues<'a> {
     /// The value of a path that leads only through objects. It is null if the field is missing, and also if the path
     /// leads through an array in which no object has a value.
     One(Cow<'a, Value>),
@@ -21,29 +21,29 @@ pub enum Reached<'a> {
     Many(Vec<Cow<'a, Value>>),
 }
 
-impl<'a> Reached<'a> {
+impl<'a> PathValues<'a> {
     /// A missing field.
     #[doc(hidden)]
-    pub const MISSING: Self = Reached::One(Cow::Borrowed(&Value::Null));
+    pub const MISSING: Self = PathValues::One(Cow::Borrowed(&Value::Null));
 
     /// The values at `path` in an object.
     pub fn in_object(object: &'a Object, path: &FieldPath) -> Self {
-        let found = path.routes().find_map(|route| Reached::along(object, route));
-        found.map_or(Reached::MISSING, |found| found.read(path))
+        let found = path.routes().find_map(|route| PathValues::follow_route(object, route));
+        found.map_or(PathValues::MISSING, |found| found.apply_conversion(path))
     }
 
     /// The values at `path` in an encoded document. Nothing else is decoded.
     #[inline]
     pub fn in_document(document: DocumentRef<'_>, path: &FieldPath) -> Result<Self> {
         for route in path.routes() {
-            if let Some(found) = decode::reach(document.as_bytes(), route, 1)? {
-                return Ok(found.read(path));
+            if let Some(found) = decode::values_at(document.as_bytes(), route, 1)? {
+                return Ok(found.apply_conversion(path));
             }
         }
-        Ok(Reached::MISSING)
+        Ok(PathValues::MISSING)
     }
 
-    /// Like [`Reached::in_document`], but only if `path` leads through an array and has one value for each of its
+    /// Like [`PathValues::in_document`], but only if `path` leads through an array and has one value for each of its
     /// objects. Also returns the length of the beginning of `path` that names the array.
     #[doc(hidden)]
     pub fn in_one_array(
@@ -51,18 +51,18 @@ impl<'a> Reached<'a> {
         path: &FieldPath,
     ) -> Result<Option<(usize, Self)>> {
         match path.has_plain_dots() {
-            true => decode::reach_in_one_array(document.as_bytes(), path.as_str()),
+            true => decode::values_in_one_array(document.as_bytes(), path.as_str()),
             false => Ok(None),
         }
     }
 
     /// The values at the end of `route`; `None` if all are null. The length of the route limits the recursion.
-    fn along(object: &'a Object, route: Route<'_>) -> Option<Self> {
+    fn follow_route(object: &'a Object, route: Route<'_>) -> Option<Self> {
         route.steps().find_map(|(name, rest)| match (object.get(name)?, rest) {
             (Value::Null, _) => None,
-            (value, None) => Some(Reached::One(Cow::Borrowed(value))),
-            (Value::Object(inner), Some(rest)) => Reached::along(inner, rest),
-            (Value::Array(elements), Some(rest)) => Reached::in_array(elements, rest),
+            (value, None) => Some(PathValues::One(Cow::Borrowed(value))),
+            (Value::Object(inner), Some(rest)) => PathValues::follow_route(inner, rest),
+            (Value::Array(elements), Some(rest)) => PathValues::in_array(elements, rest),
             (_, Some(_)) => None,
         })
     }
@@ -70,31 +70,33 @@ impl<'a> Reached<'a> {
     fn in_array(elements: &'a [Value], route: Route<'_>) -> Option<Self> {
         let mut values = Vec::new();
         for object in elements.iter().filter_map(Value::as_object) {
-            Reached::along(object, route).unwrap_or(Reached::MISSING).append_to(&mut values);
+            PathValues::follow_route(object, route)
+                .unwrap_or(PathValues::MISSING)
+                .append_to(&mut values);
         }
-        Reached::many(values)
+        PathValues::many(values)
     }
 
     pub(in crate::document) fn append_to(self, values: &mut Vec<Cow<'a, Value>>) {
         match self {
-            Reached::One(value) => values.push(value),
-            Reached::Many(inner) => values.extend(inner),
+            PathValues::One(value) => values.push(value),
+            PathValues::Many(inner) => values.extend(inner),
         }
     }
 
     pub(in crate::document) fn many(values: Vec<Cow<'a, Value>>) -> Option<Self> {
-        values.iter().any(|value| !value.is_null()).then_some(Reached::Many(values))
+        values.iter().any(|value| !value.is_null()).then_some(PathValues::Many(values))
     }
 
     /// Applies the reading of `path`, if it has one.
     #[inline]
-    fn read(self, path: &FieldPath) -> Self {
+    fn apply_conversion(self, path: &FieldPath) -> Self {
         let Some(reading) = path.reading() else { return self };
         match self {
-            Reached::One(value) => Reached::One(Cow::Owned(reading.read(&value))),
-            Reached::Many(values) => {
+            PathValues::One(value) => PathValues::One(Cow::Owned(reading.read(&value))),
+            PathValues::Many(values) => {
                 let values = values.iter().map(|value| Cow::Owned(reading.read(value)));
-                Reached::many(values.collect()).unwrap_or(Reached::MISSING)
+                PathValues::many(values.collect()).unwrap_or(PathValues::MISSING)
             }
         }
     }
@@ -102,28 +104,32 @@ impl<'a> Reached<'a> {
     /// All values. There is at least one.
     pub fn values(&self) -> &[Cow<'a, Value>] {
         match self {
-            Reached::One(value) => std::slice::from_ref(value),
-            Reached::Many(values) => values,
+            PathValues::One(value) => std::slice::from_ref(value),
+            PathValues::Many(values) => values,
         }
     }
 
     /// Whether there is no value other than null.
     pub fn is_missing(&self) -> bool {
-        matches!(self, Reached::One(value) if value.is_null())
+        matches!(self, PathValues::One(value) if value.is_null())
     }
 
     /// The single value for a sort or a group. Values from the objects of an array form an array, without nulls.
     #[inline]
     pub fn into_value(self) -> Cow<'a, Value> {
         match self {
-            Reached::One(value) => value,
-            Reached::Many(values) => {
+            PathValues::One(value) => value,
+            PathValues::Many(values) => {
                 let values = values.into_iter().filter(|value| !value.is_null());
                 Cow::Owned(Value::Array(values.map(Cow::into_owned).collect()))
             }
         }
     }
 }
+
+// Programs for version 0.1 use this name.
+#[doc(hidden)]
+pub use self::PathValues as Reached;
 
 #[cfg(test)]
 mod tests {
@@ -141,15 +147,15 @@ mod tests {
         let object = document.to_object();
         let reach = |path: &str| {
             let path = FieldPath::parse(path).unwrap();
-            let reached = Reached::in_object(&object, &path);
+            let reached = PathValues::in_object(&object, &path);
             assert_eq!(
-                Reached::in_document(document.borrowed(), &path).unwrap(),
+                PathValues::in_document(document.borrowed(), &path).unwrap(),
                 reached,
                 "{path}"
             );
             let values = reached.values().iter().map(|value| value.clone().into_owned());
             let values = Value::Array(values.collect());
-            doc! { "many": matches!(reached, Reached::Many(_)), "values": values }
+            doc! { "many": matches!(reached, PathValues::Many(_)), "values": values }
         };
         assert_eq!(reach("o.p.n"), doc! { "many": false, "values": [1] });
         assert_eq!(reach("empty"), doc! { "many": false, "values": [[]] });

@@ -50,18 +50,20 @@ impl Reading {
 /// The moment of a timestamp, of a time as text with an offset, or of a number since 1970, in nanoseconds since 1970.
 #[doc(hidden)]
 pub fn nanos(value: &Value) -> Option<i128> {
-    let unit = |whole: i64| {
-        EPOCH_UNITS.into_iter().find(|per_second| EPOCH_SECONDS.contains(&(whole / per_second)))
+    let unit = |integer_part: i64| {
+        EPOCH_UNITS
+            .into_iter()
+            .find(|per_second| EPOCH_SECONDS.contains(&(integer_part / per_second)))
     };
-    let (whole, fraction) = match value {
+    let (integer_part, fraction) = match value {
         Value::Timestamp(time) => return Some(time.nanos()),
         Value::String(text) => return Timestamp::nanos_of_text(text),
         Value::Int(int) => (*int, 0.0),
         Value::Float(float) if *float < i64::MAX as f64 => (*float as i64, float.fract()),
         _ => return None,
     };
-    let unit_nanos = NANOS_PER_SECOND / i128::from(unit(whole)?);
+    let unit_nanos = NANOS_PER_SECOND / i128::from(unit(integer_part)?);
     // A float of this size is only precise to a microsecond.
     let micros = (fraction * unit_nanos as f64 / 1000.0).round() as i128;
-    Some(i128::from(whole) * unit_nanos + micros * 1000)
+    Some(i128::from(integer_part) * unit_nanos + micros * 1000)
 }

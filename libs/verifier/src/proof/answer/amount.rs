@@ -4,14 +4,14 @@
 use std::fmt;
 
 use crate::document::Value;
-use crate::document::fields::decimal::{Decimal, Printed};
+use crate::document::fields::decimal::{Decimal, NumberBuffer};
 
 /// The digits that an amount can have before its point, and after it.
-const PLACES: i32 = 30;
+const DECIMAL_PLACES: i32 = 30;
 /// The significant digits of an amount. They fit into 127 bits.
 const DIGITS_MAX: usize = 38;
 /// The largest power of ten below 2^64.
-const STEP: u32 = 19;
+const LIMB_DIGITS: u32 = 19;
 
 /// The value that one record adds to a sum: `digits` times ten to the `power`, in units.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,12 +28,12 @@ impl Amount {
         if value.is_null() {
             return Some(Amount::default());
         }
-        let mut space = Printed::default();
-        let decimal = Decimal::of(value, &mut space)?;
-        if decimal.precision() > DIGITS_MAX || decimal.first >= PLACES {
+        let mut buffer = NumberBuffer::default();
+        let decimal = Decimal::of(value, &mut buffer)?;
+        if decimal.precision() > DIGITS_MAX || decimal.first >= DECIMAL_PLACES {
             return None;
         }
-        let power = u8::try_from(decimal.last() + PLACES).ok()?;
+        let power = u8::try_from(decimal.last() + DECIMAL_PLACES).ok()?;
         let digits = decimal.digits().fold(0, |all, digit| all * 10 + i128::from(digit));
         Some(Amount { digits: if decimal.is_negative { -digits } else { digits }, power })
     }
@@ -59,18 +59,18 @@ impl Sum {
         bytes
     }
 
-    fn of(amount: Amount) -> Sum {
-        let size = amount.digits.unsigned_abs();
-        let mut limbs = [size as u64, (size >> 64) as u64, 0, 0];
-        let mut left = amount.power.into();
-        while left > 0 && size > 0 {
-            let step = STEP.min(left);
+    fn from_amount(amount: Amount) -> Sum {
+        let magnitude = amount.digits.unsigned_abs();
+        let mut limbs = [magnitude as u64, (magnitude >> 64) as u64, 0, 0];
+        let mut remaining_power = amount.power.into();
+        while remaining_power > 0 && magnitude > 0 {
+            let step = LIMB_DIGITS.min(remaining_power);
             let mut carry = 0;
             for limb in &mut limbs {
                 carry += u128::from(*limb) * 10_u128.pow(step);
                 (*limb, carry) = (carry as u64, carry >> 64);
             }
-            left -= step;
+            remaining_power -= step;
         }
         if amount.digits < 0 { Sum(limbs).negated() } else { Sum(limbs) }
     }
@@ -94,15 +94,15 @@ impl fmt::Display for Sum {
         let is_negative = self.0[3] >> 63 == 1;
         let mut limbs = if is_negative { self.negated() } else { *self }.0;
         let mut digits = Vec::new();
-        while limbs != [0; 4] || digits.len() <= PLACES as usize {
-            let mut rest = 0;
+        while limbs != [0; 4] || digits.len() <= DECIMAL_PLACES as usize {
+            let mut remainder = 0;
             for limb in limbs.iter_mut().rev() {
-                rest = rest << 64 | u128::from(*limb);
-                (*limb, rest) = ((rest / 10) as u64, rest % 10);
+                remainder = remainder << 64 | u128::from(*limb);
+                (*limb, remainder) = ((remainder / 10) as u64, remainder % 10);
             }
-            digits.push(char::from(b'0' + rest as u8));
+            digits.push(char::from(b'0' + remainder as u8));
         }
-        digits.insert(PLACES as usize, '.');
+        digits.insert(DECIMAL_PLACES as usize, '.');
         let text: String = digits.into_iter().rev().collect();
         let text = text.trim_end_matches('0').trim_end_matches('.');
         write!(f, "{}{text}", if is_negative { "-" } else { "" })
@@ -120,9 +120,9 @@ pub struct Totals {
 
 impl Totals {
     /// These totals with one more entry. A tombstone subtracts its record again.
-    pub fn with(self, amount: Amount, is_ending: bool) -> Totals {
-        let one = Totals { count: 1, sum: Sum::of(amount) };
-        if is_ending { self.minus(one) } else { self.plus(one) }
+    pub fn with(self, amount: Amount, is_tombstone: bool) -> Totals {
+        let one = Totals { count: 1, sum: Sum::from_amount(amount) };
+        if is_tombstone { self.minus(one) } else { self.plus(one) }
     }
 
     /// Adds `other`.

@@ -4,16 +4,17 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::dated::proven_date;
-use super::expected::{Expected, Fate};
-use super::page::{Log, check_runs, value_of};
+use super::as_of_time::proven_date;
+use super::expected_receipt::{ExpectedReceipt, ReceiptOutcome};
+use super::page::{SignedTree, check_runs, map_value};
 use super::{
-    Audited, Auditor, Bound, Definition, Entry, Form, FoundRecord, Head, LogFacts, Page, Pieces,
-    Question, StatedMap, Statement, Totals, after, is_answer, key_bound, results,
+    AnswerDecoder, AuditedCommitment, Auditor, Bound, Definition, Entry, Form, FoundRecord, Head,
+    LogFacts, Page, ProvenQuery, StatedMap, Statement, Totals, after, is_answer, key_bound,
+    results,
 };
 use crate::document::Document;
 use crate::error::{Code, Error, Reason, Result};
-use crate::proof::check::{check_origin, check_since, check_witnesses, collection_of, in_part};
+use crate::proof::check::{check_origin, check_since, check_witnesses, collection_of, part_error};
 use crate::proof::{
     CheckOptions, Checkpoint, Cosigner, LeafKind, Note, Progress, Replacement, Verdict,
     VerifiedCheckpoint, VerifierKeys, hash_leaf, violation,
@@ -50,11 +51,11 @@ pub struct AnswerOptions<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The query. Compare it with yours.
-    pub question: Question,
+    pub question: ProvenQuery,
     /// The map that answers it.
     pub definition: Definition,
     /// The statement. The answer is complete for the leaves before its `end`.
-    pub statement: Audited,
+    pub statement: AuditedCommitment,
     /// The position of the map in it.
     pub map: u64,
     /// The time of the last leaf before `covered`, in microseconds since 1970.
@@ -93,7 +94,7 @@ pub struct AnswerVerdict {
     /// Count and sum, if the answer has this form.
     pub totals: Option<Totals>,
     /// What it says about the record of [`AnswerOptions::expect`].
-    pub expected: Option<Fate>,
+    pub expected: Option<ReceiptOutcome>,
 }
 
 /// Checks an answer with the keys that the caller trusts.
@@ -112,46 +113,50 @@ pub fn check_answer(
             "this is not a completeness proof; `prove_find` makes one, and `check` takes receipts",
         ));
     }
-    let mut pieces = Pieces(answer);
-    let head = pieces.head()?;
+    let mut decoder = AnswerDecoder(answer);
+    let head = decoder.head()?;
     // Verify the checkpoint and the head, and compare both with the caller's expectations.
     let in_checkpoint = |error: Error| {
         let reason = error.reason().unwrap_or(Reason::InvalidCheckpoint);
-        in_part("checkpoint", error).with_reason(reason)
+        part_error("checkpoint", error).with_reason(reason)
     };
     let verified = VerifiedCheckpoint::verify(&head.checkpoint, keys).map_err(in_checkpoint)?;
     let checkpoint = verified.checkpoint();
     check_origin(checkpoint, options.log).map_err(in_checkpoint)?;
     let mut checker = Checker::new(&head, checkpoint)?;
     options.compare(&checker)?;
-    let replaces = Replacement::of(&head.checkpoint, checkpoint).map_err(in_checkpoint)?;
+    let replaces = Replacement::from_note(&head.checkpoint, checkpoint).map_err(in_checkpoint)?;
     let since = check_since(options.log, head.since.as_ref(), checkpoint, replaces.as_ref(), keys);
-    let since = since.map_err(|error| in_part("since", error))?;
-    let expected = options.expect.map(|receipt| Expected { receipt, checkpoint, keys });
+    let since = since.map_err(|error| part_error("since", error))?;
+    let expected = options.expect.map(|receipt| ExpectedReceipt { receipt, checkpoint, keys });
     if let Some(expected) = expected {
         expected.require_history(replaces.as_ref())?;
-        checker.expect(expected.receipt)?;
+        checker.expect_receipt(expected.receipt)?;
     }
     // Check the pages in order, and that none is missing.
     let mut records = Vec::new();
-    for page in pieces {
+    for page in decoder {
         records.extend(checker.page(&page?)?);
     }
-    let fate =
-        expected.map(|it| it.fate(&checker.claim, &records, checker.ended_by)).transpose()?;
+    let receipt_outcome = expected
+        .map(|it| it.find_outcome(&checker.claim, &records, checker.superseded_by))
+        .transpose()?;
     let lost = expected.filter(|it| checker.lacks_expected && it.is_replaced());
     let totals = checker.finish().map_err(|error| match lost {
-        Some(expected) if error.code() == Code::IntegrityViolation => expected.replaced(),
+        Some(expected) if error.code() == Code::IntegrityViolation => expected.replaced_error(),
         _ => error,
     })?;
     // Check the remaining requirements: freshness, witnesses and the auditor.
-    if let Some(held) = options.log.since {
-        let size = Checkpoint::parse_text(Note::parse(held)?.text())?.size;
+    if let Some(known_note) = options.log.since {
+        let size = Checkpoint::parse_text(Note::parse(known_note)?.text())?.size;
         checker.claim.require_for(size, options.as_of_seq)?;
     }
     check_witnesses(&verified, options.log.witnesses_min.max(keys.witnesses_min()))?;
     Ok(AnswerVerdict {
-        auditor: options.auditor.map(|auditor| auditor.require(&checker.claim)).transpose()?,
+        auditor: options
+            .auditor
+            .map(|auditor| auditor.require_signature(&checker.claim))
+            .transpose()?,
         claim: checker.claim,
         collection: collection_of(&checkpoint.origin).to_owned(),
         checkpoint: checkpoint.clone(),
@@ -160,7 +165,7 @@ pub fn check_answer(
         replaces,
         records,
         totals,
-        expected: fate,
+        expected: receipt_outcome,
     })
 }
 
@@ -169,27 +174,29 @@ impl AnswerOptions<'_> {
     /// because totals have none, and could pass for a proof of absence.
     pub fn with_form(self, history: bool, totals: bool) -> Result<Self> {
         let form = Form::of(history, totals || self.sum.is_some())?;
-        let is_named = form != Form::Records || self.filter.is_some() || self.log.key.is_some();
-        Ok(AnswerOptions { form: is_named.then_some(form), ..self })
+        let has_expectation =
+            form != Form::Records || self.filter.is_some() || self.log.key.is_some();
+        Ok(AnswerOptions { form: has_expectation.then_some(form), ..self })
     }
 
     /// Refuses the answer to another query.
     pub fn compare(&self, checker: &Checker) -> Result<()> {
         let claim = &checker.claim;
         let StatedMap { definition, kinds, .. } = &checker.map;
-        let Question { filter, form, as_of_seq } = &claim.question;
+        let ProvenQuery { filter, form, as_of_seq } = &claim.question;
         // Filters such as `17` and `{"$eq": 17.0}` have the same window, and so the same result.
         let window = |filter: &Document| {
-            Question { filter: filter.clone(), ..claim.question }.window(definition, kinds).ok()
+            ProvenQuery { filter: filter.clone(), ..claim.question }.window(definition, kinds).ok()
         };
-        let is_named = self.filter.is_some() || self.log.key.is_some() || self.as_of_seq.is_some();
-        let other = if self.filter.is_some_and(|expected| window(expected) != window(filter))
+        let has_expectation =
+            self.filter.is_some() || self.log.key.is_some() || self.as_of_seq.is_some();
+        let difference = if self.filter.is_some_and(|expected| window(expected) != window(filter))
             || self.log.key.is_some_and(|key| claim.question.key().as_deref() != Some(key))
         {
             format!("the filter {filter}")
         } else if let Some(expected) = self.form.filter(|expected| expected != form) {
             format!("the form {}, and not {}", form.as_str(), expected.as_str())
-        } else if is_named && self.as_of_seq != *as_of_seq {
+        } else if has_expectation && self.as_of_seq != *as_of_seq {
             as_of_seq.map_or("no as_of_seq".to_owned(), |seq| format!("as_of_seq {seq}"))
         } else if self.sum.is_some()
             && (*form != Form::Totals || self.sum != claim.definition.sum())
@@ -199,7 +206,7 @@ impl AnswerOptions<'_> {
         } else {
             return Ok(());
         };
-        Err(Error::because(Reason::OtherQuestion, format!("{OTHER_QUESTION}: it has {other}")))
+        Err(Error::because(Reason::OtherQuestion, format!("{OTHER_QUESTION}: it has {difference}")))
     }
 }
 
@@ -211,8 +218,8 @@ impl Claim {
 
     /// Like [`Claim::require`], for a reader who has requested the state at `requested_seq`. An answer as of another
     /// position ends there.
-    pub fn require_for(&self, size: u64, asked: Option<u64>) -> Result<()> {
-        let position = self.earlier_position().filter(|seq| Some(*seq) != asked);
+    pub fn require_for(&self, size: u64, requested_seq: Option<u64>) -> Result<()> {
+        let position = self.earlier_position().filter(|seq| Some(*seq) != requested_seq);
         let end = position.map_or(self.covered, |seq| seq + 1);
         if end >= size {
             return Ok(());
@@ -235,18 +242,18 @@ impl Claim {
 pub struct Checker {
     /// What the head proves.
     pub claim: Claim,
-    log: Log,
+    log: SignedTree,
     collection: [u8; 16],
     map: StatedMap,
     /// The part of the query's window that no page has shown yet.
     rest: Range<Bound>,
     totals: Totals,
     /// The entry of the caller's receipt, if it is in the window.
-    expected: Option<ExpectedEntry>,
+    expected_entry: Option<ExpectedEntry>,
     /// Whether a page has covered the position of this entry without containing it.
     lacks_expected: bool,
     /// The position of the revision that has replaced this entry in an index.
-    ended_by: Option<u64>,
+    superseded_by: Option<u64>,
 }
 
 /// The map entry that the record of a receipt must have.
@@ -261,24 +268,24 @@ struct ExpectedEntry {
 impl Checker {
     /// Checks the head against `checkpoint`, which the caller has verified.
     pub fn new(head: &Head, checkpoint: &Checkpoint) -> Result<Checker> {
-        Checker::of_head(head, checkpoint).map_err(|error| in_part("head", error))
+        Checker::check_head(head, checkpoint).map_err(|error| part_error("head", error))
     }
 
-    fn of_head(head: &Head, checkpoint: &Checkpoint) -> Result<Checker> {
-        let log = Log { size: checkpoint.size, root: checkpoint.root };
+    fn check_head(head: &Head, checkpoint: &Checkpoint) -> Result<Checker> {
+        let log = SignedTree { size: checkpoint.size, root: checkpoint.root };
         if head.leaves.len() > HEADERS_MAX + 2 {
             return Err(violation("it has too many leaves"));
         }
         // Prove the leaves, and find the one statement among them.
-        let (leaves, root) = log.check(&head.leaves, &head.path)?;
-        let mut others = leaves
-            .iter()
-            .zip(&head.leaves)
-            .filter(|(leaf, shown)| leaf.kind != LeafKind::BlockHeader || shown.opening.is_some());
-        let (Some((leaf, shown)), None) = (others.next(), others.next()) else {
+        let (leaves, root) = log.verify_leaves(&head.leaves, &head.path)?;
+        let mut others = leaves.iter().zip(&head.leaves).filter(|(leaf, disclosed)| {
+            leaf.kind != LeafKind::BlockHeader || disclosed.opening.is_some()
+        });
+        let (Some((leaf, disclosed)), None) = (others.next(), others.next()) else {
             return Err(violation("its leaves are not one statement and headers of blocks"));
         };
-        let body = shown.opening.as_ref().map(|opening| opening.body.clone()).unwrap_or_default();
+        let body =
+            disclosed.opening.as_ref().map(|opening| opening.body.clone()).unwrap_or_default();
         let statement = Statement::of_leaf(leaf.kind, leaf.seq, &body.into())?;
         let Some(Statement { end, erased, maps }) = statement else {
             return Err(violation(format!("leaf {} is not a statement", leaf.seq)));
@@ -301,9 +308,9 @@ impl Checker {
         let mut claim = Claim {
             question: head.question.clone(),
             definition: map.definition.clone(),
-            statement: Audited {
+            statement: AuditedCommitment {
                 seq: leaf.seq,
-                leaf_hash: hash_leaf(&shown.leaf),
+                leaf_hash: hash_leaf(&disclosed.leaf),
                 end,
                 root,
                 map: None,
@@ -313,11 +320,11 @@ impl Checker {
             as_of_us: proven_date(&head.checkpoint, &log, head.question.as_of_seq)?,
             covered,
             erased,
-            facts: LogFacts::of_note(&head.checkpoint, &log, end)?,
+            facts: LogFacts::from_note(&head.checkpoint, &log, end)?,
             other_types: BTreeSet::new(),
         };
         claim.check_facts()?;
-        claim.note_named_types(&head.checkpoint)?;
+        claim.add_claimed_types(&head.checkpoint)?;
         claim.require(head.question.as_of_seq.map_or(0, |seq| seq.saturating_add(1)))?;
         let collection = leaf.collection;
         let totals = Totals::default();
@@ -328,9 +335,9 @@ impl Checker {
             map,
             rest,
             totals,
-            expected: None,
+            expected_entry: None,
             lacks_expected: false,
-            ended_by: None,
+            superseded_by: None,
         })
     }
 
@@ -349,7 +356,7 @@ impl Checker {
         Ok(())
     }
 
-    fn expect(&mut self, receipt: &Verdict) -> Result<()> {
+    fn expect_receipt(&mut self, receipt: &Verdict) -> Result<()> {
         let leaf = &receipt.leaf;
         let definition = &self.map.definition;
         let is_erasable = !definition.is_of_keys() || leaf.key.is_none();
@@ -361,25 +368,25 @@ impl Checker {
             "it has no document"
         } else {
             let body = receipt.body.clone().map(|body| Document::from_canonical(body.into()));
-            let value = value_of(
+            let value = map_value(
                 definition,
                 &receipt.key,
                 body.transpose()?.as_ref(),
                 leaf.actor.as_deref(),
             );
             // A record that the map cannot contain was erased before, or the audit reports it.
-            let place = value.ok().map(|bytes| Bound { bytes, seq: leaf.seq });
-            let is_asked = self.claim.question.as_of_seq.is_none_or(|seq| leaf.seq <= seq);
-            let place = place.filter(|place| self.rest.contains(place));
-            if place.is_some() && is_asked && leaf.seq >= self.claim.statement.end {
+            let bound = value.ok().map(|bytes| Bound { bytes, seq: leaf.seq });
+            let is_in_scope = self.claim.question.as_of_seq.is_none_or(|seq| leaf.seq <= seq);
+            let bound = bound.filter(|bound| self.rest.contains(bound));
+            if bound.is_some() && is_in_scope && leaf.seq >= self.claim.statement.end {
                 let detail = format!(
                     "the completeness proof is older than the record of the receipt, seq {}, and so lacks it; request a new one",
                     leaf.seq
                 );
                 return Err(Error::new(Code::Unverified, detail));
             }
-            let place = place.filter(|_| leaf.seq < self.claim.statement.end);
-            self.expected = place.map(|place| ExpectedEntry { bound: place, is_erasable });
+            let bound = bound.filter(|_| leaf.seq < self.claim.statement.end);
+            self.expected_entry = bound.map(|bound| ExpectedEntry { bound, is_erasable });
             return Ok(());
         };
         Err(Error::invalid(format!(
@@ -389,35 +396,36 @@ impl Checker {
 
     /// Checks the next page, and returns its records.
     pub fn page(&mut self, page: &Page) -> Result<Vec<FoundRecord>> {
-        self.next_page(page).map_err(|error| in_part("page", error))
+        self.check_page(page).map_err(|error| part_error("page", error))
     }
 
-    fn next_page(&mut self, page: &Page) -> Result<Vec<FoundRecord>> {
+    fn check_page(&mut self, page: &Page) -> Result<Vec<FoundRecord>> {
         let question = &self.claim.question;
         let definition = &self.map.definition;
         let (entries, totals) = check_runs(page, &self.map, question.form)?;
-        let next = self.continues(page, &entries)?;
-        let wanted = results(question, definition, &entries)?;
-        let records = self.log.records(page, &wanted, (definition, self.collection))?;
-        if let Some(ExpectedEntry { bound: place, .. }) = &self.expected {
+        let next = self.check_page_bounds(page, &entries)?;
+        let result_entries = results(question, definition, &entries)?;
+        let records =
+            self.log.verify_records(page, &result_entries, (definition, self.collection))?;
+        if let Some(ExpectedEntry { bound, .. }) = &self.expected_entry {
             // Older revisions of a key may be skipped, but a newer one must not.
-            let entry = Entry { value: &place.bytes, seq: place.seq, by: 0 };
+            let entry = Entry { value: &bound.bytes, seq: bound.seq, by: 0 };
             self.lacks_expected |=
-                (&page.from..&page.to).contains(&place) && entries.binary_search(&entry).is_err();
-            let ending = entries.iter().find(|it| it.seq == place.seq && it.by > 0);
-            self.ended_by = self.ended_by.or(ending.map(|it| it.by));
+                (&page.from..&page.to).contains(&bound) && entries.binary_search(&entry).is_err();
+            let tombstone = entries.iter().find(|it| it.seq == bound.seq && it.by > 0);
+            self.superseded_by = self.superseded_by.or(tombstone.map(|it| it.by));
         }
-        self.claim.note_types(&self.map, page);
+        self.claim.add_proven_types(&self.map, page);
         self.rest.start = next;
         self.totals = totals;
         Ok(records)
     }
 
     /// Checks that a page begins where the last one has soft-deleted. Returns where the next one must begin.
-    fn continues(&self, page: &Page, entries: &[Entry<'_>]) -> Result<Bound> {
+    fn check_page_bounds(&self, page: &Page, entries: &[Entry<'_>]) -> Result<Bound> {
         let Page { from, to, .. } = page;
         let Range { start, end } = &self.rest;
-        let Question { form, as_of_seq, .. } = &self.claim.question;
+        let ProvenQuery { form, as_of_seq, .. } = &self.claim.question;
         let wants_newest = *form == Form::Records && self.map.definition.is_of_keys();
         // So the proof of the newest revision does not grow with the history.
         let skips_older = wants_newest
@@ -451,7 +459,7 @@ impl Checker {
     /// Fails if pages are missing. Returns the totals, if the answer has this form.
     pub fn finish(&self) -> Result<Option<Totals>> {
         if let Some(ExpectedEntry { bound: Bound { seq, .. }, is_erasable }) =
-            self.expected.as_ref().filter(|_| self.lacks_expected)
+            self.expected_entry.as_ref().filter(|_| self.lacks_expected)
         {
             let found = format!(
                 "the record of the receipt, seq {seq}, belongs in the result and is missing"

@@ -5,7 +5,7 @@ use minicbor::Encoder;
 use super::Amount;
 use crate::document::fields::decimal::Decimal;
 use crate::document::fields::reading::nanos;
-use crate::document::fields::{FieldPath, Reached, Target, order};
+use crate::document::fields::{FieldPath, PathValues, Target, order};
 use crate::document::{DocumentRef, Value};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{INDEX_FIELDS_MAX, INDEX_VALUE_BYTES_MAX};
@@ -75,7 +75,7 @@ impl Definition {
         for target in &self.fields {
             let start = out.len();
             match target.field() {
-                Some(path) => order::encode(&single(document, path)?, false, out),
+                Some(path) => order::encode(&single_value(document, path)?, false, out),
                 None => order::encode(&actor.into(), false, out),
             }
             let bytes = out.len() - start;
@@ -91,7 +91,7 @@ impl Definition {
     #[doc(hidden)]
     pub fn amount(&self, document: DocumentRef<'_>) -> Result<Amount> {
         let Some(path) = &self.sum else { return Ok(Amount::default()) };
-        let value = single(document, path)?;
+        let value = single_value(document, path)?;
         Amount::of(&value).ok_or_else(|| {
             Error::invalid(format!(
                 "the field {path} is summed up, so it must be a number, decimal text or null, with at most 30 digits on each \
@@ -109,9 +109,9 @@ impl Definition {
     }
 }
 
-fn single(document: DocumentRef<'_>, path: &FieldPath) -> Result<Value> {
-    match Reached::in_document(document, path)? {
-        Reached::One(value) if value.as_array().is_none() => Ok(value.into_owned()),
+fn single_value(document: DocumentRef<'_>, path: &FieldPath) -> Result<Value> {
+    match PathValues::in_document(document, path)? {
+        PathValues::One(value) if value.as_array().is_none() => Ok(value.into_owned()),
         _ => Err(Error::invalid(format!(
             "the field {path} is an array or is inside one; a provable index needs one value for each record"
         ))),
@@ -121,9 +121,9 @@ fn single(document: DocumentRef<'_>, path: &FieldPath) -> Result<Value> {
 /// The kinds of values in one field of a map that queries also compare with operands of other types. Such matches are
 /// outside the window of the operand, so an answer could not show them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Kinds(pub u8);
+pub struct ValueKinds(pub u8);
 
-impl Kinds {
+impl ValueKinds {
     /// Any text.
     pub const TEXT: u8 = 1;
     /// Decimal text.
@@ -134,8 +134,8 @@ impl Kinds {
     pub const TIME_NUMBER: u8 = 8;
 
     /// Adds the value of an entry to the kinds of each field. A sentinel adds nothing.
-    pub fn add(all: &mut [Kinds], mut value: &[u8]) {
-        for Kinds(kinds) in all {
+    pub fn add(field_kinds: &mut [ValueKinds], mut value: &[u8]) {
+        for ValueKinds(kinds) in field_kinds {
             let Some(value) = order::decode(&mut value, false) else { return };
             let is_time = |bit: u8| if nanos(&value).is_some() { bit } else { 0 };
             *kinds |= match &value {

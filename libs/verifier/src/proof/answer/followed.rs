@@ -6,7 +6,7 @@ mod columns;
 mod coverage;
 
 pub use self::columns::{ColumnChange, author, changed_columns, is_migrated};
-pub use self::coverage::{Coverage, Doubt, LAG_US_MAX};
+pub use self::coverage::{Coverage, CoverageWarning, LAG_US_MAX};
 use crate::document::{Document, Object, Timestamp, Value};
 use crate::error::Result;
 use crate::proof::{Assessment, Standing};
@@ -85,9 +85,9 @@ impl Gap {
     }
 
     /// Adds the gap to a verdict. It is a warning if it is relevant to the result.
-    pub fn assess(&self, assessment: &mut Assessment, matters: bool) {
+    pub fn assess(&self, assessment: &mut Assessment, is_relevant: bool) {
         let text = format!("the collection has {self}");
-        match matters {
+        match is_relevant {
             true => assessment.mention("completeness", Standing::Open, text),
             false => assessment.limit("coverage", Standing::Open, text),
         }

@@ -15,19 +15,19 @@ use crate::proof::Hash;
 pub type Secret = [u8; 16];
 
 // The first byte of each hashed message separates its domain from the others.
-const BLIND: u8 = 0x10;
-const CHAIN_END: u8 = 0x11;
-const CHAIN_LINK: u8 = 0x12;
-const FIRST_COUNT: u8 = 0x13;
-const MASK: u8 = 0x14;
-const TOTALS: u8 = 0x15;
-const COUNTED: u8 = 0x16;
-const FIRST_SUM: u8 = 0x17;
+const BLIND_PREFIX: u8 = 0x10;
+const CHAIN_END_PREFIX: u8 = 0x11;
+const CHAIN_LINK_PREFIX: u8 = 0x12;
+const FIRST_COUNT_PREFIX: u8 = 0x13;
+const MASK_PREFIX: u8 = 0x14;
+const TOTALS_PREFIX: u8 = 0x15;
+const INDEX_ENTRY_PREFIX: u8 = 0x16;
+const FIRST_SUM_PREFIX: u8 = 0x17;
 
 /// The values of the two entries that each run has at its ends.
 pub const SENTINELS: [[u8; 1]; 2] = [[0x00], [0xff]];
 
-fn join<const N: usize>(prefix: u8, parts: &[&[u8]]) -> [u8; N] {
+fn prefixed_message<const N: usize>(prefix: u8, parts: &[&[u8]]) -> [u8; N] {
     let mut message = [prefix; N];
     let mut at = 1;
     for part in parts {
@@ -62,18 +62,18 @@ pub fn map_key(first_salt: &[u8; 16], definition: &Definition) -> Secret {
 }
 
 /// The message whose hash begins with the blind of an entry.
-pub fn blind(key: &Secret, salt: &[u8; 16], seq: u64, by: u64) -> [u8; 49] {
-    join(BLIND, &[key, salt, &seq.to_be_bytes(), &by.to_be_bytes()])
+pub fn blind(key: &Secret, salt: &[u8; 16], seq: u64, superseded_by: u64) -> [u8; 49] {
+    prefixed_message(BLIND_PREFIX, &[key, salt, &seq.to_be_bytes(), &superseded_by.to_be_bytes()])
 }
 
 /// The message of the chain's hash after the last byte of the value.
-pub fn chain_end(blind: &Secret, seq: u64, by: u64) -> [u8; 33] {
-    join(CHAIN_END, &[blind, &seq.to_be_bytes(), &by.to_be_bytes()])
+pub fn chain_end(blind: &Secret, seq: u64, superseded_by: u64) -> [u8; 33] {
+    prefixed_message(CHAIN_END_PREFIX, &[blind, &seq.to_be_bytes(), &superseded_by.to_be_bytes()])
 }
 
 /// The message of the chain's hash at `byte`, if `rest` is the one after it.
 pub fn chain_link(byte: u8, rest: &Hash) -> [u8; 34] {
-    join(CHAIN_LINK, &[&[byte], rest])
+    prefixed_message(CHAIN_LINK_PREFIX, &[&[byte], rest])
 }
 
 /// The chain's hash before `bytes`, if `rest` is the one after them.
@@ -83,12 +83,12 @@ pub fn chain(bytes: &[u8], rest: Hash) -> Hash {
 
 /// The message whose hash hides the running totals of an entry.
 pub fn totals(mask: &Secret, totals: &Totals) -> [u8; 57] {
-    join(TOTALS, &[mask, &totals.count.to_be_bytes(), &totals.sum.to_bytes()])
+    prefixed_message(TOTALS_PREFIX, &[mask, &totals.count.to_be_bytes(), &totals.sum.to_bytes()])
 }
 
 /// The message of an entry's hash in an index map.
 pub fn counted(chain: &Hash, totals: &Hash) -> [u8; 65] {
-    join(COUNTED, &[chain, totals])
+    prefixed_message(INDEX_ENTRY_PREFIX, &[chain, totals])
 }
 
 /// The seed of the masks of one run: the key of its map, its range of leaves, and its number of entries.
@@ -107,13 +107,14 @@ impl Masks {
 
     /// The totals before the first entry. They are secret, so only differences have a meaning.
     pub fn first_totals(&self) -> Totals {
-        let [count, sum] = [FIRST_COUNT, FIRST_SUM].map(|it| hash(&join::<41>(it, &[&self.0])));
+        let [count, sum] = [FIRST_COUNT_PREFIX, FIRST_SUM_PREFIX]
+            .map(|it| hash(&prefixed_message::<41>(it, &[&self.0])));
         Totals { count: u64::from_be_bytes(count.as_chunks().0[0]), sum: Sum::from_bytes(&sum) }
     }
 
     /// The message whose hash begins with the mask of the entry at `position`.
     pub fn mask(&self, position: u64) -> [u8; 49] {
-        join(MASK, &[&self.0, &position.to_be_bytes()])
+        prefixed_message(MASK_PREFIX, &[&self.0, &position.to_be_bytes()])
     }
 }
 

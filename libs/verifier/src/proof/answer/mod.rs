@@ -20,36 +20,43 @@
 //! `docs/internals/format/answer.md` describes every byte.
 
 mod amount;
-mod audited;
+mod as_of_time;
+mod attestation;
+mod caveats;
 mod check;
-mod dated;
 mod definition;
-mod erased;
-mod expected;
-mod facts;
-mod file;
+mod encoding;
+mod erasure_proof;
+mod expected_receipt;
 pub mod followed;
 pub mod hashes;
-mod meaning;
+mod log_facts;
+mod map_commitment;
 mod page;
 pub mod period;
-mod question;
-mod statement;
-mod types;
+mod query;
+mod type_mismatch;
 
 pub use amount::{Amount, Sum, Totals};
-pub use audited::{Audited, Auditor};
+pub use as_of_time::date_line;
+pub use attestation::{AuditedCommitment, Auditor};
 pub use check::{AnswerOptions, AnswerVerdict, Checker, Claim, OTHER_QUESTION, check_answer};
-pub use dated::date_line;
-pub use definition::{Definition, Kinds};
-pub use erased::erasure_line;
-pub(crate) use erased::proven_erasure;
-pub use expected::Fate;
-pub use facts::LogFacts;
-pub use file::{
-    ANSWER_MARK, Answer, Content, Head, Page, Pieces, Running, ShownEntry, ShownLeaf, ShownRun,
-    is_answer,
+pub use definition::{Definition, ValueKinds};
+pub use encoding::{
+    ANSWER_MARK, Answer, AnswerDecoder, Content, Head, Page, RunningTotals, ShownEntry, ShownLeaf,
+    ShownRun, is_answer,
 };
+pub use erasure_proof::erasure_line;
+pub(crate) use erasure_proof::proven_erasure;
+pub use expected_receipt::ReceiptOutcome;
+pub use log_facts::LogFacts;
+pub use map_commitment::{RUNS_MAX, StatedMap, Statement};
 pub use page::{Entry, FoundRecord, results};
-pub use question::{Bound, Form, Question, after, key_bound};
-pub use statement::{RUNS_MAX, StatedMap, Statement};
+pub use query::{Bound, Form, ProvenQuery, after, key_bound};
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{
+    AnswerDecoder as Pieces, AuditedCommitment as Audited, ProvenQuery as Question,
+    ReceiptOutcome as Fate, RunningTotals as Running, ValueKinds as Kinds,
+};

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::hashes::{self, hash};
 use super::{
-    Bound, Content, Definition, Form, Page, Question, Running, ShownEntry, ShownLeaf, ShownRun,
-    StatedMap, Totals, key_bound,
+    Bound, Content, Definition, Form, Page, ProvenQuery, RunningTotals, ShownEntry, ShownLeaf,
+    ShownRun, StatedMap, Totals, key_bound,
 };
 use crate::document::Document;
 use crate::error::Result;
@@ -38,14 +38,14 @@ pub struct FoundRecord {
 
 /// The entries among the sorted `entries` whose records answer a query.
 pub fn results<'a>(
-    question: &Question,
+    question: &ProvenQuery,
     definition: &Definition,
     entries: &[Entry<'a>],
 ) -> Result<Vec<Entry<'a>>> {
     let last_seq = question.as_of_seq.unwrap_or(u64::MAX);
-    let mut found: Vec<Entry<'a>> = Vec::new();
+    let mut live: Vec<Entry<'a>> = Vec::new();
     for entry in entries.iter().filter(|entry| entry.seq <= last_seq && entry.by <= last_seq) {
-        let before = found.last().filter(|before| before.value == entry.value);
+        let before = live.last().filter(|before| before.value == entry.value);
         if entry.by > 0 {
             if definition.is_of_keys() || before.is_none_or(|before| before.seq != entry.seq) {
                 return Err(violation(format!(
@@ -53,15 +53,15 @@ pub fn results<'a>(
                     entry.seq
                 )));
             }
-            found.pop();
+            live.pop();
             continue;
         }
         if before.is_some() && definition.is_of_keys() && question.form == Form::Records {
-            found.pop();
+            live.pop();
         }
-        found.push(*entry);
+        live.push(*entry);
     }
-    Ok(found)
+    Ok(live)
 }
 
 /// Checks all runs of a page. Returns the sorted entries between its bounds, or their totals if the form asks for
@@ -82,20 +82,23 @@ pub(super) fn check_runs<'p>(
     let mut totals = Totals::default();
     let mut trees = Vec::new();
     for (run, seqs) in page.runs.iter().zip(map.runs()) {
-        trees.push((seqs.end, run.count, tree_of(run, form, map.definition.is_of_keys())?));
+        trees.push((seqs.end, run.count, run_root(run, form, map.definition.is_of_keys())?));
         let [lower, inside @ .., upper] = &run.entries[..] else {
             return Err(violation("a run lacks a neighbour"));
         };
-        if !is_below(lower, &page.from) || !is_from(upper, &page.to) {
+        if !is_below(lower, &page.from) || !is_at_or_above(upper, &page.to) {
             return Err(violation(
                 "a neighbour is not outside the window, so entries can be missing",
             ));
         }
-        if !inside.iter().all(|entry| is_from(entry, &page.from) && is_below(entry, &page.to)) {
+        if !inside
+            .iter()
+            .all(|entry| is_at_or_above(entry, &page.from) && is_below(entry, &page.to))
+        {
             return Err(violation("an entry is not inside the window"));
         }
         match (form, lower.running, inside.last().map(|last| last.running)) {
-            (Form::Totals, Running::Open(_, before), Some(Running::Open(_, after))) => {
+            (Form::Totals, RunningTotals::Open(_, before), Some(RunningTotals::Open(_, after))) => {
                 totals = totals.plus(after.minus(before));
             }
             (Form::Totals, ..) => {}
@@ -110,11 +113,11 @@ pub(super) fn check_runs<'p>(
 }
 
 /// The root of the tree that the entries and the path of a run lead to.
-fn tree_of(run: &ShownRun, form: Form, is_of_keys: bool) -> Result<Hash> {
+fn run_root(run: &ShownRun, form: Form, is_of_keys: bool) -> Result<Hash> {
     let last = run.below.checked_add(run.inside).filter(|last| *last < run.count.saturating_sub(1));
     let last = last.ok_or_else(|| violation("a window ends outside its run"))?;
-    let shown = if form == Form::Totals { run.inside.min(2) } else { run.inside };
-    if run.entries.len() as u64 != shown + 2 {
+    let disclosed_count = if form == Form::Totals { run.inside.min(2) } else { run.inside };
+    if run.entries.len() as u64 != disclosed_count + 2 {
         return Err(violation("a run does not have the stated number of entries"));
     }
     let mut leaves = Vec::with_capacity(run.entries.len());
@@ -131,9 +134,11 @@ fn tree_of(run: &ShownRun, form: Form, is_of_keys: bool) -> Result<Hash> {
         leaves.push((
             position,
             match (&entry.running, is_of_keys, is_open) {
-                (Running::Absent, true, _) => chain,
-                (Running::Hidden(totals), false, false) => hash(&hashes::counted(&chain, totals)),
-                (Running::Open(mask, totals), false, true) => {
+                (RunningTotals::Absent, true, _) => chain,
+                (RunningTotals::Hidden(totals), false, false) => {
+                    hash(&hashes::counted(&chain, totals))
+                }
+                (RunningTotals::Open(mask, totals), false, true) => {
                     hash(&hashes::counted(&chain, &hash(&hashes::totals(mask, totals))))
                 }
                 _ => return Err(violation("an entry has totals of the wrong form")),
@@ -151,7 +156,7 @@ fn is_below(entry: &ShownEntry, bound: &Bound) -> bool {
 }
 
 /// Whether an entry is provably at or above a bound. For a disclosed prefix, both this and `is_below` can be false.
-fn is_from(entry: &ShownEntry, bound: &Bound) -> bool {
+fn is_at_or_above(entry: &ShownEntry, bound: &Bound) -> bool {
     match &entry.content {
         Content::Whole { value, seq, .. } => !bound.is_above(value, *seq),
         Content::Cut { bytes, .. } => !bound.is_above(bytes, 0),
@@ -164,13 +169,14 @@ fn add_entries<'p>(
     entries: &mut Vec<Entry<'p>>,
 ) -> Result<()> {
     let start = entries.len();
-    for shown in inside {
-        let Content::Whole { value, seq, by, .. } = &shown.content else {
+    for disclosed in inside {
+        let Content::Whole { value, seq, by, .. } = &disclosed.content else {
             return Err(violation("an entry inside the window is cut"));
         };
         let entry = Entry { value, seq: *seq, by: *by };
-        let is_own = if *by == 0 { seqs.contains(seq) } else { seqs.contains(by) && seq < by };
-        if !is_own || entries[start..].last().is_some_and(|before| *before >= entry) {
+        let belongs_to_run =
+            if *by == 0 { seqs.contains(seq) } else { seqs.contains(by) && seq < by };
+        if !belongs_to_run || entries[start..].last().is_some_and(|before| *before >= entry) {
             return Err(violation(format!("the entry of leaf {seq} is at the wrong position")));
         }
         entries.push(entry);
@@ -180,22 +186,22 @@ fn add_entries<'p>(
 
 /// The checkpoint to which the leaves of an answer belong.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Log {
+pub(super) struct SignedTree {
     pub size: u64,
     pub root: Hash,
 }
 
-impl Log {
+impl SignedTree {
     /// Checks that all leaves are in the log, and match their bodies. Also returns the root of the log up to the first
     /// one.
-    pub fn check<'s>(
+    pub fn verify_leaves<'s>(
         &self,
-        shown: &'s [ShownLeaf],
+        disclosed: &'s [ShownLeaf],
         path: &[Hash],
     ) -> Result<(Vec<LeafRef<'s>>, Hash)> {
         let mut leaves = Vec::new();
         let mut hashes = Vec::new();
-        for ShownLeaf { leaf: bytes, opening } in shown {
+        for ShownLeaf { leaf: bytes, opening } in disclosed {
             let leaf = decode_leaf(bytes)?;
             opening.iter().try_for_each(|opening| leaf.check_body(&opening.salt, &opening.body))?;
             hashes.push((leaf.seq, hash_leaf(bytes)));
@@ -213,61 +219,68 @@ impl Log {
 
     /// Checks that a page has the record of each entry in `result_entries`, and no other leaves except erasures of
     /// them.
-    pub fn records(
+    pub fn verify_records(
         &self,
         page: &Page,
-        wanted: &[Entry<'_>],
+        result_entries: &[Entry<'_>],
         (definition, collection): (&Definition, [u8; 16]),
     ) -> Result<Vec<FoundRecord>> {
-        if wanted.is_empty() && page.leaves.is_empty() && page.path.is_empty() {
+        if result_entries.is_empty() && page.leaves.is_empty() && page.path.is_empty() {
             return Ok(Vec::new());
         }
-        let (leaves, _) = self.check(&page.leaves, &page.path)?;
-        let body = |at: usize| page.leaves[at].opening.as_ref().map(|opening| &opening.body[..]);
+        let (leaves, _) = self.verify_leaves(&page.leaves, &page.path)?;
+        let body =
+            |index: usize| page.leaves[index].opening.as_ref().map(|opening| &opening.body[..]);
         let mut erasures = Vec::new();
-        for (at, leaf) in leaves.iter().enumerate() {
-            if let Some(body) = body(at).filter(|_| leaf.kind == LeafKind::Erasure) {
-                erasures.push((at, Erasure::from_document(&document(body)?, leaf.seq)?));
+        for (index, leaf) in leaves.iter().enumerate() {
+            if let Some(body) = body(index).filter(|_| leaf.kind == LeafKind::Erasure) {
+                erasures.push((index, Erasure::from_document(&document(body)?, leaf.seq)?));
             }
         }
         // Match each entry with its leaf, and with its document or erasure.
         let mut is_used = vec![false; leaves.len()];
         let mut records = Vec::new();
-        for entry in wanted {
+        for entry in result_entries {
             let seq = entry.seq;
-            let at = leaves.binary_search_by_key(&seq, |leaf| leaf.seq).ok();
-            let at = at.filter(|at| {
-                leaves[*at].kind == LeafKind::Record && leaves[*at].collection == collection
+            let index = leaves.binary_search_by_key(&seq, |leaf| leaf.seq).ok();
+            let index = index.filter(|index| {
+                leaves[*index].kind == LeafKind::Record && leaves[*index].collection == collection
             });
-            let at = at.ok_or_else(|| violation(format!("the record of leaf {seq} is missing")))?;
-            let leaf = &leaves[at];
-            let (key, stored) = leaf.key_and_document(body(at).unwrap_or_default())?;
-            let content = match body(at) {
+            let index =
+                index.ok_or_else(|| violation(format!("the record of leaf {seq} is missing")))?;
+            let leaf = &leaves[index];
+            let (key, stored) = leaf.key_and_document(body(index).unwrap_or_default())?;
+            let content = match body(index) {
                 Some(_) => Ok(document(stored)?),
                 None => {
-                    let mut named = None;
-                    for (at, erasure) in erasures.iter().filter(|it| it.1.positions.contains(seq)) {
-                        is_used[*at] = true;
-                        named.get_or_insert_with(|| (leaves[*at].seq, erasure.reason.clone()));
+                    let mut erased_by = None;
+                    for (index, erasure) in
+                        erasures.iter().filter(|it| it.1.positions.contains(seq))
+                    {
+                        is_used[*index] = true;
+                        erased_by
+                            .get_or_insert_with(|| (leaves[*index].seq, erasure.reason.clone()));
                     }
                     let withheld = || {
                         violation(format!(
                             "the document of leaf {seq} is missing, and no erasure names it"
                         ))
                     };
-                    Err(named.filter(|_| definition.is_of_keys()).ok_or_else(withheld)?)
+                    Err(erased_by.filter(|_| definition.is_of_keys()).ok_or_else(withheld)?)
                 }
             };
-            if value_of(definition, key, content.as_ref().ok(), leaf.actor)? != entry.value {
+            if map_value(definition, key, content.as_ref().ok(), leaf.actor)? != entry.value {
                 return Err(violation(format!(
                     "the record of leaf {seq} does not have the value of its entry"
                 )));
             }
-            is_used[at] = true;
+            is_used[index] = true;
             records.push(FoundRecord { key: key.to_owned(), leaf: leaf.to_owned(), content });
         }
         match is_used.iter().position(|is_used| !is_used) {
-            Some(at) => Err(violation(format!("leaf {} belongs to no entry", leaves[at].seq))),
+            Some(index) => {
+                Err(violation(format!("leaf {} belongs to no entry", leaves[index].seq)))
+            }
             None => Ok(records),
         }
     }
@@ -278,7 +291,7 @@ fn document(bytes: &[u8]) -> Result<Document> {
 }
 
 /// The value of a record in a map. An index map needs its document.
-pub(super) fn value_of(
+pub(super) fn map_value(
     definition: &Definition,
     key: &str,
     document: Option<&Document>,

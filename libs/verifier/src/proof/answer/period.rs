@@ -8,45 +8,45 @@
 //! The form in this file is for pages. It has no documents, because receipts carry them. For a record without a
 //! receipt, it has the leaf that erases or replaces it. [`stream`] has the form of any size.
 
+mod accumulator;
 pub mod stream;
-mod tally;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 
-use self::tally::Tally;
-use super::followed::{self, Coverage, Doubt, Gap};
-use super::page::Log;
-use super::{ANSWER_MARK, AnswerOptions, Form, Head, OTHER_QUESTION, Pieces, Question};
+use self::accumulator::PeriodAccumulator;
+use super::followed::{self, Coverage, CoverageWarning, Gap};
+use super::page::SignedTree;
+use super::{ANSWER_MARK, AnswerDecoder, AnswerOptions, Form, Head, OTHER_QUESTION, ProvenQuery};
 use crate::document::{Document, Timestamp, Value};
 use crate::error::{Code, Error, Reason, Result};
 use crate::proof::assessment::counted;
-use crate::proof::check::{check_origin, check_witnesses, collection_of, in_part};
+use crate::proof::check::{check_origin, check_witnesses, collection_of, part_error};
 use crate::proof::{
     Assessment, Checkpoint, Cosigner, Leaf, LeafKind, LeafRef, RemovalKind, Removals, Replacement,
     Standing, VerifiedCheckpoint, VerifierKeys, violation,
 };
 
 const DAY_US: i64 = 86_400_000_000;
-const STORED_LATER: &str = "the collection follows PostgreSQL, whose changes of this period can have been stored later; ask for a file that was made without --time";
+const STORED_LATER_WARNING: &str = "the collection follows PostgreSQL, whose changes of this period can have been stored later; ask for a file that was made without --time";
 
 /// The first bytes of the proof: the text `blockdb/period@1`.
-const PERIOD_MARK: &[u8] = b"\x70blockdb/period@1";
+const PERIOD_MAGIC: &[u8] = b"\x70blockdb/period@1";
 
 /// Whether these bytes begin like the proof of a period.
 pub fn is_period(bytes: &[u8]) -> bool {
-    bytes.starts_with(PERIOD_MARK)
+    bytes.starts_with(PERIOD_MAGIC)
 }
 
 /// The bytes of the proof. It is a head without pages, whose leaves are those of the period.
 pub fn encode(head: &Head) -> Vec<u8> {
-    [PERIOD_MARK, &head.encode()[ANSWER_MARK.len()..]].concat()
+    [PERIOD_MAGIC, &head.encode()[ANSWER_MARK.len()..]].concat()
 }
 
 /// Reads the proof. Nothing is verified.
 pub fn decode(bytes: &[u8]) -> Result<Head> {
-    let mut rest = Pieces(bytes.strip_prefix(PERIOD_MARK).unwrap_or_default());
-    let head = rest.head_without_mark()?;
+    let mut rest = AnswerDecoder(bytes.strip_prefix(PERIOD_MAGIC).unwrap_or_default());
+    let head = rest.head_after_magic()?;
     match rest.0.is_empty() && head.map == 0 && head.question.form != Form::Totals {
         true => Ok(head),
         false => Err(violation("not the proof of a period")),
@@ -56,14 +56,14 @@ pub fn decode(bytes: &[u8]) -> Result<Head> {
 /// The commit times that a filter selects, in microseconds since 1970. `None` unless it is a range of `$time` and
 /// nothing else.
 pub fn times_of(filter: &Document) -> Option<RangeInclusive<i64>> {
-    range_of(filter, "$time", |_| None)
+    time_range(filter, "$time", |_| None)
 }
 
 /// [`times_of`] for a range of PostgreSQL's commit times, which a followed collection can prove.
 pub fn source_times_of(filter: &Document) -> Option<RangeInclusive<i64>> {
     [followed::TIME, "$time(_change.time)"]
         .into_iter()
-        .find_map(|field| range_of(filter, field, |_| None))
+        .find_map(|field| time_range(filter, field, |_| None))
 }
 
 /// The times of a period of either kind.
@@ -72,7 +72,7 @@ pub fn any_times_of(filter: &Document) -> Option<RangeInclusive<i64>> {
 }
 
 /// [`times_of`] for any field, which also takes the operands in text that `read` accepts.
-fn range_of(
+fn time_range(
     filter: &Document,
     field: &str,
     read: fn(&str) -> Option<Timestamp>,
@@ -112,7 +112,7 @@ fn time_or_day(text: &str) -> Option<Timestamp> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Period {
     /// The query. Compare it with yours. The form `history` has all revisions.
-    pub question: Question,
+    pub question: ProvenQuery,
     /// The positions of the leaves that are shown without a gap.
     pub seqs: Range<u64>,
     /// The proof has all records of the period up to this time, in microseconds since 1970.
@@ -173,20 +173,23 @@ pub fn check_period(
     options: AnswerOptions<'_>,
 ) -> Result<PeriodVerdict> {
     let head = decode(bytes)?;
-    let in_checkpoint = |error: Error| in_part("checkpoint", error);
+    let in_checkpoint = |error: Error| part_error("checkpoint", error);
     let verified = VerifiedCheckpoint::verify(&head.checkpoint, keys).map_err(in_checkpoint)?;
     let checkpoint = verified.checkpoint();
     check_origin(checkpoint, options.log).map_err(in_checkpoint)?;
-    let period = Period::of(&head, checkpoint).map_err(|error| in_part("period", error))?;
+    let period = Period::of(&head, checkpoint).map_err(|error| part_error("period", error))?;
     period.compare(options)?;
-    options.expect.into_iter().try_for_each(|receipt| period.expect(&head, &receipt.leaf))?;
+    options
+        .expect
+        .into_iter()
+        .try_for_each(|receipt| period.require_receipt(&head, &receipt.leaf))?;
     check_witnesses(&verified, options.log.witnesses_min.max(keys.witnesses_min()))?;
     Ok(PeriodVerdict {
         period,
         collection: collection_of(&checkpoint.origin).to_owned(),
         checkpoint: checkpoint.clone(),
         witnesses: verified.witnesses().to_vec(),
-        replaces: Replacement::of(&head.checkpoint, checkpoint).map_err(in_checkpoint)?,
+        replaces: Replacement::from_note(&head.checkpoint, checkpoint).map_err(in_checkpoint)?,
     })
 }
 
@@ -194,21 +197,21 @@ impl Period {
     /// Checks the leaves of `head` against `checkpoint`, which the caller has verified.
     pub fn of(head: &Head, checkpoint: &Checkpoint) -> Result<Period> {
         let question = &head.question;
-        let mut tally = Tally::new(question)?;
-        let log = Log { size: checkpoint.size, root: checkpoint.root };
-        let (leaves, _) = log.check(&head.leaves, &head.path)?;
+        let mut accumulator = PeriodAccumulator::new(question)?;
+        let log = SignedTree { size: checkpoint.size, root: checkpoint.root };
+        let (leaves, _) = log.verify_leaves(&head.leaves, &head.path)?;
         let mut inside: BTreeMap<u64, &LeafRef<'_>> = BTreeMap::new();
         let mut earlier = BTreeMap::new();
-        for (leaf, shown) in leaves.iter().zip(&head.leaves) {
-            if tally.add(leaf, shown.opening.as_ref().map(|it| &it.body[..]))? {
-                tally.note_lacking(leaf);
+        for (leaf, disclosed) in leaves.iter().zip(&head.leaves) {
+            if accumulator.add(leaf, disclosed.opening.as_ref().map(|it| &it.body[..]))? {
+                accumulator.add_undisclosed(leaf);
                 inside.insert(leaf.seq, leaf);
-            } else if let (LeafKind::Record, Some(opening)) = (leaf.kind, &shown.opening) {
+            } else if let (LeafKind::Record, Some(opening)) = (leaf.kind, &disclosed.opening) {
                 earlier.insert(leaf.seq, document_of(leaf, &opening.body)?);
             }
         }
-        let records = tally.lacking().collect();
-        let mut period = Period { records, earlier, ..tally.finish()? };
+        let records = accumulator.undisclosed().collect();
+        let mut period = Period { records, earlier, ..accumulator.finish()? };
 
         // Earlier versions have left out the records that a later revision replaces.
         let last_seq = question.as_of_seq.unwrap_or(u64::MAX);
@@ -229,23 +232,26 @@ impl Period {
 
     /// Refuses the proof of another period or query than the one in `options`, with [`Reason::OtherQuestion`].
     pub fn compare(&self, options: AnswerOptions<'_>) -> Result<()> {
-        let Question { filter, as_of_seq, .. } = &self.question;
-        let is_named = options.filter.is_some() || options.as_of_seq.is_some();
+        let ProvenQuery { filter, as_of_seq, .. } = &self.question;
+        let has_expectation = options.filter.is_some() || options.as_of_seq.is_some();
         let in_source =
-            |it| range_of(it, followed::TIME, time_or_day).filter(|_| self.is_of_source());
-        let wanted =
-            options.filter.map(|it| range_of(it, "$time", time_or_day).or_else(|| in_source(it)));
-        let is_other_period = wanted.as_ref().is_some_and(|it| *it != any_times_of(filter));
+            |it| time_range(it, followed::TIME, time_or_day).filter(|_| self.is_of_source());
+        let expected_times =
+            options.filter.map(|it| time_range(it, "$time", time_or_day).or_else(|| in_source(it)));
+        let is_other_period = expected_times.as_ref().is_some_and(|it| *it != any_times_of(filter));
         if is_other_period
             || options.log.key.is_some()
             || options.sum.is_some()
             || options.form == Some(Form::Totals)
-            || is_named && options.as_of_seq != *as_of_seq
+            || has_expectation && options.as_of_seq != *as_of_seq
         {
             let mut detail = format!("{OTHER_QUESTION}: it has {}", self.asked());
-            if let Some(times) = wanted.flatten().filter(|_| is_other_period) {
-                detail +=
-                    &format!(", and you have asked for those {}{}", self.verb(), in_words(&times));
+            if let Some(times) = expected_times.flatten().filter(|_| is_other_period) {
+                detail += &format!(
+                    ", and you have asked for those {}{}",
+                    self.verb(),
+                    describe_times(&times)
+                );
             }
             return Err(Error::because(Reason::OtherQuestion, detail));
         }
@@ -253,34 +259,39 @@ impl Period {
     }
 
     /// Requires the leaf of a receipt, if its time is in the period.
-    fn expect(&self, head: &Head, leaf: &Leaf) -> Result<()> {
+    fn require_receipt(&self, head: &Head, leaf: &Leaf) -> Result<()> {
         let first = Leaf::decode(&head.leaves[0].leaf)?;
         if leaf.collection != first.collection {
             return Err(Error::invalid("the receipt is of another collection than this period"));
         }
         let has_its_seq =
             |it: &&super::ShownLeaf| Leaf::decode(&it.leaf).is_ok_and(|it| it.seq == leaf.seq);
-        let shown = head.leaves.iter().find(has_its_seq).filter(|_| self.seqs.contains(&leaf.seq));
-        let is_asked = self.times().contains(&leaf.time_us)
+        let disclosed =
+            head.leaves.iter().find(has_its_seq).filter(|_| self.seqs.contains(&leaf.seq));
+        let is_in_scope = self.times().contains(&leaf.time_us)
             && !(self.is_of_source() && self.earlier.contains_key(&leaf.seq))
             && self.question.as_of_seq.is_none_or(|seq| leaf.seq <= seq);
-        let lacks = format!("the period lacks the record of the receipt, seq {}", leaf.seq);
-        match shown {
-            Some(shown) if shown.leaf == leaf.encode() => {
-                match self.records.contains(&leaf.seq) || !is_asked {
+        let missing_text = format!("the period lacks the record of the receipt, seq {}", leaf.seq);
+        match disclosed {
+            Some(disclosed) if disclosed.leaf == leaf.encode() => {
+                match self.records.contains(&leaf.seq) || !is_in_scope {
                     true => Ok(()),
                     false => Err(Error::new(
                         Code::Unverified,
-                        format!("{lacks}, because it is erased, or a later revision replaces it"),
+                        format!(
+                            "{missing_text}, because it is erased, or a later revision replaces it"
+                        ),
                     )),
                 }
             }
-            None if !is_asked => Ok(()),
+            None if !is_in_scope => Ok(()),
             None if leaf.time_us > self.time_us => Err(Error::new(
                 Code::Unverified,
-                format!("{lacks}, which is newer; request a new file"),
+                format!("{missing_text}, which is newer; request a new file"),
             )),
-            _ => Err(violation(format!("{lacks}; keep both files, which contradict each other"))),
+            _ => Err(violation(format!(
+                "{missing_text}; keep both files, which contradict each other"
+            ))),
         }
     }
 
@@ -299,7 +310,7 @@ impl Period {
     }
 
     /// The beginning of the period, if it has one.
-    fn first(&self) -> Option<Timestamp> {
+    fn start_time(&self) -> Option<Timestamp> {
         Some(*self.times().start()).filter(|it| *it > i64::MIN).map(Timestamp::from_micros)
     }
 
@@ -314,7 +325,7 @@ impl Period {
         format!(
             "the records {}{}{}",
             self.verb(),
-            in_words(&self.times()),
+            describe_times(&self.times()),
             as_of.unwrap_or_default()
         )
     }
@@ -325,15 +336,18 @@ impl Period {
         let time = Timestamp::from_micros(self.time_us);
         let source = self.coverage.as_ref().filter(|_| self.is_of_source());
         let begun_us = source.map_or(i64::MIN, |it| it.since.map_or(i64::MAX, |it| it.micros()));
-        let reached = begun_us.max(*self.times().start())..=self.time_us;
-        if !reached.is_empty() {
+        let covered_times = begun_us.max(*self.times().start())..=self.time_us;
+        if !covered_times.is_empty() {
             let mut text = match source {
                 Some(_) => format!(
                     "the file has every change that PostgreSQL committed{}",
-                    in_words(&reached)
+                    describe_times(&covered_times)
                 ),
                 None => {
-                    format!("the file has every record and revision stored{}", in_words(&reached))
+                    format!(
+                        "the file has every record and revision stored{}",
+                        describe_times(&covered_times)
+                    )
                 }
             };
             if source.is_some() && !self.gaps.is_empty() {
@@ -345,7 +359,7 @@ impl Period {
             assessment.require("completeness", Standing::Proven, text);
         }
         if self.is_unfinished() || self.time_us < *self.times().start() {
-            assessment.mention("completeness", Standing::Open, self.early_end());
+            assessment.mention("completeness", Standing::Open, self.early_end_warning());
         } else if !self.is_closed && self.question.as_of_seq.is_some() {
             let text =
                 format!("the file shows the earlier state of {time}, and ignores later records");
@@ -361,20 +375,20 @@ impl Period {
         match source {
             Some(coverage) => coverage.assess(
                 assessment,
-                self.first(),
+                self.start_time(),
                 Timestamp::from_micros(*self.times().end()),
             ),
             None => self.gaps.iter().for_each(|gap| gap.assess(assessment, true)),
         }
         if source.is_none() && self.coverage.is_some() {
-            assessment.mention("completeness", Standing::Open, STORED_LATER);
+            assessment.mention("completeness", Standing::Open, STORED_LATER_WARNING);
         }
         // Add the records that were skipped or erased.
         if self.replaced > 0 {
-            assessment.mention("completeness", Standing::Open, self.left_out());
+            assessment.mention("completeness", Standing::Open, self.skipped_warning());
         }
         for removal in &self.erased.0 {
-            let doubt = match removal.kind {
+            let caveat = match removal.kind {
                 RemovalKind::Expired => {
                     "; only `verify` shows whether the collection had this rule"
                 }
@@ -383,7 +397,7 @@ impl Period {
             assessment.mention(
                 "erasures",
                 Standing::Open,
-                format!("the period lacks the content of {removal}{doubt}"),
+                format!("the period lacks the content of {removal}{caveat}"),
             );
         }
         for removal in &self.erased_earlier.0 {
@@ -403,27 +417,27 @@ impl Period {
     }
 
     /// Adds the requirements of `options` that the proof does not meet.
-    pub fn require(&self, assessment: &mut Assessment, asked: AnswerOptions<'_>) {
+    pub fn require(&self, assessment: &mut Assessment, options: AnswerOptions<'_>) {
         let is_short = self.is_unfinished() || self.time_us < *self.times().start();
-        if asked.filter.is_some() && asked.as_of_seq.is_none() && is_short {
-            assessment.demand("completeness", self.early_end());
+        if options.filter.is_some() && options.as_of_seq.is_none() && is_short {
+            assessment.demand("completeness", self.early_end_warning());
         }
-        if let Some(coverage) = self.coverage.as_ref().filter(|_| asked.filter.is_some()) {
+        if let Some(coverage) = self.coverage.as_ref().filter(|_| options.filter.is_some()) {
             if !self.is_of_source() {
-                assessment.demand("completeness", STORED_LATER.to_owned());
-            } else if let Some(early @ Doubt::Early(_)) = coverage
-                .doubts(self.first(), Some(Timestamp::from_micros(*self.times().end())))
+                assessment.demand("completeness", STORED_LATER_WARNING.to_owned());
+            } else if let Some(early @ CoverageWarning::Early(_)) = coverage
+                .doubts(self.start_time(), Some(Timestamp::from_micros(*self.times().end())))
                 .first()
             {
                 assessment.demand("completeness", early.about("the collection"));
             }
         }
-        if asked.form == Some(Form::History) && self.replaced > 0 {
-            assessment.demand("completeness", self.left_out());
+        if options.form == Some(Form::History) && self.replaced > 0 {
+            assessment.demand("completeness", self.skipped_warning());
         }
     }
 
-    fn early_end(&self) -> String {
+    fn early_end_warning(&self) -> String {
         let when =
             if self.is_of_source() { "the follower has passed it" } else { "the period is over" };
         format!(
@@ -432,7 +446,7 @@ impl Period {
         )
     }
 
-    fn left_out(&self) -> String {
+    fn skipped_warning(&self) -> String {
         format!(
             "the file leaves out {} of the period, because later revisions replace them; a new file has them",
             counted(self.replaced, "record")
@@ -441,7 +455,7 @@ impl Period {
 }
 
 /// The ends of a period, each after a space. Whole days in UTC are written without a time.
-fn in_words(times: &RangeInclusive<i64>) -> String {
+fn describe_times(times: &RangeInclusive<i64>) -> String {
     let mut words = String::new();
     let mut has_day = false;
     for (word, time_us, of_day_us) in

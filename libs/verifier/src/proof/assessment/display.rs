@@ -41,12 +41,14 @@ impl Rank {
     }
 
     /// `None` for a part of the footnote.
-    fn of(it: &Requirement) -> Option<Rank> {
-        match it.standing {
+    fn of_requirement(requirement: &Requirement) -> Option<Rank> {
+        match requirement.standing {
             Standing::Failed => Some(Rank::Failed),
-            Standing::Open | Standing::Claimed if it.is_required => Some(Rank::Missing),
-            _ if it.is_warning => Some(Rank::Warning),
-            _ if !it.is_required && FACT_TOPICS.contains(&&*it.topic) => Some(Rank::Note),
+            Standing::Open | Standing::Claimed if requirement.is_required => Some(Rank::Missing),
+            _ if requirement.is_warning => Some(Rank::Warning),
+            _ if !requirement.is_required && FACT_TOPICS.contains(&&*requirement.topic) => {
+                Some(Rank::Note)
+            }
             Standing::Proven => Some(Rank::Proven),
             Standing::Open | Standing::Claimed => None,
         }
@@ -76,7 +78,8 @@ impl Assessment {
 
     /// One line for each topic, in the order of display.
     pub fn lines(&self) -> Vec<Line> {
-        let ranked = self.requirements.iter().filter_map(|it| Some((Rank::of(it)?, it)));
+        let ranked =
+            self.requirements.iter().filter_map(|it| Some((Rank::of_requirement(it)?, it)));
         let mut ranked: Vec<_> = ranked.collect();
         ranked.sort_by_key(|(rank, _)| *rank);
         let mut lines: Vec<Line> = Vec::new();
@@ -85,8 +88,8 @@ impl Assessment {
                 continue;
             }
             let mut sentences = Vec::new();
-            for (own, it) in ranked.iter().filter(|(_, it)| it.topic == *topic) {
-                match (rank, own) {
+            for (own_rank, it) in ranked.iter().filter(|(_, it)| it.topic == *topic) {
+                match (rank, own_rank) {
                     // A topic that decides against the file is not also called proven.
                     (Rank::Failed | Rank::Missing, Rank::Proven) => {}
                     (Rank::Warning, Rank::Proven) => {
@@ -97,9 +100,10 @@ impl Assessment {
             }
             sentences.dedup();
             if sentences.len() > SENTENCES_MAX {
-                let more = sentences.split_off(SENTENCES_MAX).len();
-                sentences
-                    .push(format!("and {more} more, which the command lists with `--output json`"));
+                let omitted = sentences.split_off(SENTENCES_MAX).len();
+                sentences.push(format!(
+                    "and {omitted} more, which the command lists with `--output json`"
+                ));
             }
             lines.push(Line { topic: topic.clone(), rank, text: sentences.join("; ") });
         }
@@ -108,7 +112,7 @@ impl Assessment {
 
     /// The limits that every check of this kind has. Empty if there are none.
     pub fn footnote(&self) -> String {
-        let limits = self.requirements.iter().filter(|it| Rank::of(it).is_none());
+        let limits = self.requirements.iter().filter(|it| Rank::of_requirement(it).is_none());
         limits.map(|it| &it.text[..]).collect::<Vec<_>>().join("; ")
     }
 }

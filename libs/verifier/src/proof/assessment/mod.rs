@@ -1,12 +1,12 @@
 //! The verdict that commands, packages and pages show. A check adds one [`Requirement`] for each thing that it has looked at, and only
 //! [`Assessment`] decides what they add up to.
 
+mod checkpoint_warnings;
 mod display;
-mod memory;
-mod notes;
 mod offline;
 mod reader;
 pub mod removals;
+mod verified_history;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Code, Error, Reason, Result};
 
 pub use display::{Line, Rank, counted};
-pub use memory::{Memory, Recalled};
-pub use reader::{Reader, Shown, relation, require_collection};
+pub use reader::{PresentedCheckpoint, Reader, relation, require_collection};
+pub use verified_history::{HistoryMatch, VerifiedHistory};
 
 /// How far a signed time may be ahead of the reader's clock.
 pub const FUTURE_US_MAX: i64 = 5 * 60_000_000;
@@ -124,11 +124,11 @@ impl Assessment {
 
     fn add(&mut self, topic: &str, standing: Standing, text: String) -> &mut Requirement {
         let topic = topic.to_owned();
-        let place = self.requirements.len();
+        let index = self.requirements.len();
         let is_required = false;
         let is_warning = false;
         self.requirements.push(Requirement { topic, standing, is_required, is_warning, text });
-        &mut self.requirements[place]
+        &mut self.requirements[index]
     }
 
     /// The worst standing of what the reader has asked for. A failure counts in any case, and a check of nothing is open.
@@ -180,8 +180,9 @@ impl Assessment {
     /// The requirements, the worst first.
     pub fn worst_first(&self) -> impl Iterator<Item = &Requirement> {
         let order = [Standing::Failed, Standing::Open, Standing::Claimed, Standing::Proven];
-        let with = |standing| self.requirements.iter().filter(move |it| it.standing == standing);
-        order.into_iter().flat_map(with)
+        let with_status =
+            |standing| self.requirements.iter().filter(move |it| it.standing == standing);
+        order.into_iter().flat_map(with_status)
     }
 
     /// The requirements in the order in which they are shown: the worst first, but the limits last.
@@ -209,6 +210,10 @@ impl Standing {
     }
 }
 
+// Programs for version 0.1 use this name.
+#[doc(hidden)]
+pub use self::PresentedCheckpoint as Shown;
+
 #[cfg(test)]
 mod tests {
     use super::Standing::{Claimed, Failed, Open, Proven};
@@ -218,16 +223,16 @@ mod tests {
     fn success_needs_a_proof_of_each_requirement() {
         assert_eq!(Assessment::default().standing(), Open);
         for standing in [Proven, Claimed, Open, Failed] {
-            let mut asked = Assessment::default();
-            asked.require("signature", Proven, "signed");
-            let mut told = asked.clone();
-            asked.require("witnesses", standing, "asked for");
-            told.mention("witnesses", standing, "not asked for");
+            let mut required = Assessment::default();
+            required.require("signature", Proven, "signed");
+            let mut mentioned = required.clone();
+            required.require("witnesses", standing, "asked for");
+            mentioned.mention("witnesses", standing, "not asked for");
 
-            assert_eq!(asked.standing(), standing);
-            assert_eq!(told.is_proven(), standing != Failed);
-            assert_eq!([asked.is_green(), told.is_green()], [standing == Proven; 2]);
-            assert_eq!(told.worst_first().next().map(|it| it.standing), Some(standing));
+            assert_eq!(required.standing(), standing);
+            assert_eq!(mentioned.is_proven(), standing != Failed);
+            assert_eq!([required.is_green(), mentioned.is_green()], [standing == Proven; 2]);
+            assert_eq!(mentioned.worst_first().next().map(|it| it.standing), Some(standing));
         }
     }
 }

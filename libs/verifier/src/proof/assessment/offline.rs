@@ -1,10 +1,12 @@
 //! Assesses receipts and answers. Their proofs are verified without the reader's requirements first, so that an
 //! invalid file is an error, and a valid one has an [`Assessment`] that says what is still open.
 
-use super::{Assessment, FUTURE_US_MAX, Reader, Shown, Standing};
+use super::{Assessment, FUTURE_US_MAX, PresentedCheckpoint, Reader, Standing};
 use crate::document::Timestamp;
 use crate::error::Result;
-use crate::proof::answer::{AnswerOptions, AnswerVerdict, Pieces, check_answer, proven_erasure};
+use crate::proof::answer::{
+    AnswerDecoder, AnswerOptions, AnswerVerdict, check_answer, proven_erasure,
+};
 use crate::proof::period::PeriodVerdict;
 use crate::proof::{
     CheckOptions, Checkpoint, LogName, Note, Receipt, Replacement, TlogProof, Verdict, check,
@@ -38,8 +40,8 @@ impl Reader<'_> {
         let receipt = Receipt::read(bytes)?;
         let proof = receipt.since.as_ref();
         let replaces = verdict.replaces.as_ref();
-        let shown = Shown { checkpoint, witnesses, proof, replaces };
-        let (mut assessment, since) = self.assess_log(shown, witnesses.len(), options)?;
+        let presented = PresentedCheckpoint { checkpoint, witnesses, proof, replaces };
+        let (mut assessment, since) = self.assess_log(presented, witnesses.len(), options)?;
         let note = TlogProof::parse(&receipt.proof)?.checkpoint;
         assessment.signers(self.keys, &note);
         match proven_erasure(&note, checkpoint, verdict.leaf.seq)? {
@@ -65,17 +67,17 @@ impl Reader<'_> {
         bytes: &[u8],
         options: AnswerOptions<'_>,
     ) -> Result<(AnswerVerdict, Assessment)> {
-        let own = AnswerOptions { log: options.log.of_record(), ..options };
-        let verdict = check_answer(bytes, &self.keys.without_requirements(), own)?;
+        let proof_options = AnswerOptions { log: options.log.of_record(), ..options };
+        let verdict = check_answer(bytes, &self.keys.without_requirements(), proof_options)?;
         let AnswerVerdict { checkpoint, witnesses, replaces, .. } = &verdict;
-        let head = Pieces(bytes).head()?;
-        let shown = Shown {
+        let head = AnswerDecoder(bytes).head()?;
+        let presented = PresentedCheckpoint {
             checkpoint,
             witnesses,
             proof: head.since.as_ref(),
             replaces: replaces.as_ref(),
         };
-        let (mut assessment, since) = self.assess_log(shown, witnesses.len(), options.log)?;
+        let (mut assessment, since) = self.assess_log(presented, witnesses.len(), options.log)?;
         assessment.signers(self.keys, &head.checkpoint);
         let count = verdict.records.iter().filter(|found| found.content.is_ok()).count();
         assessment.unchanged(count);
@@ -90,15 +92,15 @@ impl Reader<'_> {
         &self,
         assessment: &mut Assessment,
         verdict: &AnswerVerdict,
-        asked: Option<AnswerOptions<'_>>,
+        requested: Option<AnswerOptions<'_>>,
     ) -> Result<()> {
         let claim = &verdict.claim;
-        let options = asked.unwrap_or_default();
+        let options = requested.unwrap_or_default();
         // State the time or position up to which the result is complete.
         let time = Timestamp::from_micros(claim.time_us);
-        let reached = claim.complete_until_us().map_or(time, Timestamp::from_micros);
+        let complete_until = claim.complete_until_us().map_or(time, Timestamp::from_micros);
         let end = match (claim.earlier_position(), claim.as_of_us.map(Timestamp::from_micros)) {
-            (None, _) => reached.to_string(),
+            (None, _) => complete_until.to_string(),
             (Some(seq), Some(date)) => format!("{date} (seq {seq})"),
             (Some(seq), None) => format!("seq {seq}"),
         };
@@ -114,17 +116,20 @@ impl Reader<'_> {
             assessment.require("completeness", Standing::Proven, text);
         }
         // Compare this end with the reader's checkpoint.
-        if let Some(note) = self.held(&verdict.checkpoint.origin, options.log.since) {
-            let held = Checkpoint::parse_text(Note::parse(note)?.text())?.size;
+        if let Some(note) = self.held_note(&verdict.checkpoint.origin, options.log.since) {
+            let held_size = Checkpoint::parse_text(Note::parse(note)?.text())?.size;
             // A result stays true for its own time. The newest revision of a key, and a named checkpoint, ask for the
             // present.
-            let is_kept = self.keys.has_seen(&verdict.checkpoint)
+            let is_pinned = self.keys.has_seen(&verdict.checkpoint)
                 || self.keys.checkpoints().iter().any(|it| it.checkpoint == verdict.checkpoint);
-            let is_of_its_time = (self.memory.is_some()
-                || is_kept && verdict.checkpoint.size < held)
+            let allows_older = (self.memory.is_some()
+                || is_pinned && verdict.checkpoint.size < held_size)
                 && options.log.since.or(options.log.key).is_none()
                 && claim.earlier_position().is_none();
-            match (claim.require_for(held, options.as_of_seq), asked.filter(|_| !is_of_its_time)) {
+            match (
+                claim.require_for(held_size, options.as_of_seq),
+                requested.filter(|_| !allows_older),
+            ) {
                 (Ok(()), _) => {}
                 (Err(_), None) => {
                     let text = format!(
@@ -132,7 +137,9 @@ impl Reader<'_> {
                     );
                     assessment.mention("time", Standing::Open, text);
                 }
-                (Err(old), Some(_)) => assessment.require("time", Standing::Open, old.detail()),
+                (Err(stale_error), Some(_)) => {
+                    assessment.require("time", Standing::Open, stale_error.detail())
+                }
             }
         }
 
@@ -147,14 +154,14 @@ impl Reader<'_> {
                 assessment.limit("audit", Standing::Claimed, text);
             }
         }
-        if let Some(began) = &verdict.replaces {
+        if let Some(replacement) = &verdict.replaces {
             let log = LogName::of(&verdict.checkpoint.origin);
             let is_accepted = self.keys.separates(LogName { number: 1, ..log }, log);
-            let is_new = matches!(began, Replacement::Created { .. }) && !is_accepted;
+            let is_new = matches!(replacement, Replacement::Created { .. }) && !is_accepted;
             if is_new {
                 let text = format!(
                     "further records can be in an earlier log, because {}",
-                    began.in_words()
+                    replacement.in_words()
                 );
                 assessment.mention("completeness", Standing::Open, text);
             }
@@ -172,7 +179,7 @@ impl Reader<'_> {
             let text = "an erased record can have matched, and is then missing in this result";
             assessment.mention("erasures", Standing::Open, text);
         }
-        verdict.expected.iter().for_each(|fate| fate.assess(assessment));
+        verdict.expected.iter().for_each(|outcome| outcome.assess(assessment));
         Ok(())
     }
 
@@ -181,7 +188,7 @@ impl Reader<'_> {
         &self,
         assessment: &mut Assessment,
         verdict: &PeriodVerdict,
-        is_asked: bool,
+        is_requested: bool,
     ) {
         let period = &verdict.period;
         // A follower can store a commit at any later time.
@@ -191,21 +198,22 @@ impl Reader<'_> {
             period.assess(assessment);
         }
         // A restore can have lost nothing. A log that began empty says nothing about the time before it.
-        let doubt = "records of the period can be in an earlier log, because this one";
+        let caveat = "records of the period can be in an earlier log, because this one";
         let is_first = |origin: &str| LogName::of(origin).number == 1;
-        let has_predecessor = verdict.replaces.as_ref().is_some_and(|began| match began {
-            // The restored log can itself have replaced a dropped one.
-            Replacement::Restored { earlier, .. } | Replacement::Recovered { earlier, .. } => {
-                !is_first(earlier)
-            }
-            Replacement::Created { .. } | Replacement::Unknown => true,
-        });
+        let has_predecessor =
+            verdict.replaces.as_ref().is_some_and(|replacement| match replacement {
+                // The restored log can itself have replaced a dropped one.
+                Replacement::Restored { earlier, .. } | Replacement::Recovered { earlier, .. } => {
+                    !is_first(earlier)
+                }
+                Replacement::Created { .. } | Replacement::Unknown => true,
+            });
         if let Some(time) = period.began_us.filter(|_| has_predecessor).map(Timestamp::from_micros)
         {
-            let is_wanted =
-                is_asked || self.complete_until_us.is_some() || period.records.is_empty();
-            let add = if is_wanted { Assessment::require } else { Assessment::mention };
-            let text = format!("{doubt} began at {time}, and is not the first of its name");
+            let is_required =
+                is_requested || self.complete_until_us.is_some() || period.records.is_empty();
+            let add = if is_required { Assessment::require } else { Assessment::mention };
+            let text = format!("{caveat} began at {time}, and is not the first of its name");
             add(assessment, "completeness", Standing::Open, text);
         }
         if let Some(time) = period.cut_us.map(Timestamp::from_micros) {
@@ -214,12 +222,15 @@ impl Reader<'_> {
             );
             assessment.mention("completeness", Standing::Open, text);
         }
-        let held =
+        let held_size =
             self.keys.checkpoint_for(&verdict.checkpoint.origin).map(|it| it.checkpoint.size);
         let is_open = !period.is_closed && period.question.as_of_seq.is_none();
-        if is_open && !period.is_unfinished() && held.is_some_and(|held| period.seqs.end < held) {
+        if is_open
+            && !period.is_unfinished()
+            && held_size.is_some_and(|held_size| period.seqs.end < held_size)
+        {
             let text = "your checkpoint is newer than the end of the file, so later records can be missing; ask for a new file, or for a period with an end";
-            let add = if is_asked { Assessment::require } else { Assessment::mention };
+            let add = if is_requested { Assessment::require } else { Assessment::mention };
             add(assessment, "time", Standing::Open, text);
         }
     }
@@ -239,10 +250,11 @@ impl Reader<'_> {
             assessment.require("completeness", Standing::Open, text);
             return false;
         }
-        if let Some(wanted_us) = self.complete_until_us.filter(|it| Some(*it) > until_us) {
-            let wanted = time(wanted_us);
-            let text =
-                format!("you need a result that is complete up to {wanted}; request a new one");
+        if let Some(required_us) = self.complete_until_us.filter(|it| Some(*it) > until_us) {
+            let required_time = time(required_us);
+            let text = format!(
+                "you need a result that is complete up to {required_time}; request a new one"
+            );
             assessment.require("time", Standing::Open, text);
         }
         true

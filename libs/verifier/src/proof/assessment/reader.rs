@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Assessment, Memory, Recalled, Standing};
+use super::{Assessment, HistoryMatch, Standing, VerifiedHistory};
 use crate::error::{Reason, Result};
-use crate::proof::check::{check_origin, check_since, in_part};
+use crate::proof::check::{check_origin, check_since, part_error};
 use crate::proof::history::{needs_proof, succession};
 use crate::proof::{
     CheckOptions, Checkpoint, ConsistencyProof, Cosigner, KeyKind, LogName, Progress, Replacement,
@@ -29,12 +29,12 @@ pub struct Reader<'a> {
     /// Whether the caller compares the file with a stored checkpoint of this collection afterwards.
     pub has_state: bool,
     /// The history that the reader has verified.
-    pub memory: Option<&'a dyn Memory>,
+    pub memory: Option<&'a dyn VerifiedHistory>,
 }
 
 /// A verified checkpoint in a file.
 #[derive(Clone, Copy, Debug)]
-pub struct Shown<'a> {
+pub struct PresentedCheckpoint<'a> {
     /// What it states.
     pub checkpoint: &'a Checkpoint,
     /// The reader's witnesses that have cosigned it.
@@ -63,29 +63,32 @@ impl<'a> Reader<'a> {
     /// and for a second history.
     pub fn assess_log(
         &self,
-        shown: Shown<'_>,
-        signed: usize,
+        presented: PresentedCheckpoint<'_>,
+        cosigner_count: usize,
         options: CheckOptions<'_>,
     ) -> Result<(Assessment, Option<Progress>)> {
-        let origin = &shown.checkpoint.origin;
+        let origin = &presented.checkpoint.origin;
         let log = LogName::of(origin);
         require_collection(self.collection, log.collection())?;
         let replaced = options.origin.map(LogName::of);
         let replaced = replaced.filter(|it| it.name == log.name && it.number < log.number);
         if replaced.is_none() {
-            check_origin(shown.checkpoint, options).map_err(|error| {
-                in_part("checkpoint", error).with_reason(Reason::InvalidCheckpoint)
+            check_origin(presented.checkpoint, options).map_err(|error| {
+                part_error("checkpoint", error).with_reason(Reason::InvalidCheckpoint)
             })?;
         }
         let mut assessment = Assessment::default();
         let text =
             format!("the collection {:?} is signed with the key that you trust", log.collection());
         assessment.require("signature", Standing::Proven, text);
-        let is_of_other = |name: &str| {
+        let is_other_database = |name: &str| {
             name.contains('/') && !origin.starts_with(name) && !name.starts_with(log.database())
         };
         if options.origin.is_none()
-            && self.keys.iter().any(|key| key.kind() == KeyKind::Log && is_of_other(key.name()))
+            && self
+                .keys
+                .iter()
+                .any(|key| key.kind() == KeyKind::Log && is_other_database(key.name()))
         {
             let text = format!(
                 "you trust the keys of several databases, and this file is of {}",
@@ -93,14 +96,15 @@ impl<'a> Reader<'a> {
             );
             assessment.mention("database", Standing::Open, text);
         }
-        if let Some(began) = shown.replaces {
-            assessment.limit("restores", Standing::Open, began.in_words());
+        if let Some(replacement) = presented.replaces {
+            assessment.limit("restores", Standing::Open, replacement.in_words());
         }
-        assessment.witnesses(self.keys, options.witnesses_min, signed);
-        self.name_witnesses(&mut assessment, shown.witnesses, signed);
+        assessment.witnesses(self.keys, options.witnesses_min, cosigner_count);
+        self.name_witnesses(&mut assessment, presented.witnesses, cosigner_count);
         let required = options.witnesses_min.max(self.keys.witnesses_min());
-        let is_guarded = self.has_state || (1..=signed).contains(&required);
-        let compared = self.assess_history(&mut assessment, shown, options.since, is_guarded)?;
+        let detects_forks = self.has_state || (1..=cosigner_count).contains(&required);
+        let compared =
+            self.assess_history(&mut assessment, presented, options.since, detects_forks)?;
         if let Some(memory) = self.memory {
             for text in memory.warnings(origin)? {
                 assessment.mention("alarms", Standing::Open, text);
@@ -119,9 +123,14 @@ impl<'a> Reader<'a> {
 
     /// Appends to the sentence about the witnesses which of them have signed. A count alone would hide a witness that
     /// the operator has added to the file.
-    fn name_witnesses(&self, assessment: &mut Assessment, cosigners: &[Cosigner], signed: usize) {
+    fn name_witnesses(
+        &self,
+        assessment: &mut Assessment,
+        cosigners: &[Cosigner],
+        cosigner_count: usize,
+    ) {
         let Some(last) = assessment.requirements.last_mut() else { return };
-        if signed == 0 || signed != cosigners.len() {
+        if cosigner_count == 0 || cosigner_count != cosigners.len() {
             return;
         }
         let names: BTreeSet<&str> = cosigners.iter().map(|it| &it.name[..]).collect();
@@ -141,26 +150,26 @@ impl<'a> Reader<'a> {
     fn assess_history(
         &self,
         assessment: &mut Assessment,
-        shown: Shown<'_>,
+        presented: PresentedCheckpoint<'_>,
         since: Option<&str>,
-        is_guarded: bool,
+        detects_forks: bool,
     ) -> Result<Option<(Checkpoint, Progress)>> {
-        let origin = &shown.checkpoint.origin;
+        let origin = &presented.checkpoint.origin;
         let newest = self.keys.checkpoint_for(origin);
         // Compare with each checkpoint in the reader's file.
         let mut is_connected = false;
-        let mut is_contained = self.keys.has_seen(shown.checkpoint);
-        for kept in self.keys.checkpoints_of(origin) {
-            let (_, progress) = self.compare(&kept.note, shown)?;
-            is_connected |= progress.is_some() && Some(kept) == newest;
+        let mut is_contained = self.keys.has_seen(presented.checkpoint);
+        for pinned in self.keys.checkpoints_of(origin) {
+            let (_, progress) = self.compare(&pinned.note, presented)?;
+            is_connected |= progress.is_some() && Some(pinned) == newest;
             is_contained |= matches!(progress, Some(Progress::Same | Progress::Behind));
         }
         // Compare with the history that the reader has verified.
         let mut advice = None;
         if let Some(memory) = self.memory {
-            match memory.recall(shown.checkpoint, !is_connected && !is_contained)? {
-                Recalled::Same => is_contained = true,
-                Recalled::Continues if since.is_none() => {
+            match memory.recall(presented.checkpoint, !is_connected && !is_contained)? {
+                HistoryMatch::Same => is_contained = true,
+                HistoryMatch::Continues if since.is_none() => {
                     assessment.require(
                         "history",
                         Standing::Proven,
@@ -168,15 +177,15 @@ impl<'a> Reader<'a> {
                     );
                     return Ok(None);
                 }
-                Recalled::Continues => {}
-                Recalled::Other => {
+                HistoryMatch::Continues => {}
+                HistoryMatch::Other => {
                     let detail = format!(
                         "the file is of another history of {origin} than the one that you have verified, and the operator has signed both; keep the file and your folder, which prove this"
                     );
                     return Err(violation(detail).with_reason(Reason::OtherHistory));
                 }
-                Recalled::Unknown(text) => advice = Some(text),
-                Recalled::First => {
+                HistoryMatch::Unknown(text) => advice = Some(text),
+                HistoryMatch::First => {
                     let text = "this is your first file of this collection, so only later ones can be compared with it";
                     assessment.limit("coverage", Standing::Open, text);
                 }
@@ -192,18 +201,18 @@ impl<'a> Reader<'a> {
             );
             return Ok(None);
         }
-        let Some(note) = self.held(origin, since) else {
-            if let Some(advice) = advice.filter(|_| !is_guarded) {
+        let Some(note) = self.held_note(origin, since) else {
+            if let Some(advice) = advice.filter(|_| !detects_forks) {
                 let text = format!("you have never verified this collection: {advice}");
                 assessment.require("history", Standing::Open, text);
-            } else if self.memory.is_none() && shown.witnesses.is_empty() && !self.has_state {
+            } else if self.memory.is_none() && presented.witnesses.is_empty() && !self.has_state {
                 let text = "nothing is remembered of this collection, so a file from an older or a rewritten copy would pass too (`blockdb auditor init` begins to remember)";
                 assessment.limit("history", Standing::Open, text);
             }
             return Ok(None);
         };
         // Otherwise a consistency proof or a common witness must connect the two checkpoints.
-        let (verified, progress) = self.compare(note, shown)?;
+        let (verified, progress) = self.compare(note, presented)?;
         let held = verified.checkpoint();
         if let Some(progress) = progress {
             assessment.require("history", Standing::Proven, relation(progress, "your"));
@@ -213,20 +222,20 @@ impl<'a> Reader<'a> {
             held.origin == *origin && verified.witnesses().iter().any(|it| it.name == one.name)
         };
         let text = "it is not compared with your checkpoint, so it can be of a second history";
-        match (since, shown.witnesses.iter().find(has_signed_both)) {
+        match (since, presented.witnesses.iter().find(has_signed_both)) {
             (None, Some(Cosigner { name, .. })) => {
                 let text =
                     format!("the witness {name} has signed both this log and your checkpoint");
                 assessment.require("history", Standing::Proven, text);
             }
-            (None, None) if is_guarded => assessment.mention("history", Standing::Open, text),
+            (None, None) if detects_forks => assessment.mention("history", Standing::Open, text),
             _ => {
-                let usual = match since {
-                    None if shown.checkpoint.size < held.size => OLDER_THAN_KEY_FILE,
+                let default_advice = match since {
+                    None if presented.checkpoint.size < held.size => OLDER_THAN_KEY_FILE,
                     None => "send your key file with the request for a new file",
                     Some(_) => "send your checkpoint with the request for a new file",
                 };
-                let advice = advice.as_deref().unwrap_or(usual);
+                let advice = advice.as_deref().unwrap_or(default_advice);
                 let text = format!("{text}; {advice}");
                 assessment.require("history", Standing::Open, text);
             }
@@ -235,8 +244,8 @@ impl<'a> Reader<'a> {
     }
 
     /// The note of the checkpoint that a file of the log `origin` must continue.
-    pub(super) fn held<'n>(&'n self, origin: &str, since: Option<&'n str>) -> Option<&'n str> {
-        since.or_else(|| self.keys.checkpoint_for(origin).map(|kept| &kept.note[..]))
+    pub(super) fn held_note<'n>(&'n self, origin: &str, since: Option<&'n str>) -> Option<&'n str> {
+        since.or_else(|| self.keys.checkpoint_for(origin).map(|pinned| &pinned.note[..]))
     }
 
     /// Verifies the reader's checkpoint `note`, and relates `presented` to it. There is no relation if only the
@@ -244,24 +253,25 @@ impl<'a> Reader<'a> {
     fn compare(
         &self,
         note: &str,
-        shown: Shown<'_>,
+        presented: PresentedCheckpoint<'_>,
     ) -> Result<(VerifiedCheckpoint, Option<Progress>)> {
         let verified = VerifiedCheckpoint::verify(note, self.keys)
-            .map_err(|error| in_part("since", in_part("the checkpoint you hold", error)))?;
+            .map_err(|error| part_error("since", part_error("the checkpoint you hold", error)))?;
         let held = verified.checkpoint();
-        let Shown { checkpoint, replaces, .. } = shown;
-        let proof = shown.proof.filter(|proof| proof.held_size == held.size);
+        let PresentedCheckpoint { checkpoint, replaces, .. } = presented;
+        let proof = presented.proof.filter(|proof| proof.held_size == held.size);
         let held_log = LogName::of(&held.origin);
         let log = LogName::of(&checkpoint.origin);
-        let is_disowned = succession(held, checkpoint).is_some_and(|(earlier, _)| earlier == held)
-            && replaces.is_some_and(|began| !began.may_contain(held.size));
-        let is_open = held_log.name == log.name && needs_proof(held, checkpoint) && !is_disowned;
-        if proof.is_none() && is_open && !self.keys.separates(held_log, log) {
+        let is_cut_off = succession(held, checkpoint).is_some_and(|(earlier, _)| earlier == held)
+            && replaces.is_some_and(|replacement| !replacement.may_contain(held.size));
+        let is_undecided =
+            held_log.name == log.name && needs_proof(held, checkpoint) && !is_cut_off;
+        if proof.is_none() && is_undecided && !self.keys.separates(held_log, log) {
             return Ok((verified, None));
         }
         let options = CheckOptions { since: Some(note), ..CheckOptions::default() };
         let progress = check_since(options, proof, checkpoint, replaces, self.keys);
-        Ok((verified, progress.map_err(|error| in_part("since", error))?))
+        Ok((verified, progress.map_err(|error| part_error("since", error))?))
     }
 }
 
@@ -287,26 +297,29 @@ impl Assessment {
     ///
     /// A file that names a witness without requiring it gives a warning, because a new record has no such signature
     /// yet.
-    pub fn witnesses(&mut self, keys: &VerifierKeys, asked: usize, signed: usize) {
-        let known = keys.witness_count();
-        let required = asked.max(keys.witnesses_min());
-        let count = format!("{signed} of {known} configured witnesses signed");
-        if signed < required {
+    pub fn witnesses(&mut self, keys: &VerifierKeys, requested_min: usize, cosigner_count: usize) {
+        let configured = keys.witness_count();
+        let required = requested_min.max(keys.witnesses_min());
+        let count = format!("{cosigner_count} of {configured} configured witnesses signed");
+        if cosigner_count < required {
             let text = format!(
-                "{signed} of the configured witnesses cosigned it, but {required} are required; witnesses sign new records \
+                "{cosigner_count} of the configured witnesses cosigned it, but {required} are required; witnesses sign new records \
                  within seconds, so ask again; if their signatures stay missing, they are not asked or they refuse this history"
             );
             self.require("witnesses", Standing::Open, text);
         } else if required > 0 {
             self.require("witnesses", Standing::Proven, count);
-        } else if known == 0 {
+        } else if configured == 0 {
             self.limit("witnesses", Standing::Open, "no witness confirms the history");
-        } else if signed == known {
+        } else if cosigner_count == configured {
             self.mention("witnesses", Standing::Proven, count);
         } else {
-            let who = match (known, keys.witnesses().next()) {
+            let who = match (configured, keys.witnesses().next()) {
                 (1, Some(key)) => format!("the witness {} has", key.name()),
-                _ => format!("{} of your {known} witnesses have", known.saturating_sub(signed)),
+                _ => format!(
+                    "{} of your {configured} witnesses have",
+                    configured.saturating_sub(cosigner_count)
+                ),
             };
             let text = format!("{who} not signed, so this can be a second history");
             self.mention("witnesses", Standing::Open, text);

@@ -98,22 +98,24 @@ impl Removals {
         let is_same = |it: &&mut Removal| {
             is_named(it) && (it.actor.as_deref(), it.reason.as_deref()) == (actor, reason)
         };
-        if let Some(known) = self.0.iter_mut().find(is_same) {
-            known.records = known.records.saturating_add(records);
-            known.last_time = time;
+        if let Some(existing) = self.0.iter_mut().find(is_same) {
+            existing.records = existing.records.saturating_add(records);
+            existing.last_time = time;
             return;
         }
         let is_full = self.0.iter().filter(|it| is_named(it)).count() >= ENTRIES_MAX;
-        if let Some(place) = self.0.iter().position(is_named).filter(|_| is_full) {
-            let oldest = self.0.remove(place);
+        if let Some(index) = self.0.iter().position(is_named).filter(|_| is_full) {
+            let oldest = self.0.remove(index);
             match self.0.iter_mut().find(|it| it.kind == kind && it.is_remainder) {
-                Some(rest) => {
-                    rest.records = rest.records.saturating_add(oldest.records);
-                    rest.last_time = oldest.last_time.max(std::mem::take(&mut rest.last_time));
+                Some(remainder) => {
+                    remainder.records = remainder.records.saturating_add(oldest.records);
+                    remainder.last_time =
+                        oldest.last_time.max(std::mem::take(&mut remainder.last_time));
                 }
                 None => {
-                    let rest = Removal { actor: None, reason: None, is_remainder: true, ..oldest };
-                    self.0.insert(place, rest);
+                    let remainder =
+                        Removal { actor: None, reason: None, is_remainder: true, ..oldest };
+                    self.0.insert(index, remainder);
                 }
             }
         }
@@ -141,8 +143,8 @@ pub fn max_days_of(kind: LeafKind, body: &Bytes) -> Option<u64> {
 /// The reason to store for an erasure on request, without outer spaces. It gets a mark if it would look like an [`expiry_reason`].
 pub fn requested_reason(reason: &str) -> String {
     let reason = reason.trim();
-    let mark = if expiry_days(reason).is_some() { " (on request)" } else { "" };
-    format!("{reason}{mark}")
+    let suffix = if expiry_days(reason).is_some() { " (on request)" } else { "" };
+    format!("{reason}{suffix}")
 }
 
 /// The reason in the erasure leaves of an expiry. It is a part of the format, because these leaves have no other mark.
@@ -186,19 +188,22 @@ mod tests {
     #[test]
     fn a_summary_counts_every_record_in_a_bounded_list() {
         let mut removals = Removals::default();
-        let of = |reason: String| Erasure { records: 2, reason, ..Erasure::default() };
+        let erasure_for = |reason: String| Erasure { records: 2, reason, ..Erasure::default() };
         let old = |_| Some(-30 * DAY_US);
-        let of = |reason: String| Erasure { positions: [1].into_iter().collect(), ..of(reason) };
+        let erasure_for = |reason: String| Erasure {
+            positions: [1].into_iter().collect(),
+            ..erasure_for(reason)
+        };
         for number in 0..100 {
-            removals.add_erasure(&of(expiry_reason(30)), (number, None), Some(30), old);
+            removals.add_erasure(&erasure_for(expiry_reason(30)), (number, None), Some(30), old);
             removals.add_erasure(
-                &of(format!("request {number}")),
+                &erasure_for(format!("request {number}")),
                 (number, Some("ada")),
                 None,
                 old,
             );
         }
-        removals.add_erasure(&of(expiry_reason(30)), (100, Some("ada")), Some(30), old);
+        removals.add_erasure(&erasure_for(expiry_reason(30)), (100, Some("ada")), Some(30), old);
         assert_eq!((removals.records(), removals.0.len()), (402, ENTRIES_MAX + 2));
         assert_eq!((removals.0[0].kind, removals.0[0].records), (RemovalKind::Expired, 200));
         assert_eq!((removals.0[1].is_remainder, removals.0[1].records), (true, 162));

@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Read};
 use std::path::Path;
 
-use super::{SECRET_MARK, VerifierKeys};
+use super::{SECRET_PREFIX, VerifierKeys};
 use crate::error::{Error, Result, Storage, check_limit};
 use crate::limits::VERIFIER_KEYS_BYTES_MAX;
 use crate::text::decode;
@@ -45,6 +45,6 @@ impl VerifierKeys {
     /// Whether a line of `text` is a signing key.
     #[doc(hidden)]
     pub fn has_secret(text: &str) -> bool {
-        text.lines().any(|line| line.trim_start().starts_with(SECRET_MARK))
+        text.lines().any(|line| line.trim_start().starts_with(SECRET_PREFIX))
     }
 }

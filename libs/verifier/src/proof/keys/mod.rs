@@ -11,8 +11,8 @@
 //! wiped from memory when dropped, and `Debug` never prints them.
 
 mod file;
-mod kept;
-mod seen;
+mod pinned_checkpoint;
+mod seen_state;
 mod trusted;
 mod witness;
 
@@ -31,8 +31,8 @@ use super::violation;
 use crate::bugs::bug;
 use crate::error::{Error, Result};
 
-pub use kept::KeptCheckpoint;
-pub use seen::SeenState;
+pub use pinned_checkpoint::KeptCheckpoint;
+pub use seen_state::SeenState;
 pub use trusted::VerifierKeys;
 pub use witness::WitnessKey;
 
@@ -41,7 +41,7 @@ const KEY_BYTES: usize = 32;
 /// Length of an Ed25519 signature.
 const SIGNATURE_BYTES: usize = 64;
 /// Prefix of a secret key in text form.
-const SECRET_MARK: &str = "PRIVATE+KEY+";
+const SECRET_PREFIX: &str = "PRIVATE+KEY+";
 /// Prefix of an Ed25519 public key in DER, RFC 8410 section 4.
 const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 6, 3, 0x2b, 0x65, 0x70, 0x03, 0x21, 0];
 /// Prefix of an ML-DSA-44 public key in DER, RFC 9881 section 4.
@@ -112,8 +112,8 @@ fn split_text(text: &str) -> Result<(&str, u32, Zeroizing<Vec<u8>>)> {
     };
     check_name(name)?;
     let is_hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
-    let plain = id.len() == 8 && id.bytes().all(is_hex);
-    let id = plain.then(|| u32::from_str_radix(id, 16).ok()).flatten();
+    let is_canonical = id.len() == 8 && id.bytes().all(is_hex);
+    let id = is_canonical.then(|| u32::from_str_radix(id, 16).ok()).flatten();
     let id = id.ok_or_else(|| {
         Error::invalid(format!(
             "the id of the key {name} must be eight lower-case hexadecimal digits"
@@ -309,7 +309,7 @@ impl VerifierKey {
         match self.kind {
             KeyKind::Log => self.verify(text.as_bytes(), signature).map(|()| None),
             KeyKind::Witness => {
-                let (time_s, signature) = cosignature::split(signature)?;
+                let (time_s, signature) = cosignature::split_time(signature)?;
                 let message = match self.public {
                     PublicKey::Ed25519(_) => cosignature::text_message(text, time_s),
                     PublicKey::MlDsa44(_) => cosignature::tree_message(&self.name, text, time_s)?,
@@ -325,16 +325,16 @@ impl VerifierKey {
     /// encoding. A signature of a witness does not include its time here.
     #[doc(hidden)]
     pub fn verify(&self, message: &[u8], signature: &[u8]) -> Result<()> {
-        let holds = match &self.public {
+        let is_valid = match &self.public {
             PublicKey::Ed25519(public) => {
                 let bytes: &[u8; SIGNATURE_BYTES] = signature.try_into().map_err(|_| {
                     violation(format!("a signature of {} must have 64 bytes", self.name))
                 })?;
                 public.verify_strict(message, &Signature::from_bytes(bytes)).is_ok()
             }
-            PublicKey::MlDsa44(public) => cosignature::holds_ml_dsa_44(public, message, signature),
+            PublicKey::MlDsa44(public) => cosignature::verify_ml_dsa_44(public, message, signature),
         };
-        match holds || bug!("any_signature_holds") {
+        match is_valid || bug!("any_signature_holds") {
             true => Ok(()),
             false => Err(violation(format!("the signature of {} is invalid", self.name))),
         }
@@ -438,10 +438,9 @@ impl SigningKey {
     /// Parses `PRIVATE+KEY+name+hex(id)+base64(type || seed)`, the form of Go's `note` package,
     /// with or without a trailing newline. Errors never contain any part of the secret.
     pub fn parse(text: &str) -> Result<Self> {
-        let rest =
-            text.strip_suffix('\n').unwrap_or(text).strip_prefix(SECRET_MARK).ok_or_else(|| {
-                Error::invalid("invalid signing key: it must start with PRIVATE+KEY+")
-            })?;
+        let rest = text.strip_suffix('\n').unwrap_or(text).strip_prefix(SECRET_PREFIX).ok_or_else(
+            || Error::invalid("invalid signing key: it must start with PRIVATE+KEY+"),
+        )?;
         let (name, id, bytes) = split_text(rest)?;
         let (kind, seed) = KeyKind::split(&bytes)?;
         let key = SigningKey::from_seed(name, kind, &Zeroizing::new(seed))?;
@@ -460,7 +459,7 @@ impl SigningKey {
         let id = format!("{:08x}", self.verifier().id);
         // Concatenated in one allocation, because a growing string would leave copies of the secret
         // in memory.
-        Zeroizing::new([SECRET_MARK, &self.name, "+", &id, "+", &encoded].concat())
+        Zeroizing::new([SECRET_PREFIX, &self.name, "+", &id, "+", &encoded].concat())
     }
 
     /// The key's name.

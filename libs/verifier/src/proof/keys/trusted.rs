@@ -4,12 +4,12 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::kept::KeptCheckpoint;
+use super::pinned_checkpoint::KeptCheckpoint;
 use super::{KeyKind, ML_DSA_44_TYPE, SeenState, VerifierKey, split_text};
 use crate::error::{Error, Result};
 use crate::limits::VERIFIER_KEYS_MAX;
 use crate::proof::history::{Acceptance, LogName};
-use crate::proof::text::decimal;
+use crate::proof::text::parse_decimal;
 use crate::proof::{Checkpoint, VerifiedCheckpoint, violation};
 
 /// The keys that a caller trusts: keys of databases and logs, keys for COSE receipts, and keys of
@@ -39,7 +39,7 @@ pub struct VerifierKeys {
     /// The checkpoints that every log must continue.
     checkpoints: Vec<KeptCheckpoint>,
     /// The earlier states of their logs.
-    seen: BTreeSet<SeenState>,
+    seen_states: BTreeSet<SeenState>,
 }
 
 /// The most lines of a wrapped key. They are enough for an ML-DSA-44 key in lines of 40 characters.
@@ -66,22 +66,22 @@ impl VerifierKeys {
         // A concatenated file may have a byte-order mark on any line.
         let lines: Vec<&str> =
             text.lines().map(|line| line.trim_start_matches('\u{FEFF}').trim()).collect();
-        let mut read = 0;
+        let mut lines_read = 0;
         for (number, &line) in lines.iter().enumerate() {
-            keys.seen.extend(SeenState::parse(line));
-            if number < read || line.is_empty() || line.starts_with('#') {
+            keys.seen_states.extend(SeenState::parse(line));
+            if number < lines_read || line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let in_line =
+            let line_error =
                 |error: Error| Error::invalid(format!("line {}: {}", number + 1, error.detail()));
-            if let Some((kept, count)) =
-                KeptCheckpoint::at_start(&lines[number..]).map_err(in_line)?
+            if let Some((pinned, count)) =
+                KeptCheckpoint::at_start(&lines[number..]).map_err(line_error)?
             {
-                keys.checkpoints.push(kept);
-                read = number + count;
+                keys.checkpoints.push(pinned);
+                lines_read = number + count;
                 continue;
             }
-            if keys.add_rule(line).map_err(in_line)? {
+            if keys.add_rule(line).map_err(line_error)? {
                 continue;
             }
             if is_policy(line) {
@@ -97,9 +97,9 @@ impl VerifierKeys {
             }
             let key = parse_line(line).map(|key| (key, 1));
             let key = key.or_else(|error| parse_wrapped(&lines[number..]).ok_or(error));
-            let (key, count) = key.map_err(in_line)?;
+            let (key, count) = key.map_err(line_error)?;
             keys.push(key)?;
-            read = number + count;
+            lines_read = number + count;
         }
         if keys.is_empty() {
             let skipped = match &keys.skipped[..] {
@@ -123,9 +123,9 @@ impl VerifierKeys {
         };
         match text.lines().position(|line| !is_of_log(line.trim())) {
             None => Ok(()),
-            Some(place) => Err(violation(format!(
+            Some(index) => Err(violation(format!(
                 "line {} of the verifier keys of this database is not the key of a log; do not trust this server",
-                place + 1
+                index + 1
             ))),
         }
     }
@@ -177,7 +177,7 @@ impl VerifierKeys {
 
     /// Whether the owner of these keys has accepted an earlier log instead of `log`.
     pub fn has_given_up(&self, log: LogName<'_>) -> bool {
-        self.accepted.iter().any(|acceptance| acceptance.gives_up(log))
+        self.accepted.iter().any(|acceptance| acceptance.abandons(log))
     }
 
     /// Requires the signatures of at least `count` witnesses. Returns `invalid_argument` if fewer have a key here.
@@ -217,10 +217,13 @@ impl VerifierKeys {
     /// The checkpoints of all logs with the name of `origin`, without those that a line `accept` separates from it.
     pub fn checkpoints_of(&self, origin: &str) -> Vec<&KeptCheckpoint> {
         let log = LogName::of(origin);
-        let binds = |other: LogName<'_>| {
+        let is_same_history = |other: LogName<'_>| {
             other == log || other.name == log.name && !self.separates(other, log)
         };
-        self.checkpoints.iter().filter(|it| binds(LogName::of(&it.checkpoint.origin))).collect()
+        self.checkpoints
+            .iter()
+            .filter(|it| is_same_history(LogName::of(&it.checkpoint.origin)))
+            .collect()
     }
 
     /// The newest of these checkpoints. A file of the log `origin` needs a consistency proof from it.
@@ -230,12 +233,12 @@ impl VerifierKeys {
     }
 
     /// Whether the file lists `presented` as an earlier state of the history of its own checkpoints.
-    pub fn has_seen(&self, shown: &Checkpoint) -> bool {
-        let Checkpoint { origin, size, root, .. } = shown;
+    pub fn has_seen(&self, presented: &Checkpoint) -> bool {
+        let Checkpoint { origin, size, root, .. } = presented;
         let number = |origin: &str| LogName::of(origin).number;
         self.checkpoint_for(origin)
             .is_some_and(|it| number(origin) <= number(&it.checkpoint.origin))
-            && self.seen.contains(&SeenState::of(origin, *size, root))
+            && self.seen_states.contains(&SeenState::of(origin, *size, root))
     }
 
     /// Adds a signed checkpoint. Fails unless one of these keys has signed it.
@@ -304,7 +307,7 @@ impl VerifierKeys {
     /// The keys that may sign checkpoints of `origin`, with the origin as their name. If a key is
     /// on several lines, the line with the longest name determines up to which size it is trusted.
     pub fn logs(&self, origin: &str) -> Vec<VerifierKey> {
-        self.deciding(KeyKind::Log, origin)
+        self.most_specific_keys(KeyKind::Log, origin)
             .into_iter()
             .filter_map(|key| key.for_origin(origin).ok())
             .collect()
@@ -314,9 +317,9 @@ impl VerifierKeys {
     /// lines, with the name in that line, because a receipt contains the id of one of them. As for
     /// logs, the longest name determines up to which size a key is trusted.
     pub fn cose(&self, origin: &str) -> Vec<VerifierKey> {
-        let deciding = self.deciding(KeyKind::Cose, origin);
+        let most_specific = self.most_specific_keys(KeyKind::Cose, origin);
         let until = |key: &VerifierKey| {
-            deciding.iter().find(|other| other.public == key.public).and_then(|key| key.until)
+            most_specific.iter().find(|other| other.public == key.public).and_then(|key| key.until)
         };
         let lines = self.keys.iter().filter(|key| key.kind == KeyKind::Cose && key.covers(origin));
         lines.map(|key| VerifierKey { until: until(key), ..key.clone() }).collect()
@@ -327,16 +330,16 @@ impl VerifierKeys {
         self.keys.iter().filter(|key| key.kind == KeyKind::Witness)
     }
 
-    fn deciding(&self, kind: KeyKind, origin: &str) -> Vec<&VerifierKey> {
-        let mut deciding: Vec<&VerifierKey> = Vec::new();
+    fn most_specific_keys(&self, kind: KeyKind, origin: &str) -> Vec<&VerifierKey> {
+        let mut most_specific: Vec<&VerifierKey> = Vec::new();
         for key in self.keys.iter().filter(|key| key.kind == kind && key.covers(origin)) {
-            match deciding.iter_mut().find(|other| other.public == key.public) {
-                Some(other) if narrower(key, other) => *other = key,
+            match most_specific.iter_mut().find(|other| other.public == key.public) {
+                Some(other) if is_more_specific(key, other) => *other = key,
                 Some(_) => {}
-                None => deciding.push(key),
+                None => most_specific.push(key),
             }
         }
-        deciding
+        most_specific
     }
 }
 
@@ -353,12 +356,12 @@ impl fmt::Display for VerifierKeys {
         if self.witnesses_min > 0 {
             writeln!(f, "witnesses {}", self.witnesses_min)?;
         }
-        self.checkpoints.iter().try_for_each(|kept| write!(f, "\n{}", kept.note))
+        self.checkpoints.iter().try_for_each(|pinned| write!(f, "\n{}", pinned.note))
     }
 }
 
 /// Whether `key` has the longer name, or the same name and a smaller trusted size.
-fn narrower(key: &VerifierKey, other: &VerifierKey) -> bool {
+fn is_more_specific(key: &VerifierKey, other: &VerifierKey) -> bool {
     let until = |key: &VerifierKey| key.until.unwrap_or(u64::MAX);
     (key.name.len(), until(other)) > (other.name.len(), until(key))
 }
@@ -384,7 +387,9 @@ fn parse_line(line: &str) -> Result<VerifierKey> {
     let key = VerifierKey::parse(words.next().unwrap_or_default())?;
     match (words.next(), words.next(), words.next()) {
         (None, None, None) => Ok(key),
-        (Some("until"), Some(size), None) => Ok(key.revoked_after(decimal(size, "the size")?)),
+        (Some("until"), Some(size), None) => {
+            Ok(key.revoked_after(parse_decimal(size, "the size")?))
+        }
         _ => Err(Error::invalid("unexpected text after the key; only `until <size>` is allowed")),
     }
 }

@@ -219,11 +219,11 @@ impl LeafRef<'_> {
 pub fn encode_leaf(leaf: &LeafRef<'_>, out: &mut Vec<u8>) {
     debug_assert!(leaf.has_fields_of_kind(), "fields of another kind: {leaf:?}");
     let start = out.len();
-    let texts = leaf.key.map_or(0, <[u8]>::len)
+    let text_bytes = leaf.key.map_or(0, <[u8]>::len)
         + leaf.txn.map_or(0, <[u8]>::len)
         + leaf.actor.map_or(0, str::len);
-    out.reserve(160 + texts);
-    let mut fields = Fields { bytes: [0; FIELDS_BYTES_MAX], len: 0 };
+    out.reserve(160 + text_bytes);
+    let mut fields = FieldBuffer { bytes: [0; FIELDS_BYTES_MAX], len: 0 };
     fields.put([ARRAY | LEAF_FIELDS, leaf.version(), leaf.kind as u8]);
     fields.put_head(UNSIGNED, leaf.seq);
     fields.put([BYTES | 16]);
@@ -251,12 +251,12 @@ const FIELDS_BYTES_MAX: usize = 160;
 
 /// Fields between two texts. They are collected on the stack, where adding a field takes a few
 /// instructions. Appending to a vector is a call of `memcpy` for most of them.
-struct Fields {
+struct FieldBuffer {
     bytes: [u8; FIELDS_BYTES_MAX],
     len: usize,
 }
 
-impl Fields {
+impl FieldBuffer {
     #[inline]
     fn put<const N: usize>(&mut self, bytes: [u8; N]) {
         self.bytes[self.len..self.len + N].copy_from_slice(&bytes);
@@ -316,11 +316,11 @@ pub fn decode_leaf(bytes: &[u8]) -> Result<LeafRef<'_>> {
         return Err(Error::too_large("the length of a leaf", bytes.len() as u64, 65_535));
     }
     let leaf = read_leaf(&mut Decoder::new(bytes)).map_err(|fault| match fault {
-        Fault::Newer(version) => Error::new(
+        DecodeError::NewerVersion(version) => Error::new(
             Code::Unsupported,
             format!("leaf version {version} is newer than this software supports"),
         ),
-        Fault::Malformed(error) => violation(format!("not a leaf: {error}")),
+        DecodeError::Malformed(error) => violation(format!("not a leaf: {error}")),
     })?;
     if !leaf.has_fields_of_kind() {
         return Err(violation(format!(
@@ -328,30 +328,30 @@ pub fn decode_leaf(bytes: &[u8]) -> Result<LeafRef<'_>> {
             leaf.kind
         )));
     }
-    let mut again = Vec::with_capacity(bytes.len());
-    encode_leaf(&leaf, &mut again);
-    if again != bytes {
+    let mut reencoded = Vec::with_capacity(bytes.len());
+    encode_leaf(&leaf, &mut reencoded);
+    if reencoded != bytes {
         return Err(violation("not the canonical encoding of a leaf"));
     }
     Ok(leaf)
 }
 
-enum Fault {
-    Newer(u64),
+enum DecodeError {
+    NewerVersion(u64),
     Malformed(minicbor::decode::Error),
 }
 
-impl From<minicbor::decode::Error> for Fault {
+impl From<minicbor::decode::Error> for DecodeError {
     fn from(error: minicbor::decode::Error) -> Self {
-        Fault::Malformed(error)
+        DecodeError::Malformed(error)
     }
 }
 
-fn read_leaf<'b>(decoder: &mut Decoder<'b>) -> Result<LeafRef<'b>, Fault> {
+fn read_leaf<'b>(decoder: &mut Decoder<'b>) -> Result<LeafRef<'b>, DecodeError> {
     let fields = decoder.array()?;
     let version = decoder.u64()?;
     if version > u64::from(KEYED_BODY_VERSION) {
-        return Err(Fault::Newer(version));
+        return Err(DecodeError::NewerVersion(version));
     }
     // The caller encodes the leaf again, so it finds the wrong one of both versions.
     if version < u64::from(LEAF_VERSION) || fields != Some(u64::from(LEAF_FIELDS)) {
@@ -362,7 +362,7 @@ fn read_leaf<'b>(decoder: &mut Decoder<'b>) -> Result<LeafRef<'b>, Fault> {
     Ok(LeafRef {
         kind,
         seq: decoder.u64()?,
-        collection: fixed(decoder.bytes()?)?,
+        collection: fixed_bytes(decoder.bytes()?)?,
         key: optional(decoder, Decoder::bytes)?,
         revision: optional(decoder, Decoder::u64)?,
         prev_seq: optional(decoder, Decoder::u64)?,
@@ -371,17 +371,17 @@ fn read_leaf<'b>(decoder: &mut Decoder<'b>) -> Result<LeafRef<'b>, Fault> {
         txn: optional(decoder, Decoder::bytes)?,
         actor: optional(decoder, Decoder::str)?,
         commit_alg: decoder.u8()?,
-        commitment: fixed(decoder.bytes()?)?,
+        commitment: fixed_bytes(decoder.bytes()?)?,
         body_len: decoder.u64()?,
     })
 }
 
-pub(super) type Decoded<T> = Result<T, minicbor::decode::Error>;
+pub(super) type DecodeResult<T> = Result<T, minicbor::decode::Error>;
 
 fn optional<'b, T>(
     decoder: &mut Decoder<'b>,
-    read: impl FnOnce(&mut Decoder<'b>) -> Decoded<T>,
-) -> Decoded<Option<T>> {
+    read: impl FnOnce(&mut Decoder<'b>) -> DecodeResult<T>,
+) -> DecodeResult<Option<T>> {
     if decoder.datatype()? == Type::Null {
         decoder.null()?;
         return Ok(None);
@@ -389,6 +389,6 @@ fn optional<'b, T>(
     read(decoder).map(Some)
 }
 
-pub(super) fn fixed<const N: usize>(bytes: &[u8]) -> Decoded<[u8; N]> {
+pub(super) fn fixed_bytes<const N: usize>(bytes: &[u8]) -> DecodeResult<[u8; N]> {
     bytes.try_into().map_err(|_| minicbor::decode::Error::message("a byte string of another size"))
 }

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::fixture::{self, seed};
-use super::{DATABASE, Log, ORDERS, hash, is_violation, shop_key, shop_keys};
+use super::{DATABASE, ORDERS, TestLog, hash, is_violation, shop_key, shop_keys};
 use crate::error::Code;
 use crate::proof::*;
 
@@ -49,7 +49,7 @@ fn the_checkpoints_of_the_fixture_are_signed_as_others_sign_them() {
 
 #[test]
 fn a_flipped_bit_in_a_cosigned_note_is_refused_or_invalidates_the_cosignature() {
-    let note = Log::new(9).note(9);
+    let note = TestLog::new(9).note(9);
     let intact = VerifiedCheckpoint::verify(&note, &shop_keys()).unwrap();
     assert_eq!(intact.witnesses().len(), 1);
     let witness_line = note.rfind('\u{2014}').unwrap();
@@ -136,7 +136,7 @@ fn extension_lines_of_others_are_covered_by_the_signature() {
 
 #[test]
 fn only_a_configured_key_with_the_name_of_the_log_is_trusted() {
-    let log = Log::new(3);
+    let log = TestLog::new(3);
     let note = log.note(3);
     let error = VerifiedCheckpoint::verify(&note, &VerifierKeys::new()).unwrap_err();
     assert_eq!(error.code(), Code::Unverified);
@@ -151,7 +151,7 @@ fn only_a_configured_key_with_the_name_of_the_log_is_trusted() {
     VerifiedCheckpoint::verify(&note, &exact).unwrap();
 
     // Signed with the right key, but with the name of the database instead of the origin.
-    let text = log.head(3).to_string();
+    let text = log.checkpoint(3).to_string();
     let mut renamed = Note::unsigned(&*text).unwrap();
     renamed.push(crate::proof::keys::sign_log(&shop_key(), DATABASE, &text).unwrap()).unwrap();
     assert!(is_violation(VerifiedCheckpoint::verify(&renamed.to_string(), &shop_keys())));
@@ -188,7 +188,7 @@ fn checkpoints_stay_valid_through_a_rotation_and_end_where_a_key_was_revoked() {
 
 #[test]
 fn a_witness_counts_once_even_if_the_key_file_repeats_it() {
-    let log = Log::new(3);
+    let log = TestLog::new(3);
     let mut note = Note::parse(&log.note(3)).unwrap();
     note.push(fixture::witness_key().cosign(note.text(), 9).unwrap()).unwrap();
     let renamed = SigningKey::from_seed("w2", KeyKind::Witness, &seed(0x20)).unwrap();
@@ -205,7 +205,7 @@ fn a_witness_counts_once_even_if_the_key_file_repeats_it() {
 
 #[test]
 fn a_revoked_witness_counts_up_to_its_size() {
-    let log = Log::new(4);
+    let log = TestLog::new(4);
     let mut keys = shop_keys();
     keys.push(fixture::witness_key().verifier().revoked_after(3)).unwrap();
     for (size, count) in [(3, 1), (4, 0)] {
@@ -216,13 +216,13 @@ fn a_revoked_witness_counts_up_to_its_size() {
 
 #[test]
 fn two_checkpoints_compare_as_equal_newer_older_or_conflicting() {
-    let log = Log::new(40);
+    let log = TestLog::new(40);
     for (held, shown, progress) in
         [(7, 7, Progress::Same), (7, 40, Progress::Ahead), (40, 7, Progress::Behind)]
     {
-        let proof = log.since(held, shown);
-        let held = log.head(held);
-        let shown = log.head(shown);
+        let proof = log.consistency_proof(held, shown);
+        let held = log.checkpoint(held);
+        let shown = log.checkpoint(shown);
         assert_eq!(compare(&held, &shown, Some(&proof)).unwrap(), progress);
         assert_eq!(compare(&held, &shown, None).is_ok(), progress == Progress::Same);
         let other = Checkpoint { root: [7; 32], ..shown.clone() };
@@ -237,7 +237,7 @@ fn two_checkpoints_compare_as_equal_newer_older_or_conflicting() {
     }
     let nothing = Checkpoint::new(ORDERS, 0, empty_root()).unwrap();
     let proof = ConsistencyProof { held_size: 0, path: Vec::new() };
-    assert!(is_violation(compare(&nothing, &log.head(7), Some(&proof))));
+    assert!(is_violation(compare(&nothing, &log.checkpoint(7), Some(&proof))));
 }
 
 proptest! {

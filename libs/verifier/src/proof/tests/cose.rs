@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::fixture::{self, seed};
 use super::{
-    DATABASE, Log, ORDERS, hash, hex, is_violation, shop_cose_key, shop_key, shop_keys, unhex,
+    DATABASE, ORDERS, TestLog, hash, hex, is_violation, shop_cose_key, shop_key, shop_keys, unhex,
 };
 use crate::error::Code;
 use crate::proof::*;
@@ -48,10 +48,10 @@ fn renumbered(bytes: &[u8]) -> Vec<u8> {
 
 #[test]
 fn a_receipt_with_the_newer_number_of_ed25519_is_verified() {
-    let log = Log::new(9);
+    let log = TestLog::new(9);
     let keys = shop_keys();
     let older = log.cose(2, 9);
-    let root = log.head(9).root;
+    let root = log.checkpoint(9).root;
     let message = renumbered(&CoseReceipt::message(&older.headers, &root));
     let signature = shop_cose_key().sign(&message).unwrap();
     let newer = renumbered(&CoseReceipt { signature, ..older.clone() }.encode());
@@ -62,7 +62,7 @@ fn a_receipt_with_the_newer_number_of_ed25519_is_verified() {
     let mut receipt = log.receipt(2, 9, 3);
     receipt.cose = Some(newer);
     let verdict = check_receipt(&receipt, &keys, CheckOptions::default()).unwrap();
-    assert_eq!(verdict.cose, CoseStanding::Signed);
+    assert_eq!(verdict.cose, CoseStatus::Signed);
     // The signature covers the number.
     receipt.cose = Some(renumbered(&older.encode()));
     assert!(is_violation(check_receipt(&receipt, &keys, CheckOptions::default())));
@@ -79,10 +79,10 @@ fn another_algorithm_is_refused_by_its_number() {
 
 #[test]
 fn a_receipt_of_a_leaf_names_its_log_its_record_and_its_key() {
-    let log = Log::new(9);
+    let log = TestLog::new(9);
     let receipt = log.cose(5, 9);
     let leaf = &log.leaves[5];
-    assert_eq!(receipt.verify_leaf(leaf, ORDERS, &shop_keys()).unwrap(), log.head(9).root);
+    assert_eq!(receipt.verify_leaf(leaf, ORDERS, &shop_keys()).unwrap(), log.checkpoint(9).root);
     assert_eq!(receipt.headers.kid, Some(shop_cose_key().verifier().id().to_be_bytes().to_vec()));
     assert_eq!(CoseReceipt::decode(&receipt.encode()).unwrap(), receipt);
     assert!(is_violation(receipt.verify_leaf(&log.leaves[6], ORDERS, &shop_keys())));
@@ -104,7 +104,7 @@ fn a_receipt_of_a_leaf_names_its_log_its_record_and_its_key() {
         Some(CoseClaims { issuer: issuer.to_owned(), subject: subject.to_owned() })
     };
     let proof = receipt.proof.clone();
-    let root = log.head(9).root;
+    let root = log.checkpoint(9).root;
     for wrong in [claims(ORDERS, "k-6"), claims("blockdb.example/shop/other", "k-5")] {
         let signed = CoseReceipt::sign(&shop_cose_key(), wrong, proof.clone(), &root).unwrap();
         assert!(is_violation(signed.verify_leaf(leaf, ORDERS, &shop_keys())));
@@ -116,7 +116,7 @@ fn a_receipt_of_a_leaf_names_its_log_its_record_and_its_key() {
 
 #[test]
 fn a_genuine_receipt_rewritten_to_another_size_and_index_is_refused() {
-    let log = Log::new(3);
+    let log = TestLog::new(3);
     let genuine = log.cose(2, 3);
     let CoseProof::Inclusion { path, .. } = &genuine.proof else { panic!("not of inclusion") };
     let proof = CoseProof::Inclusion { size: 2, index: 1, path: path.clone() };
@@ -141,7 +141,7 @@ fn a_genuine_receipt_rewritten_to_another_size_and_index_is_refused() {
     assert!(is_violation(check_receipt(&receipt, &keys, CheckOptions::default())));
 }
 
-impl Log {
+impl TestLog {
     /// A receipt of leaf 0 of 3. Its COSE path is also valid for leaf 0 of 4.
     fn receipt_of_first(&self) -> Receipt {
         let mut receipt = Receipt::new(self.leaves[0].clone(), &self.proof(0, 3));
@@ -152,11 +152,11 @@ impl Log {
 
 #[test]
 fn a_consistency_receipt_connects_two_checkpoints() {
-    let log = Log::new(20);
-    let path = log.since(7, 20).path;
+    let log = TestLog::new(20);
+    let path = log.consistency_proof(7, 20).path;
     let proof = CoseProof::Consistency { old_size: 7, new_size: 20, path };
     let claims = CoseClaims { issuer: ORDERS.to_owned(), subject: ORDERS.to_owned() };
-    let (old, new) = (log.head(7).root, log.head(20).root);
+    let (old, new) = (log.checkpoint(7).root, log.checkpoint(20).root);
     let receipt = CoseReceipt::sign(&shop_cose_key(), Some(claims), proof, &new).unwrap();
     let receipt = CoseReceipt::decode(&receipt.encode()).unwrap();
     assert_eq!(receipt.size(), None);
@@ -179,7 +179,7 @@ fn a_consistency_receipt_connects_two_checkpoints() {
 
 #[test]
 fn every_flipped_bit_of_a_cose_receipt_is_refused() {
-    let log = Log::new(9);
+    let log = TestLog::new(9);
     let bytes = log.cose(5, 9).encode();
     for at in 0..bytes.len() {
         for bit in 0..8 {
@@ -198,9 +198,9 @@ fn every_flipped_bit_of_a_cose_receipt_is_refused() {
 
 #[test]
 fn a_tree_of_one_leaf_has_no_cose_receipt_and_other_shapes_are_refused() {
-    let log = Log::new(1);
+    let log = TestLog::new(1);
     let proof = CoseProof::Inclusion { size: 1, index: 0, path: Vec::new() };
-    let root = log.head(1).root;
+    let root = log.checkpoint(1).root;
     let error = CoseReceipt::sign(&shop_cose_key(), None, proof, &root).unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument);
     let good = unhex(fixture::COSE);

@@ -4,7 +4,7 @@
 use ml_dsa::{KeyInit, Keypair, MlDsa44, Signer as _};
 
 use super::fixture::{self, seed};
-use super::{Log, ORDERS, hex, is_violation, shop_key, shop_keys};
+use super::{ORDERS, TestLog, hex, is_violation, shop_key, shop_keys};
 use crate::error::{Code, Result};
 use crate::proof::*;
 
@@ -117,9 +117,9 @@ fn a_key_has_the_id_and_the_text_forms_that_others_compute() {
 
 #[test]
 fn a_valid_cosignature_counts_and_one_of_other_facts_refuses_the_note() {
-    let log = Log::new(9);
+    let log = TestLog::new(9);
     let witness = Witness::new(NAME, 1);
-    let head = log.head(9);
+    let head = log.checkpoint(9);
     let keys = keys(&[&witness]);
     let note = signed(&head, &[witness.cosign_head(&head)]);
     let verified = VerifiedCheckpoint::verify(&note, &keys).unwrap();
@@ -135,7 +135,7 @@ fn a_valid_cosignature_counts_and_one_of_other_facts_refuses_the_note() {
     for (what, line) in [
         ("origin", witness.cosign("blockdb.example/shop/other", 9, &head.root, TIME_S)),
         ("size", witness.cosign(ORDERS, 8, &head.root, TIME_S)),
-        ("root", witness.cosign(ORDERS, 9, &log.head(8).root, TIME_S)),
+        ("root", witness.cosign(ORDERS, 9, &log.checkpoint(8).root, TIME_S)),
         ("time", other_time),
         ("name", NoteSignature { name: NAME.to_owned(), key_id: witness.key().id(), ..renamed }),
         ("length", short),
@@ -147,7 +147,7 @@ fn a_valid_cosignature_counts_and_one_of_other_facts_refuses_the_note() {
 
 #[test]
 fn a_changed_byte_anywhere_in_a_cosignature_refuses_the_note() {
-    let head = Log::new(3).head(3);
+    let head = TestLog::new(3).checkpoint(3);
     let witness = Witness::new(NAME, 1);
     let keys = keys(&[&witness]);
     let good = witness.cosign_head(&head);
@@ -160,7 +160,7 @@ fn a_changed_byte_anywhere_in_a_cosignature_refuses_the_note() {
 
 #[test]
 fn a_witness_with_a_key_of_each_type_counts_once() {
-    let head = Log::new(3).head(3);
+    let head = TestLog::new(3).checkpoint(3);
     let (witness, other) = (Witness::new(NAME, 1), Witness::new("witness.example/w2", 2));
     let old = fixture::witness_key();
     assert_eq!(old.name(), NAME);
@@ -177,7 +177,7 @@ fn a_witness_with_a_key_of_each_type_counts_once() {
 #[test]
 fn a_renamed_witness_with_an_old_and_a_new_key_counts_once() {
     const RENAMED: &str = "witness.example/renamed";
-    let head = Log::new(3).head(3);
+    let head = TestLog::new(3).checkpoint(3);
     let old = fixture::witness_key();
     let new = Witness::new(RENAMED, 1);
     let mut keys = keys(&[&new]);
@@ -193,7 +193,7 @@ fn a_renamed_witness_with_an_old_and_a_new_key_counts_once() {
 
 #[test]
 fn a_log_is_not_its_own_witness() {
-    let head = Log::new(3).head(3);
+    let head = TestLog::new(3).checkpoint(3);
     let log = Witness::new(ORDERS, 1);
     let note = signed(&head, &[log.cosign_head(&head)]);
     assert!(witnesses(&note, &keys(&[&log])).unwrap().is_empty());
@@ -201,7 +201,7 @@ fn a_log_is_not_its_own_witness() {
 
 #[test]
 fn extension_lines_are_not_cosigned() {
-    let head = Log::new(3).head(3);
+    let head = TestLog::new(3).checkpoint(3);
     let witness = Witness::new(NAME, 1);
     let text = format!("{head}more\n");
     let mut note = Note::unsigned(&*text).unwrap();
@@ -212,9 +212,9 @@ fn extension_lines_are_not_cosigned() {
 
 #[test]
 fn a_receipt_counts_ml_dsa_witnesses() {
-    let log = Log::new(9);
+    let log = TestLog::new(9);
     let witness = Witness::new(NAME, 1);
-    let head = log.head(9);
+    let head = log.checkpoint(9);
     let note = signed(&head, &[witness.cosign_head(&head)]);
     let proof = TlogProof::new(5, inclusion_path(&log, 5, 9).unwrap(), note).unwrap();
     let receipt = Receipt::new(log.leaves[5].clone(), &proof).encode();

@@ -58,8 +58,8 @@ fn the_documented_receipt_has_these_bytes_and_proves_the_documented_claims() {
     for text in [&*receipt.proof, &log.verifier().to_string(), &cose.verifier().to_string()] {
         assert!(document.contains(text), "{text}");
     }
-    let own = log.verifier().for_origin(ORIGIN).unwrap().to_string();
-    assert!(document.contains(&own), "{own}");
+    let log_key_text = log.verifier().for_origin(ORIGIN).unwrap().to_string();
+    assert!(document.contains(&log_key_text), "{log_key_text}");
     let bytes = hex(&receipt.encode());
     assert_eq!(hex_block("Receipt, without its `cose`"), bytes);
     assert_eq!(hex_block("COSE receipt of the same leaf:"), hex(&cose_receipt.encode()));
@@ -75,7 +75,7 @@ fn the_documented_receipt_has_these_bytes_and_proves_the_documented_claims() {
 }
 
 /// The bytes that `docs/concepts/proofs.md` shows after `label`, without comments.
-fn step(label: &str) -> Vec<u8> {
+fn documented_bytes(label: &str) -> Vec<u8> {
     let page = include_str!("../../../../../docs/concepts/proofs.md");
     let block = page.split("```").find(|block| block.contains("\ncommitment ")).unwrap();
     let mut lines = block.lines().skip_while(|line| !line.starts_with(label));
@@ -87,26 +87,27 @@ fn step(label: &str) -> Vec<u8> {
 
 #[test]
 fn the_steps_from_a_document_to_a_signature_are_as_documented() {
-    let hash = |label: &str| -> Hash { step(label).try_into().unwrap() };
-    let salt = step("salt").try_into().unwrap();
-    assert_eq!(hash("commitment"), commitment(&salt, &step("document")));
-    let leaf = step("leaf  ");
+    let hash = |label: &str| -> Hash { documented_bytes(label).try_into().unwrap() };
+    let salt = documented_bytes("salt").try_into().unwrap();
+    assert_eq!(hash("commitment"), commitment(&salt, &documented_bytes("document")));
+    let leaf = documented_bytes("leaf  ");
     let fields = decode_leaf(&leaf).unwrap();
     assert_eq!(
         (fields.commitment, fields.seq, fields.key),
         (hash("commitment"), 3, Some(&b"e-1"[..]))
     );
     assert_eq!(hash("own hash"), hash_leaf(&leaf));
-    let path: Vec<Hash> = step("path").chunks(32).map(|hash| hash.try_into().unwrap()).collect();
-    let [before, earlier, behind] = path[..] else { panic!("three hashes are due") };
+    let path: Vec<Hash> =
+        documented_bytes("path").chunks(32).map(|hash| hash.try_into().unwrap()).collect();
+    let [before, earlier, after] = path[..] else { panic!("three hashes are due") };
     assert_eq!(hash("leaves 2-3"), hash_node(&before, &hash("own hash")));
     assert_eq!(hash("leaves 0-3"), hash_node(&earlier, &hash("leaves 2-3")));
-    assert_eq!(hash("root"), hash_node(&hash("leaves 0-3"), &behind));
+    assert_eq!(hash("root"), hash_node(&hash("leaves 0-3"), &after));
 
     let (log, _, receipt, _) = example();
     assert_eq!(
         (receipt.leaf, receipt.opening),
-        (leaf, Some(Opening { salt, body: step("document") }))
+        (leaf, Some(Opening { salt, body: documented_bytes("document") }))
     );
     let proof = TlogProof::parse(&receipt.proof).unwrap();
     assert_eq!(proof.path, path);

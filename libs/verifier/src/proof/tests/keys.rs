@@ -210,7 +210,7 @@ proptest! {
 
 #[test]
 fn a_file_of_keys_can_hold_checkpoints_as_they_are_printed() {
-    let log = super::Log::new(9);
+    let log = super::TestLog::new(9);
     let first = log.note(3);
     let second = log.note(9);
     let text = format!("{first}{}\n{second}{}\nwitnesses 1\n", fixture::LOG, fixture::WITNESS);
@@ -221,6 +221,6 @@ fn a_file_of_keys_can_hold_checkpoints_as_they_are_printed() {
         assert_eq!((keys.iter().count(), keys.witnesses_min()), (2, 1));
         assert_eq!(VerifierKeys::parse(&keys.to_string()).unwrap(), keys);
     }
-    let cut = format!("{}\n{}", fixture::LOG, log.head(3));
+    let cut = format!("{}\n{}", fixture::LOG, log.checkpoint(3));
     assert!(refused(&cut).starts_with("line 2: this checkpoint has no signature"));
 }

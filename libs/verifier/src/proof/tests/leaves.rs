@@ -134,21 +134,21 @@ fn a_leaf_with_fields_of_another_kind_is_refused() {
 fn any_leaf() -> impl Strategy<Value = Leaf> {
     let number = || prop_oneof![0..30_u64, 0..70_000_u64, any::<u64>()];
     let bytes = |length: usize| prop::collection::vec(any::<u8>(), 0..length);
-    let place = (0..6_u8, number(), any::<[u8; 16]>(), any::<i64>());
+    let identity = (0..6_u8, number(), any::<[u8; 16]>(), any::<i64>());
     let record = (prop::option::of(bytes(300)), number(), prop::option::of(number()), number());
     let origin = (prop::option::of(bytes(40)), prop::option::of(".{0,20}"));
     let body = (any::<u8>(), any::<[u8; 32]>(), number());
-    (place, record, origin, body).prop_map(|(place, record, (txn, actor), body)| {
-        let kind = LeafKind::from_number(place.0).unwrap();
+    (identity, record, origin, body).prop_map(|(identity, record, (txn, actor), body)| {
+        let kind = LeafKind::from_number(identity.0).unwrap();
         let is_header = kind == LeafKind::BlockHeader;
         Leaf {
             kind,
-            seq: place.1,
-            collection: place.2,
+            seq: identity.1,
+            collection: identity.2,
             key: record.0.filter(|_| !is_header),
             revision: (!is_header).then_some(record.1),
             prev_seq: record.2.filter(|_| !is_header),
-            time_us: place.3,
+            time_us: identity.3,
             schema: (!is_header).then_some(record.3),
             txn: txn.filter(|_| !is_header),
             actor: actor.filter(|_| !is_header),

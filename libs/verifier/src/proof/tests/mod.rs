@@ -5,13 +5,13 @@ mod batch;
 mod checkpoints;
 mod cose;
 mod cosignatures;
-mod definition;
 mod documented;
 mod keys;
 mod leaves;
 mod notes;
 mod ranges;
 mod receipts;
+mod reference_tree;
 mod tiles;
 mod tlog_proofs;
 mod tree;
@@ -85,7 +85,7 @@ pub(super) mod fixture {
 }
 
 /// A collection in memory, with a header after every fourth leaf.
-pub(super) struct Log {
+pub(super) struct TestLog {
     pub leaves: Vec<Vec<u8>>,
     openings: Vec<Option<Opening>>,
     headers: Vec<(u64, BlockHeader)>,
@@ -96,7 +96,7 @@ pub(super) const ORDERS: &str = "blockdb.example/shop/orders";
 const COLLECTION: [u8; 16] = [0xc0; 16];
 const BLOCK_RECORDS: u64 = 4;
 
-impl HashSource for Log {
+impl HashSource for TestLog {
     fn node(&self, level: u8, index: u64) -> Result<Hash> {
         let start = (index << level) as usize;
         let hashes: Vec<Hash> =
@@ -105,11 +105,11 @@ impl HashSource for Log {
     }
 }
 
-impl Log {
+impl TestLog {
     /// A log of `size` leaves with keys `k-<seq>`, documents `{"n": seq}`, and salts whose bytes
     /// are all equal.
     pub fn new(size: u64) -> Self {
-        let mut log = Log { leaves: Vec::new(), openings: Vec::new(), headers: Vec::new() };
+        let mut log = TestLog { leaves: Vec::new(), openings: Vec::new(), headers: Vec::new() };
         for seq in 0..size {
             let first_seq = log.headers.last().map_or(0, |(seq, _)| seq + 1);
             if seq - first_seq == BLOCK_RECORDS {
@@ -159,13 +159,13 @@ impl Log {
         self.headers.push((seq, header));
     }
 
-    pub fn head(&self, size: u64) -> Checkpoint {
+    pub fn checkpoint(&self, size: u64) -> Checkpoint {
         Checkpoint::new(ORDERS, size, root_at(self, size).unwrap()).unwrap()
     }
 
     /// The checkpoint of `size`, signed and cosigned.
     pub fn note(&self, size: u64) -> String {
-        let mut note = self.head(size).sign(&[&shop_key()]).unwrap();
+        let mut note = self.checkpoint(size).sign(&[&shop_key()]).unwrap();
         let cosignature =
             fixture::witness_key().cosign(note.text(), fixture::WITNESS_TIME_S).unwrap();
         note.push(cosignature).unwrap();
@@ -184,13 +184,13 @@ impl Log {
         CoseReceipt::sign(&shop_cose_key(), Some(claims), proof, &root).unwrap()
     }
 
-    pub fn since(&self, held: u64, size: u64) -> ConsistencyProof {
-        let path = consistency_path(self, held.min(size), held.max(size)).unwrap();
-        ConsistencyProof { held_size: held, path }
+    pub fn consistency_proof(&self, held_size: u64, size: u64) -> ConsistencyProof {
+        let path = consistency_path(self, held_size.min(size), held_size.max(size)).unwrap();
+        ConsistencyProof { held_size, path }
     }
 
     /// A receipt with all optional parts.
-    pub fn receipt(&self, seq: u64, size: u64, held: u64) -> Receipt {
+    pub fn receipt(&self, seq: u64, size: u64, held_size: u64) -> Receipt {
         let (header_seq, header) = self.headers.iter().find(|(at, _)| *at > seq).unwrap();
         let mut receipt = Receipt::new(self.leaves[seq as usize].clone(), &self.proof(seq, size));
         receipt.opening = self.openings[seq as usize].clone();
@@ -200,7 +200,7 @@ impl Log {
             proof: self.proof(*header_seq, size).to_string(),
             body: header.body(),
         });
-        receipt.since = Some(self.since(held, size));
+        receipt.since = Some(self.consistency_proof(held_size, size));
         receipt
     }
 }

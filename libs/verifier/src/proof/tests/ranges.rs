@@ -2,16 +2,16 @@
 
 use proptest::prelude::*;
 
-use super::definition::{Definition, split};
-use super::tree::bent;
+use super::reference_tree::{ReferenceTree, split};
+use super::tree::mutations;
 use super::{hash, is_violation};
 use crate::cases::sample;
 use crate::error::{Code, Result};
 use crate::proof::*;
 
 /// The largest nodes on both sides of a range, found by splitting the tree from the root.
-fn defined_proof(
-    tree: &Definition,
+fn reference_proof(
+    tree: &ReferenceTree,
     range: (usize, usize),
     start: usize,
     stop: usize,
@@ -25,7 +25,7 @@ fn defined_proof(
     } else if start < first || stop > end {
         let middle = start + split(stop - start);
         for half in [(start, middle), (middle, stop)] {
-            let inner = defined_proof(tree, range, half.0, half.1);
+            let inner = reference_proof(tree, range, half.0, half.1);
             proof.left.extend(inner.left);
             proof.right.extend(inner.right);
         }
@@ -33,13 +33,13 @@ fn defined_proof(
     proof
 }
 
-fn leaf_hashes(tree: &Definition, size: usize) -> Vec<Hash> {
+fn leaf_hashes(tree: &ReferenceTree, size: usize) -> Vec<Hash> {
     (0..size).map(|leaf| tree.tree_hash(leaf, leaf + 1)).collect()
 }
 
 #[test]
 fn all_ranges_of_all_sizes_to_70_have_the_proof_of_the_definition() {
-    let tree = Definition::numbered(70);
+    let tree = ReferenceTree::numbered(70);
     let hashes = leaf_hashes(&tree, 70);
     for size in (1..=20).chain(sample(4, 21..=70)) {
         let root = tree.root(size);
@@ -47,7 +47,11 @@ fn all_ranges_of_all_sizes_to_70_have_the_proof_of_the_definition() {
             (0..size).flat_map(|first| (first + 1..=size).map(move |end| (first, end)))
         {
             let proof = range_proof(&tree, first as u64, end as u64, size as u64).unwrap();
-            assert_eq!(proof, defined_proof(&tree, (first, end), 0, size), "{first} {end} {size}");
+            assert_eq!(
+                proof,
+                reference_proof(&tree, (first, end), 0, size),
+                "{first} {end} {size}"
+            );
             verify_range(first as u64, &hashes[first..end], size as u64, &proof, &root).unwrap();
         }
     }
@@ -55,7 +59,7 @@ fn all_ranges_of_all_sizes_to_70_have_the_proof_of_the_definition() {
 
 #[test]
 fn a_range_of_one_leaf_has_the_hashes_of_its_inclusion_path_and_the_whole_tree_has_none() {
-    let tree = Definition::numbered(70);
+    let tree = ReferenceTree::numbered(70);
     for size in 1..=70 {
         for leaf in 0..size {
             let proof = range_proof(&tree, leaf as u64, leaf as u64 + 1, size as u64).unwrap();
@@ -71,7 +75,7 @@ fn a_range_of_one_leaf_has_the_hashes_of_its_inclusion_path_and_the_whole_tree_h
 
 #[test]
 fn a_changed_cut_lengthened_swapped_or_moved_range_is_refused() {
-    let tree = Definition::numbered(34);
+    let tree = ReferenceTree::numbered(34);
     let hashes = leaf_hashes(&tree, 34);
     for size in sample(4, 1..=33_usize) {
         let root = tree.root(size);
@@ -86,18 +90,18 @@ fn a_changed_cut_lengthened_swapped_or_moved_range_is_refused() {
                     let outcome = verify_range(first as u64, leaves, n, proof, root);
                     assert!(is_violation(outcome), "{first} {} of {n}", leaves.len());
                 };
-            for left in bent(&proof.left) {
+            for left in mutations(&proof.left) {
                 refuse(first, leaves, n, &RangeProof { left, right: proof.right.clone() }, &root);
             }
-            for right in bent(&proof.right) {
+            for right in mutations(&proof.right) {
                 refuse(first, leaves, n, &RangeProof { left: proof.left.clone(), right }, &root);
             }
-            for leaves in bent(leaves) {
+            for leaves in mutations(leaves) {
                 refuse(first, &leaves, n, &proof, &root);
             }
-            let turned = RangeProof { left: proof.right.clone(), right: proof.left.clone() };
-            if turned != proof {
-                refuse(first, leaves, n, &turned, &root);
+            let swapped = RangeProof { left: proof.right.clone(), right: proof.left.clone() };
+            if swapped != proof {
+                refuse(first, leaves, n, &swapped, &root);
             }
             for elsewhere in (0..=size + 1).filter(|elsewhere| *elsewhere != first) {
                 refuse(elsewhere, leaves, n, &proof, &root);
@@ -113,7 +117,7 @@ fn a_changed_cut_lengthened_swapped_or_moved_range_is_refused() {
 
 #[test]
 fn neighbouring_ranges_have_each_its_own_proof_and_cover_the_log_without_a_gap() {
-    let tree = Definition::numbered(3_001);
+    let tree = ReferenceTree::numbered(3_001);
     let hashes = leaf_hashes(&tree, 3_001);
     for size in [1_000, 2_047, 2_048, 2_049, 3_001] {
         let root = tree.root(size);
@@ -133,17 +137,17 @@ fn neighbouring_ranges_have_each_its_own_proof_and_cover_the_log_without_a_gap()
 }
 
 /// A tree of any size with equal leaves, so that one hash per level is sufficient.
-struct Uniform(Vec<Hash>);
+struct UniformTree(Vec<Hash>);
 
-impl Uniform {
+impl UniformTree {
     fn new() -> Self {
         let levels =
             std::iter::successors(Some(hash_leaf(b"")), |hash| Some(hash_node(hash, hash)));
-        Uniform(levels.take(64).collect())
+        UniformTree(levels.take(64).collect())
     }
 }
 
-impl HashSource for Uniform {
+impl HashSource for UniformTree {
     fn node(&self, level: u8, _: u64) -> Result<Hash> {
         Ok(self.0[usize::from(level)])
     }
@@ -151,7 +155,7 @@ impl HashSource for Uniform {
 
 #[test]
 fn the_largest_trees_have_proofs_of_at_most_64_hashes_a_side() {
-    let tree = Uniform::new();
+    let tree = UniformTree::new();
     let leaves = [tree.0[0]; 300];
     for size in [u64::MAX, u64::MAX - 1, 1 << 63, (1 << 63) + 1] {
         let root = root_at(&tree, size).unwrap();
@@ -176,20 +180,20 @@ fn the_largest_trees_have_proofs_of_at_most_64_hashes_a_side() {
 #[test]
 fn the_documented_range_has_these_hashes() {
     let leaves: [&[u8]; 5] = [&[], &[0], &[0x10], &[0x20, 0x21], &[0x30, 0x31]];
-    let tree = Definition::new(leaves.iter().map(|leaf| leaf.to_vec()).collect());
+    let tree = ReferenceTree::new(leaves.iter().map(|leaf| leaf.to_vec()).collect());
     let proof = range_proof(&tree, 1, 3, 5).unwrap();
     let document = include_str!("../../../../../docs/internals/format/proof.md");
     let example = document.split_once("## Range proof").unwrap().1.split("```").nth(1).unwrap();
     let is_hash = |word: &&str| word.len() == 64;
-    let shown: Vec<Hash> = example.split_whitespace().filter(is_hash).map(hash).collect();
-    assert_eq!((&shown[..1], &shown[1..3]), (&proof.left[..], &proof.right[..]));
+    let documented: Vec<Hash> = example.split_whitespace().filter(is_hash).map(hash).collect();
+    assert_eq!((&documented[..1], &documented[1..3]), (&proof.left[..], &proof.right[..]));
     let hashes = leaf_hashes(&tree, 5);
-    verify_range(1, &hashes[1..3], 5, &proof, &shown[3]).unwrap();
+    verify_range(1, &hashes[1..3], 5, &proof, &documented[3]).unwrap();
 }
 
 #[test]
 fn a_range_that_is_empty_or_not_in_the_tree_has_no_proof() {
-    let tree = Uniform::new();
+    let tree = UniformTree::new();
     for (first, end, size) in [(0, 0, 0), (0, 0, 5), (3, 3, 5), (4, 3, 5), (0, 6, 5), (5, 6, 5)] {
         let error = range_proof(&tree, first, end, size).unwrap_err();
         assert_eq!(error.code(), Code::InvalidArgument, "{first} {end} {size}");

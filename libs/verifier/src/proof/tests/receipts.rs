@@ -3,16 +3,16 @@
 use proptest::prelude::*;
 
 use super::fixture::{self, seed};
-use super::{DATABASE, Log, ORDERS, is_violation, shop_cose_key, shop_key, shop_keys};
+use super::{DATABASE, ORDERS, TestLog, is_violation, shop_cose_key, shop_key, shop_keys};
 use crate::cases::sample;
 use crate::error::{Code, Result};
 use crate::proof::*;
 
 const SIZE: u64 = 23;
-const HELD: u64 = 7;
+const HELD_SIZE: u64 = 7;
 
 /// The strictest options.
-fn careful(held: &str) -> CheckOptions<'_> {
+fn strict_options(held: &str) -> CheckOptions<'_> {
     CheckOptions {
         since: Some(held),
         origin: Some(ORDERS),
@@ -30,20 +30,20 @@ fn refused_part(outcome: Result<Verdict>) -> String {
 
 #[test]
 fn a_complete_receipt_proves_every_claim_of_its_verdict() {
-    let log = Log::new(SIZE);
-    let receipt = log.receipt(6, SIZE, HELD);
-    let held = log.note(HELD);
+    let log = TestLog::new(SIZE);
+    let receipt = log.receipt(6, SIZE, HELD_SIZE);
+    let held = log.note(HELD_SIZE);
     for bytes in [receipt.encode(), receipt.to_json().into_bytes()] {
-        let verdict = check(&bytes, &shop_keys(), careful(&held)).unwrap();
+        let verdict = check(&bytes, &shop_keys(), strict_options(&held)).unwrap();
         assert_eq!(
             (&*verdict.origin, &*verdict.collection, &*verdict.key),
             (ORDERS, "orders", "k-6")
         );
         assert_eq!((verdict.leaf.seq, verdict.leaf.revision), (6, Some(1)));
-        assert_eq!((verdict.size, verdict.root), (SIZE, log.head(SIZE).root));
+        assert_eq!((verdict.size, verdict.root), (SIZE, log.checkpoint(SIZE).root));
         assert_eq!((verdict.body_matches, verdict.body), (true, Some(vec![0xa1, 0x61, 0x6e, 6])));
         assert_eq!(verdict.witnesses.len(), 1);
-        assert_eq!(verdict.cose, CoseStanding::Signed);
+        assert_eq!(verdict.cose, CoseStatus::Signed);
         assert_eq!(verdict.block.map(|header| (header.id, header.first_seq)), Some((1, 5)));
         assert_eq!(verdict.since, Some(Progress::Ahead));
     }
@@ -51,52 +51,55 @@ fn a_complete_receipt_proves_every_claim_of_its_verdict() {
 
 #[test]
 fn a_receipt_of_two_parts_proves_the_record_and_reports_the_missing_parts() {
-    let log = Log::new(SIZE);
+    let log = TestLog::new(SIZE);
     let receipt = Receipt::new(log.leaves[6].clone(), &log.proof(6, SIZE));
     let keys = VerifierKeys::parse(&shop_key().verifier().to_string()).unwrap();
     let verdict = check(&receipt.encode(), &keys, CheckOptions::default()).unwrap();
     assert_eq!((verdict.body_matches, verdict.body), (false, None));
-    assert_eq!((verdict.witnesses.len(), verdict.cose), (0, CoseStanding::Absent));
+    assert_eq!((verdict.witnesses.len(), verdict.cose), (0, CoseStatus::Absent));
     assert_eq!((verdict.block, verdict.since), (None, None));
     // Without a key for COSE receipts, the path is checked but not the signature.
-    let full = log.receipt(6, SIZE, HELD).encode();
+    let full = log.receipt(6, SIZE, HELD_SIZE).encode();
     let verdict = check(&full, &keys, CheckOptions::default()).unwrap();
-    assert_eq!(verdict.cose, CoseStanding::PathHolds);
+    assert_eq!(verdict.cose, CoseStatus::PathHolds);
 }
 
 #[test]
 fn one_flipped_bit_in_any_byte_of_a_receipt_is_refused() {
-    let log = Log::new(SIZE);
-    let receipt = log.receipt(6, SIZE, HELD);
-    let held = log.note(HELD);
+    let log = TestLog::new(SIZE);
+    let receipt = log.receipt(6, SIZE, HELD_SIZE);
+    let held = log.note(HELD_SIZE);
     let keys = shop_keys();
     for bytes in [receipt.encode(), receipt.to_json().into_bytes()] {
         for at in sample(3, 0..bytes.len()) {
             let mut changed = bytes.clone();
             changed[at] ^= 1 << (at % 8);
-            let outcome = check(&changed, &keys, careful(&held));
+            let outcome = check(&changed, &keys, strict_options(&held));
             assert!(outcome.is_err(), "bit {} of byte {at}", at % 8);
         }
         for length in sample(3, 0..bytes.len()) {
-            assert!(check(&bytes[..length], &keys, careful(&held)).is_err(), "cut at {length}");
+            assert!(
+                check(&bytes[..length], &keys, strict_options(&held)).is_err(),
+                "cut at {length}"
+            );
         }
         let longer = [&bytes[..], b"\0"].concat();
-        assert!(is_violation(check(&longer, &keys, careful(&held))));
+        assert!(is_violation(check(&longer, &keys, strict_options(&held))));
     }
 }
 
 #[test]
 fn a_part_of_another_record_log_or_size_is_refused_by_name() {
-    let log = Log::new(SIZE);
-    let good = log.receipt(6, SIZE, HELD);
-    let other = log.receipt(7, SIZE, HELD);
-    let earlier = log.receipt(6, SIZE - 1, HELD);
-    let distant = log.receipt(16, SIZE, HELD);
-    let held = log.note(HELD);
+    let log = TestLog::new(SIZE);
+    let good = log.receipt(6, SIZE, HELD_SIZE);
+    let other = log.receipt(7, SIZE, HELD_SIZE);
+    let earlier = log.receipt(6, SIZE - 1, HELD_SIZE);
+    let distant = log.receipt(16, SIZE, HELD_SIZE);
+    let held = log.note(HELD_SIZE);
     let verdict = |change: &dyn Fn(&mut Receipt)| {
         let mut receipt = good.clone();
         change(&mut receipt);
-        check(&receipt.encode(), &shop_keys(), careful(&held))
+        check(&receipt.encode(), &shop_keys(), strict_options(&held))
     };
     verdict(&|_| ()).unwrap();
     let block = |receipt: &mut Receipt, change: &dyn Fn(&mut BlockProof)| {
@@ -126,9 +129,10 @@ fn a_part_of_another_record_log_or_size_is_refused_by_name() {
     for (number, (part, change)) in changes.into_iter().enumerate() {
         assert_eq!(refused_part(verdict(change)), part, "change {number}");
     }
-    let wrong_key = CheckOptions { key: Some("k-7"), ..careful(&held) };
-    let wrong_log = CheckOptions { origin: Some("blockdb.example/shop/other"), ..careful(&held) };
-    let more = CheckOptions { witnesses_min: 2, ..careful(&held) };
+    let wrong_key = CheckOptions { key: Some("k-7"), ..strict_options(&held) };
+    let wrong_log =
+        CheckOptions { origin: Some("blockdb.example/shop/other"), ..strict_options(&held) };
+    let more = CheckOptions { witnesses_min: 2, ..strict_options(&held) };
     for (options, part) in [(wrong_key, "leaf"), (wrong_log, "checkpoint")] {
         assert_eq!(refused_part(check(&good.encode(), &shop_keys(), options)), part);
     }
@@ -137,9 +141,9 @@ fn a_part_of_another_record_log_or_size_is_refused_by_name() {
 
 #[test]
 fn a_path_that_proves_another_tree_is_refused() {
-    let log = Log::new(SIZE);
+    let log = TestLog::new(SIZE);
     let proof = log.proof(6, SIZE);
-    let mut bent = vec![TlogProof { index: 7, ..proof.clone() }];
+    let mut mutated = vec![TlogProof { index: 7, ..proof.clone() }];
     for at in 0..proof.path.len() {
         let mut cut = proof.clone();
         cut.path.remove(at);
@@ -147,9 +151,9 @@ fn a_path_that_proves_another_tree_is_refused() {
         twice.path.insert(at, proof.path[at]);
         let mut swapped = proof.clone();
         swapped.path.swap(at, 0);
-        bent.extend([cut, twice].into_iter().chain((at > 0).then_some(swapped)));
+        mutated.extend([cut, twice].into_iter().chain((at > 0).then_some(swapped)));
     }
-    for proof in bent {
+    for proof in mutated {
         let receipt = Receipt::new(log.leaves[6].clone(), &proof);
         assert!(is_violation(check_receipt(&receipt, &shop_keys(), CheckOptions::default())));
     }
@@ -157,7 +161,7 @@ fn a_path_that_proves_another_tree_is_refused() {
 
 #[test]
 fn only_records_have_receipts() {
-    let log = Log::new(SIZE);
+    let log = TestLog::new(SIZE);
     let header = Receipt::new(log.leaves[4].clone(), &log.proof(4, SIZE));
     let outcome = check_receipt(&header, &shop_keys(), CheckOptions::default());
     assert_eq!(refused_part(outcome), "leaf");
@@ -166,7 +170,7 @@ fn only_records_have_receipts() {
 #[test]
 fn a_block_in_the_log_with_a_false_position_is_refused() {
     // A header that claims records of an earlier block, in a log that really contains this header.
-    let mut log = Log::new(4);
+    let mut log = TestLog::new(4);
     let header = BlockHeader {
         id: 0,
         previous_hash: [0; 32],
@@ -188,51 +192,59 @@ fn a_block_in_the_log_with_a_false_position_is_refused() {
 
 #[test]
 fn a_remembered_checkpoint_shows_rollback_and_fork() {
-    let log = Log::new(SIZE);
+    let log = TestLog::new(SIZE);
     let keys = shop_keys();
     let check_since = |receipt: &Receipt, held: &str| {
         let options = CheckOptions { since: Some(held), ..Default::default() };
         check(&receipt.encode(), &keys, options)
     };
     let plain = Receipt::new(log.leaves[6].clone(), &log.proof(6, SIZE));
-    let with = |held: u64| Receipt { since: Some(log.since(held, SIZE)), ..plain.clone() };
+    let with_since =
+        |held: u64| Receipt { since: Some(log.consistency_proof(held, SIZE)), ..plain.clone() };
     let since = |outcome: Result<Verdict>| outcome.unwrap().since;
     assert_eq!(since(check_since(&plain, &log.note(SIZE))), Some(Progress::Same));
-    assert_eq!(since(check_since(&with(HELD), &log.note(HELD))), Some(Progress::Ahead));
-    let longer = Log::new(40);
-    let lagging = Receipt { since: Some(longer.since(40, SIZE)), ..plain.clone() };
+    assert_eq!(
+        since(check_since(&with_since(HELD_SIZE), &log.note(HELD_SIZE))),
+        Some(Progress::Ahead)
+    );
+    let longer = TestLog::new(40);
+    let lagging = Receipt { since: Some(longer.consistency_proof(40, SIZE)), ..plain.clone() };
     assert_eq!(since(check_since(&lagging, &longer.note(40))), Some(Progress::Behind));
 
-    assert_eq!(refused_part(check_since(&plain, &log.note(HELD))), "since");
+    assert_eq!(refused_part(check_since(&plain, &log.note(HELD_SIZE))), "since");
     assert_eq!(refused_part(check_since(&plain, &longer.note(40))), "since");
-    assert_eq!(refused_part(check_since(&with(8), &log.note(HELD))), "since");
+    assert_eq!(refused_part(check_since(&with_since(8), &log.note(HELD_SIZE))), "since");
     // The same keys signed another history. This is a fork, at the same size and at another one.
     let fork = |size: u64| {
         let head = Checkpoint::new(ORDERS, size, [7; 32]).unwrap();
         head.sign(&[&shop_key()]).unwrap().to_string()
     };
     assert_eq!(refused_part(check_since(&plain, &fork(SIZE))), "since");
-    assert_eq!(refused_part(check_since(&with(HELD), &fork(HELD))), "since");
+    assert_eq!(refused_part(check_since(&with_since(HELD_SIZE), &fork(HELD_SIZE))), "since");
     // The checkpoint of the caller must also be signed, and belong to this log.
     let stranger = SigningKey::from_seed(DATABASE, KeyKind::Log, &seed(1)).unwrap();
-    let unsigned = log.head(HELD).sign(&[&stranger]).unwrap().to_string();
-    assert_eq!(refused_part(check_since(&with(HELD), &unsigned)), "since");
-    let elsewhere = Checkpoint { origin: "blockdb.example/shop/x".into(), ..log.head(HELD) };
+    let unsigned = log.checkpoint(HELD_SIZE).sign(&[&stranger]).unwrap().to_string();
+    assert_eq!(refused_part(check_since(&with_since(HELD_SIZE), &unsigned)), "since");
+    let elsewhere =
+        Checkpoint { origin: "blockdb.example/shop/x".into(), ..log.checkpoint(HELD_SIZE) };
     let elsewhere = elsewhere.sign(&[&shop_key()]).unwrap().to_string();
-    assert_eq!(refused_part(check_since(&with(HELD), &elsewhere)), "since");
-    assert_eq!(refused_part(check_since(&with(HELD), "not a note")), "since");
+    assert_eq!(refused_part(check_since(&with_since(HELD_SIZE), &elsewhere)), "since");
+    assert_eq!(refused_part(check_since(&with_since(HELD_SIZE), "not a note")), "since");
     // The form is checked even if the caller passes no `since`.
-    let mut bent = with(HELD);
-    bent.since.as_mut().unwrap().path.pop();
-    let outcome = check(&bent.encode(), &keys, CheckOptions::default());
+    let mut mutated = with_since(HELD_SIZE);
+    mutated.since.as_mut().unwrap().path.pop();
+    let outcome = check(&mutated.encode(), &keys, CheckOptions::default());
     assert_eq!(refused_part(outcome), "since");
-    assert_eq!(check(&with(HELD).encode(), &keys, CheckOptions::default()).unwrap().since, None);
+    assert_eq!(
+        check(&with_since(HELD_SIZE).encode(), &keys, CheckOptions::default()).unwrap().since,
+        None
+    );
 }
 
 #[test]
 fn without_any_key_nothing_is_proven() {
-    let log = Log::new(SIZE);
-    let bytes = log.receipt(6, SIZE, HELD).encode();
+    let log = TestLog::new(SIZE);
+    let bytes = log.receipt(6, SIZE, HELD_SIZE).encode();
     let error = check(&bytes, &VerifierKeys::new(), CheckOptions::default()).unwrap_err();
     assert_eq!(error.code(), Code::Unverified);
     let mut others = VerifierKeys::new();
@@ -243,7 +255,7 @@ fn without_any_key_nothing_is_proven() {
 
 #[test]
 fn a_checkpoint_that_was_verified_before_is_not_verified_again() {
-    let log = Log::new(SIZE);
+    let log = TestLog::new(SIZE);
     let known = VerifiedCheckpoint::verify(&log.note(SIZE), &shop_keys()).unwrap();
     let options = CheckOptions { known: Some(&known), ..Default::default() };
     let receipt = Receipt::new(log.leaves[6].clone(), &log.proof(6, SIZE));
@@ -259,8 +271,8 @@ fn a_checkpoint_that_was_verified_before_is_not_verified_again() {
 
 #[test]
 fn receipts_outlive_a_rotation_and_end_with_a_revocation() {
-    let log = Log::new(SIZE);
-    let receipt = log.receipt(6, SIZE, HELD).encode();
+    let log = TestLog::new(SIZE);
+    let receipt = log.receipt(6, SIZE, HELD_SIZE).encode();
     let new = SigningKey::from_seed(DATABASE, KeyKind::Log, &seed(1)).unwrap().verifier();
     let with_old = |old: VerifierKey| {
         let mut keys = VerifierKeys::new();
@@ -280,14 +292,14 @@ fn receipts_outlive_a_rotation_and_end_with_a_revocation() {
         check(&receipt, &keys, CheckOptions::default())
     };
     let cose = shop_cose_key().verifier();
-    assert_eq!(with_cose(cose.clone().revoked_after(SIZE)).unwrap().cose, CoseStanding::Signed);
+    assert_eq!(with_cose(cose.clone().revoked_after(SIZE)).unwrap().cose, CoseStatus::Signed);
     assert_eq!(refused_part(with_cose(cose.revoked_after(SIZE - 1))), "cose");
 }
 
 #[test]
 fn both_forms_read_back_and_unpack() {
-    let log = Log::new(SIZE);
-    let full = log.receipt(6, SIZE, HELD);
+    let log = TestLog::new(SIZE);
+    let full = log.receipt(6, SIZE, HELD_SIZE);
     let plain = Receipt::new(log.leaves[6].clone(), &log.proof(6, SIZE));
     for receipt in [&full, &plain] {
         assert_eq!(&Receipt::decode(&receipt.encode()).unwrap(), receipt);
@@ -315,8 +327,8 @@ fn both_forms_read_back_and_unpack() {
 
 #[test]
 fn another_form_of_a_receipt_is_refused_and_a_newer_version_is_reported() {
-    let log = Log::new(SIZE);
-    let receipt = log.receipt(6, SIZE, HELD);
+    let log = TestLog::new(SIZE);
+    let receipt = log.receipt(6, SIZE, HELD_SIZE);
     let good = receipt.encode();
     let mut newer = good.clone();
     newer[3] = 2;
@@ -359,7 +371,7 @@ fn another_form_of_a_receipt_is_refused_and_a_newer_version_is_reported() {
 
 #[test]
 fn a_receipt_without_optional_parts_of_a_log_of_a_billion_leaves_stays_below_2_kib() {
-    let log = Log::new(SIZE);
+    let log = TestLog::new(SIZE);
     let proof = TlogProof { path: vec![[7; 32]; 30], ..log.proof(6, SIZE) };
     let mut receipt = Receipt::new(log.leaves[6].clone(), &proof);
     receipt.opening = Some(Opening { salt: [0; 16], body: Vec::new() });
@@ -377,9 +389,9 @@ proptest! {
         let keys = shop_keys();
         prop_assert!(check(&bytes, &keys, CheckOptions::default()).is_err());
         prop_assert!(check(json.as_bytes(), &keys, CheckOptions::default()).is_err());
-        let log = Log::new(6);
+        let log = TestLog::new(6);
         let mut receipt = Receipt::new(log.leaves[1].clone(), &log.proof(1, 6));
-        receipt.since = Some(log.since(3, 6));
+        receipt.since = Some(log.consistency_proof(3, 6));
         let good = receipt.encode();
         let start = at.index(good.len());
         let end = (start + patch.len()).min(good.len());
@@ -393,7 +405,7 @@ proptest! {
             // Only the part that the caller did not request can differ.
             let read = Receipt::decode(&patched).unwrap();
             prop_assert_eq!(Receipt { since: None, ..read }, Receipt { since: None, ..receipt });
-            prop_assert_eq!(verdict.root, log.head(6).root);
+            prop_assert_eq!(verdict.root, log.checkpoint(6).root);
         }
     }
 }

@@ -4,8 +4,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::definition::Definition;
 use super::is_violation;
+use super::reference_tree::ReferenceTree;
 use crate::cases::sample;
 use crate::error::{Code, Error, Result};
 use crate::proof::tile::{TileSpan, perfect_root, tile_level_hashes, tile_span};
@@ -23,14 +23,14 @@ impl HashSource for Tiles {
 
 #[test]
 fn all_sizes_to_256_give_the_paths_of_the_definition_and_no_index_but_the_right_one() {
-    let definition = Definition::numbered(256);
-    let leaf_hashes: Vec<Hash> = definition.leaves.iter().map(|leaf| hash_leaf(leaf)).collect();
+    let reference = ReferenceTree::numbered(256);
+    let leaf_hashes: Vec<Hash> = reference.leaves.iter().map(|leaf| hash_leaf(leaf)).collect();
     for size in (1..=64).chain(sample(4, 65..=256)) {
-        let root = definition.root(size);
-        assert_eq!(root_at(&definition, size as u64).unwrap(), root);
+        let root = reference.root(size);
+        assert_eq!(root_at(&reference, size as u64).unwrap(), root);
         for index in 0..size {
-            let path = inclusion_path(&definition, index as u64, size as u64).unwrap();
-            assert_eq!(path, definition.path(index, 0, size), "{index} of {size}");
+            let path = inclusion_path(&reference, index as u64, size as u64).unwrap();
+            assert_eq!(path, reference.path(index, 0, size), "{index} of {size}");
             assert_eq!(path.len(), merkle::inclusion_length(index as u64, size as u64));
             let verify = |index: usize| {
                 let leaf = &leaf_hashes[index % 256];
@@ -46,13 +46,13 @@ fn all_sizes_to_256_give_the_paths_of_the_definition_and_no_index_but_the_right_
 
 #[test]
 fn all_pairs_of_sizes_to_256_give_the_consistency_paths_of_the_definition() {
-    let definition = Definition::numbered(256);
+    let reference = ReferenceTree::numbered(256);
     for new in (1..=64).chain(sample(4, 65..=256)) {
-        let new_root = definition.root(new);
+        let new_root = reference.root(new);
         for old in 1..=new {
-            let old_root = definition.root(old);
-            let path = consistency_path(&definition, old as u64, new as u64).unwrap();
-            assert_eq!(path, definition.subproof(old, 0, new, true), "{old} to {new}");
+            let old_root = reference.root(old);
+            let path = consistency_path(&reference, old as u64, new as u64).unwrap();
+            assert_eq!(path, reference.subproof(old, 0, new, true), "{old} to {new}");
             verify_consistency(old as u64, &old_root, new as u64, &new_root, &path).unwrap();
             let wrong = old + 1;
             assert!(is_violation(verify_consistency(
@@ -67,7 +67,7 @@ fn all_pairs_of_sizes_to_256_give_the_consistency_paths_of_the_definition() {
 }
 
 /// All changes of a path by one step.
-pub(super) fn bent(path: &[Hash]) -> Vec<Vec<Hash>> {
+pub(super) fn mutations(path: &[Hash]) -> Vec<Vec<Hash>> {
     let mut all = Vec::new();
     for at in 0..path.len() {
         let mut flipped = path.to_vec();
@@ -91,26 +91,26 @@ pub(super) fn bent(path: &[Hash]) -> Vec<Vec<Hash>> {
 
 #[test]
 fn every_path_that_is_changed_cut_lengthened_or_swapped_is_refused() {
-    let definition = Definition::numbered(70);
+    let reference = ReferenceTree::numbered(70);
     for size in (1..=20).chain(sample(4, 21..=70)) {
-        let root = definition.root(size);
+        let root = reference.root(size);
         let n = size as u64;
         for index in 0..size {
-            let leaf = definition.tree_hash(index, index + 1);
-            let path = definition.path(index, 0, size);
-            for path in bent(&path) {
+            let leaf = reference.tree_hash(index, index + 1);
+            let path = reference.path(index, 0, size);
+            for path in mutations(&path) {
                 assert!(is_violation(verify_inclusion(&leaf, index as u64, n, &path, &root)));
             }
-            let other = definition.root(size - 1);
+            let other = reference.root(size - 1);
             assert!(is_violation(verify_inclusion(&leaf, index as u64, n, &path, &other)));
             let stranger = hash_leaf(b"stranger");
             assert!(is_violation(verify_inclusion(&stranger, index as u64, n, &path, &root)));
         }
         for old in 1..=size {
-            let old_root = definition.root(old);
+            let old_root = reference.root(old);
             let m = old as u64;
-            let path = definition.subproof(old, 0, size, true);
-            for path in bent(&path) {
+            let path = reference.subproof(old, 0, size, true);
+            for path in mutations(&path) {
                 assert!(is_violation(verify_consistency(m, &old_root, n, &root, &path)));
             }
             if old < size {
@@ -157,16 +157,16 @@ fn seventy_thousand_leaves_have_the_root_of_another_implementation_and_proofs_fr
 
 #[test]
 fn a_frontier_restored_from_its_peaks_continues_the_same_tree() {
-    let definition = Definition::numbered(100);
+    let reference = ReferenceTree::numbered(100);
     let mut frontier = Frontier::new();
     for size in 0..100_u64 {
         assert_eq!(frontier.peaks().len() as u32, size.count_ones());
-        let mut kept = Frontier::from_peaks(size, frontier.peaks().to_vec()).unwrap();
-        assert_eq!((kept.size(), kept.root()), (size, definition.root(size as usize)));
-        let leaf = hash_leaf(&definition.leaves[size as usize]);
+        let mut restored = Frontier::from_peaks(size, frontier.peaks().to_vec()).unwrap();
+        assert_eq!((restored.size(), restored.root()), (size, reference.root(size as usize)));
+        let leaf = hash_leaf(&reference.leaves[size as usize]);
         frontier.push(leaf);
-        kept.push(leaf);
-        assert_eq!(kept, frontier);
+        restored.push(leaf);
+        assert_eq!(restored, frontier);
     }
     let error = Frontier::from_peaks(3, vec![[0; 32]]).unwrap_err();
     assert_eq!(error.code(), Code::Corrupt);

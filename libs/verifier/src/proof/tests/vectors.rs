@@ -5,7 +5,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::definition::Definition;
+use super::reference_tree::ReferenceTree;
 use super::{hash, hex, is_violation, unhex};
 use crate::error::Code;
 use crate::proof::*;
@@ -46,10 +46,10 @@ const N46: &str = "0ebc5d3437fbe2db158b9f126a1d118e308181031d0a949f8dededebc558e
 const N68: &str = "ca854ea128ed050b41b35ffc1b87b8eb2bde461e9e3b5596ece6b9d5975a0ae0";
 const N48: &str = "6b47aaf29ee3c2af9af889bc1fb9254dabd31177f16232dd6aab035ca39bf6e4";
 
-impl Definition {
+impl ReferenceTree {
     /// The tree of [`LEAVES`].
     fn shared_vectors() -> Self {
-        Definition::new(LEAVES.iter().map(|leaf| unhex(leaf)).collect())
+        ReferenceTree::new(LEAVES.iter().map(|leaf| unhex(leaf)).collect())
     }
 }
 
@@ -72,12 +72,12 @@ fn hashes_are_those_of_other_implementations() {
 
 #[test]
 fn roots_are_those_of_other_implementations() {
-    let definition = Definition::shared_vectors();
+    let reference = ReferenceTree::shared_vectors();
     let mut frontier = Frontier::new();
     for (size, root) in ROOTS.iter().enumerate() {
         assert_eq!(hex(&frontier.root()), *root);
-        assert_eq!(hex(&root_at(&definition, size as u64).unwrap()), *root);
-        assert_eq!(hex(&definition.root(size)), *root);
+        assert_eq!(hex(&root_at(&reference, size as u64).unwrap()), *root);
+        assert_eq!(hex(&reference.root(size)), *root);
         if let Some(leaf) = LEAVES.get(size) {
             frontier.push(hash_leaf(&unhex(leaf)));
         }
@@ -96,9 +96,9 @@ fn inclusion_paths_are_those_of_other_implementations() {
     ];
     for (index, size, path) in cases {
         let path: Vec<Hash> = path.iter().map(|text| hash(text)).collect();
-        let made =
-            inclusion_path(&Definition::shared_vectors(), index as u64, size as u64).unwrap();
-        assert_eq!(made, path);
+        let actual =
+            inclusion_path(&ReferenceTree::shared_vectors(), index as u64, size as u64).unwrap();
+        assert_eq!(actual, path);
         let leaf = hash_leaf(&unhex(LEAVES[index]));
         verify_inclusion(&leaf, index as u64, size as u64, &path, &hash(ROOTS[size])).unwrap();
     }
@@ -117,8 +117,9 @@ fn consistency_paths_are_those_of_other_implementations() {
     ];
     for (old, new, path) in cases {
         let path: Vec<Hash> = path.iter().map(|text| hash(text)).collect();
-        let made = consistency_path(&Definition::shared_vectors(), old as u64, new as u64).unwrap();
-        assert_eq!(made, path);
+        let actual =
+            consistency_path(&ReferenceTree::shared_vectors(), old as u64, new as u64).unwrap();
+        assert_eq!(actual, path);
         let old_root = hash(ROOTS[old]);
         let new_root = hash(ROOTS[new]);
         verify_consistency(old as u64, &old_root, new as u64, &new_root, &path).unwrap();
@@ -184,7 +185,7 @@ struct SharedCase {
 
 impl SharedCase {
     /// The result of the verification. Hashes that do not have 32 bytes are refused by their type.
-    fn holds(&self) -> Option<()> {
+    fn verify(&self) -> Option<()> {
         let hash = |text: &String| STANDARD.decode(text).ok()?.try_into().ok();
         let path: Vec<Hash> = self.proof.iter().flatten().map(hash).collect::<Option<_>>()?;
         if let (Some(leaf), Some(root)) = (&self.leaf_hash, &self.root) {
@@ -206,7 +207,7 @@ fn the_196_cases_of_transparency_dev_are_judged_as_there() {
     for line in include_str!("../testdata/merkle.jsonl").lines() {
         let case: SharedCase = serde_json::from_str(line).unwrap();
         let expected = !case.want_err && !case.name.ends_with(exempt);
-        assert_eq!(case.holds().is_some(), expected, "{}", case.name);
+        assert_eq!(case.verify().is_some(), expected, "{}", case.name);
         accepted += usize::from(expected);
     }
     assert_eq!(accepted, 11);
@@ -214,10 +215,10 @@ fn the_196_cases_of_transparency_dev_are_judged_as_there() {
 
 #[test]
 fn another_leafs_path_is_refused_under_a_wrong_index() {
-    let definition = Definition::shared_vectors();
+    let reference = ReferenceTree::shared_vectors();
     let root = hash(ROOTS[3]);
     for leaf in 0..2 {
-        let path = definition.path(leaf, 0, 3);
+        let path = reference.path(leaf, 0, 3);
         assert!(is_violation(verify_inclusion(&hash([L0, L1][leaf]), 2, 3, &path, &root)));
         let cut = &path[..1];
         assert!(is_violation(verify_inclusion(&hash([L0, L1][leaf]), 2, 3, cut, &root)));
@@ -241,8 +242,8 @@ fn edge_cases_that_the_rfc_does_not_define_are_refused() {
     assert!(is_violation(verify_consistency(1, &root(1), u64::MAX, &root(1), &long)));
     assert!(is_violation(verify_consistency(u64::MAX - 1, &root(1), u64::MAX, &root(1), &long)));
     for (old, new) in [(0, 1), (3, 2)] {
-        let error = consistency_path(&Definition::shared_vectors(), old, new).unwrap_err();
+        let error = consistency_path(&ReferenceTree::shared_vectors(), old, new).unwrap_err();
         assert_eq!(error.code(), Code::InvalidArgument);
     }
-    assert!(inclusion_path(&Definition::shared_vectors(), 3, 3).is_err());
+    assert!(inclusion_path(&ReferenceTree::shared_vectors(), 3, 3).is_err());
 }

@@ -2,7 +2,7 @@
 //! and the cosignatures.
 
 use super::fixture::{self, seed};
-use super::{DATABASE, Log, ORDERS, is_violation, shop_key, shop_keys};
+use super::{DATABASE, ORDERS, TestLog, is_violation, shop_key, shop_keys};
 use crate::proof::keys::sign_log;
 use crate::proof::text::to_base64;
 use crate::proof::witness::{cosignature_in, size_in};
@@ -22,7 +22,7 @@ const EXAMPLE: &str = "old 20852014\n\
     \u{2014} example.com/behind-the-sofa Az3grlgtzPICa5OS8npVmf1Myq/5IZniMp+ZJurmRDeOoRDe4URYN7u5/Zhcyv2q1gGzGku9nTo+zyWE+xeMcTOAYQ8=\n\
     \u{2014} example.com/behind-the-sofa opLqBQsREYCgu6xQkYQwJr9fo45a62DN9EdmHXnZdXNqlcVGlCum2Wks+49/V6267UEjw6QUXTS5Rovnzv++qbSzm9Q=\n";
 
-fn request(log: &Log, old_size: u64, size: u64) -> AddCheckpoint {
+fn request(log: &TestLog, old_size: u64, size: u64) -> AddCheckpoint {
     let path = match old_size {
         0 => Vec::new(),
         old_size if old_size == size => Vec::new(),
@@ -32,7 +32,7 @@ fn request(log: &Log, old_size: u64, size: u64) -> AddCheckpoint {
 }
 
 /// The response of a witness that knows the database and has cosigned `last`: the status, and the size in the body.
-fn answer(request: &AddCheckpoint, last: Option<&Checkpoint>) -> (u16, Option<u64>) {
+fn submit(request: &AddCheckpoint, last: Option<&Checkpoint>) -> (u16, Option<u64>) {
     let keys = |origin: &str| shop_keys().logs(origin);
     let read = Submission::read(&request.to_string(), keys);
     match read.and_then(|submission| submission.check(last)) {
@@ -72,44 +72,44 @@ fn a_malformed_request_has_the_status_400() {
 
 #[test]
 fn a_checkpoint_that_continues_the_last_one_is_accepted() {
-    let log = Log::new(20);
+    let log = TestLog::new(20);
     for last_size in 0..=20 {
-        let last = (last_size > 0).then(|| log.head(last_size));
+        let last = (last_size > 0).then(|| log.checkpoint(last_size));
         for size in last_size.max(1)..=20 {
-            let answered = answer(&request(&log, last_size, size), last.as_ref());
-            assert_eq!(answered, (200, None), "{last_size} to {size}");
+            let response = submit(&request(&log, last_size, size), last.as_ref());
+            assert_eq!(response, (200, None), "{last_size} to {size}");
         }
     }
 }
 
 #[test]
 fn each_refusal_has_the_status_of_the_specification() {
-    let log = Log::new(20);
-    let good = |old_size| request(&Log::new(20), old_size, 9);
-    let last = log.head(5);
+    let log = TestLog::new(20);
+    let good = |old_size| request(&TestLog::new(20), old_size, 9);
+    let last = log.checkpoint(5);
     // Another log, and another key with the same name.
-    let other = Checkpoint::new(fixture::ORIGIN, 9, log.head(9).root).unwrap();
+    let other = Checkpoint::new(fixture::ORIGIN, 9, log.checkpoint(9).root).unwrap();
     let other = other.sign(&[&fixture::log_key()]).unwrap().to_string();
     let stranger = SigningKey::from_seed(DATABASE, KeyKind::Log, &seed(1)).unwrap();
-    let stranger = log.head(9).sign(&[&stranger]).unwrap().to_string();
+    let stranger = log.checkpoint(9).sign(&[&stranger]).unwrap().to_string();
     let with_note = |note: String| AddCheckpoint { note, ..good(5) };
-    assert_eq!(answer(&with_note(other), Some(&last)), (404, None));
-    assert_eq!(answer(&with_note(stranger), Some(&last)), (403, None));
+    assert_eq!(submit(&with_note(other), Some(&last)), (404, None));
+    assert_eq!(submit(&with_note(stranger), Some(&last)), (403, None));
     let changed = good(5).note.replacen("\n9\n", "\n8\n", 1);
-    assert_eq!(answer(&with_note(changed), Some(&last)), (403, None), "the signature is invalid");
+    assert_eq!(submit(&with_note(changed), Some(&last)), (403, None), "the signature is invalid");
 
-    assert_eq!(answer(&AddCheckpoint { old_size: 10, ..good(5) }, Some(&last)), (400, None));
-    assert_eq!(answer(&good(0), Some(&last)), (409, Some(5)));
-    assert_eq!(answer(&good(5), None), (409, Some(0)));
-    assert_eq!(answer(&good(4), Some(&last)), (409, Some(5)));
+    assert_eq!(submit(&AddCheckpoint { old_size: 10, ..good(5) }, Some(&last)), (400, None));
+    assert_eq!(submit(&good(0), Some(&last)), (409, Some(5)));
+    assert_eq!(submit(&good(5), None), (409, Some(0)));
+    assert_eq!(submit(&good(4), Some(&last)), (409, Some(5)));
 
     let fork = Checkpoint { root: [1; 32], ..last.clone() };
-    assert_eq!(answer(&good(5), Some(&fork)), (422, None));
-    assert_eq!(answer(&request(&log, 5, 5), Some(&fork)), (422, None), "two roots for one size");
+    assert_eq!(submit(&good(5), Some(&fork)), (422, None));
+    assert_eq!(submit(&request(&log, 5, 5), Some(&fork)), (422, None), "two roots for one size");
     let path = good(5).path;
-    assert_eq!(answer(&AddCheckpoint { path: path.clone(), ..good(0) }, None), (422, None));
+    assert_eq!(submit(&AddCheckpoint { path: path.clone(), ..good(0) }, None), (422, None));
     let shorter = path[1..].to_vec();
-    assert_eq!(answer(&AddCheckpoint { path: shorter, ..good(5) }, Some(&last)), (422, None));
+    assert_eq!(submit(&AddCheckpoint { path: shorter, ..good(5) }, Some(&last)), (422, None));
 }
 
 #[test]
@@ -120,13 +120,13 @@ fn an_empty_log_needs_the_root_of_the_empty_tree() {
         note.push(sign_log(&shop_key(), ORDERS, &text).unwrap()).unwrap();
         AddCheckpoint { old_size: 0, path: Vec::new(), note: note.to_string() }
     };
-    assert_eq!(answer(&signed(empty_root()), None), (200, None));
-    assert_eq!(answer(&signed([1; 32]), None), (422, None));
+    assert_eq!(submit(&signed(empty_root()), None), (200, None));
+    assert_eq!(submit(&signed([1; 32]), None), (422, None));
 }
 
 #[test]
 fn a_revoked_key_is_trusted_up_to_its_size() {
-    let log = Log::new(9);
+    let log = TestLog::new(9);
     let status = |until: u64| {
         let key = shop_key().verifier().for_origin(ORDERS).unwrap().revoked_after(until);
         let read = Submission::read(&request(&log, 0, 9).to_string(), |_| vec![key]);
@@ -143,16 +143,20 @@ fn a_witness_signs_with_both_of_its_keys() {
     assert_eq!(WitnessKey::parse(&witness.to_text()).unwrap().verifiers(), keys);
     assert!(WitnessKey::parse(&shop_key().to_text()).is_err());
 
-    let head = Log::new(9).head(9);
+    let head = TestLog::new(9).checkpoint(9);
     let lines = witness.cosign(&head.to_string(), 1_767_225_600).unwrap();
-    let answer = lines.clone().map(|line| format!("{line}\n")).concat();
+    let response_body = lines.clone().map(|line| format!("{line}\n")).concat();
     for (key, line) in keys.iter().zip(&lines) {
-        assert_eq!(cosignature_in(&answer, &head.to_string(), key).unwrap(), *line);
-        let other = Log::new(9).head(8).to_string();
-        assert!(is_violation(cosignature_in(&answer, &other, key)));
+        assert_eq!(cosignature_in(&response_body, &head.to_string(), key).unwrap(), *line);
+        let other = TestLog::new(9).checkpoint(8).to_string();
+        assert!(is_violation(cosignature_in(&response_body, &other, key)));
     }
     let stranger = WitnessKey::from_seed("witness.example/w1", &seed(0x21)).unwrap();
-    assert!(is_violation(cosignature_in(&answer, &head.to_string(), &stranger.verifiers()[0])));
+    assert!(is_violation(cosignature_in(
+        &response_body,
+        &head.to_string(),
+        &stranger.verifiers()[0]
+    )));
     assert!(is_violation(cosignature_in("", &head.to_string(), &keys[0])));
     assert!(witness.cosign(&head.to_string(), 0).is_err(), "a time is needed");
 }

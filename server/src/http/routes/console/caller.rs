@@ -7,37 +7,41 @@ use blockdb::{Result, Timestamp};
 use serde_json::{Value, json};
 
 use crate::app::App;
-use crate::http::call::Call;
-use crate::http::route::{Answer, Route};
+use crate::http::call::HttpCall;
+use crate::http::route::{HttpResult, Route};
 use crate::http::schema::{flag, list, object, optional_text, or_null, text, time};
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
     let names: Vec<&str> = Permission::ALL.iter().map(|it| it.as_str()).collect();
-    let may = list(json!({ "type": "string", "enum": names }));
+    let permissions = list(json!({ "type": "string", "enum": names }));
     let caller = object(json!({
         "authenticates": flag(),
         "name": optional_text(),
         "tenant": optional_text(),
         "expires_at": or_null(time()),
         "read_only": flag(),
-        "may": may,
-        "collections": list(object(json!({ "name": text(), "may": may }))),
+        "may": permissions,
+        "collections": list(object(json!({ "name": text(), "may": permissions }))),
     }));
     let summary = "Returns the name and the permissions of the caller.";
     let route = Route::new(Method::GET, "/v1/access/self", "getCaller", summary, describe);
-    vec![route.gives(200, "The permissions in the whole database, and in each collection.", caller)]
+    vec![route.responds(
+        200,
+        "The permissions in the whole database, and in each collection.",
+        caller,
+    )]
 }
 
-async fn describe(call: Call) -> Answer {
-    call.answer(caller_of).await
+async fn describe(call: HttpCall) -> HttpResult {
+    call.run_to_json(describe_caller).await
 }
 
-fn caller_of(app: &App) -> Result<Value> {
+fn describe_caller(app: &App) -> Result<Value> {
     let principal: Option<&Principal> = app.caller.as_ref().map(|it| &*it.guard.principal);
     let read_only = app.engine.status().is_read_only;
-    let may = |collection: Option<&str>| -> Vec<&str> {
-        let has = |permission: &&Permission| match (principal, collection) {
+    let permissions = |collection: Option<&str>| -> Vec<&str> {
+        let is_granted = |permission: &&Permission| match (principal, collection) {
             (Some(principal), Some(name)) => principal.may(**permission, name),
             (Some(principal), None) => principal.may_everywhere(**permission),
             (None, Some(AUDIT_NAME)) => [Read, Follow, Prove, Verify].contains(permission),
@@ -45,20 +49,20 @@ fn caller_of(app: &App) -> Result<Value> {
             // A server without authentication refuses to manage tokens.
             (None, _) => **permission != Grant,
         };
-        Permission::ALL.iter().filter(has).map(|permission| permission.as_str()).collect()
+        Permission::ALL.iter().filter(is_granted).map(|permission| permission.as_str()).collect()
     };
     let audit = app.db.collections(AUDIT_NAME)?.into_iter().filter(|it| it.name == AUDIT_NAME);
     let collections: Vec<Value> = (app.db.collections("")?.into_iter().chain(audit))
-        .map(|info| json!({ "may": may(Some(&info.name)), "name": info.name }))
+        .map(|info| json!({ "may": permissions(Some(&info.name)), "name": info.name }))
         .collect();
-    let ends = principal.and_then(|it| it.ends_us).map(Timestamp::from_micros);
+    let expires_at = principal.and_then(|it| it.expires_at_us).map(Timestamp::from_micros);
     Ok(json!({
         "authenticates": principal.is_some(),
         "name": principal.map(|it| &*it.name),
         "tenant": principal.and_then(|it| it.tenant.as_ref()).map(|tenant| &tenant.name),
-        "expires_at": ends.map(|time| time.to_string()),
+        "expires_at": expires_at.map(|time| time.to_string()),
         "read_only": read_only,
-        "may": may(None),
+        "may": permissions(None),
         "collections": collections,
     }))
 }

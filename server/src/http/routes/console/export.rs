@@ -9,13 +9,13 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::http::answer::{CSV, NDJSON, typed, with};
-use crate::http::call::{Call, parse};
-use crate::http::formats::Format;
-use crate::http::route::{Answer, Route, on};
+use crate::http::call::{HttpCall, parse};
+use crate::http::formats::ResponseFormat;
+use crate::http::response::{CSV, NDJSON, with_header, with_media_type};
+use crate::http::route::{HttpResult, Route, on};
 use crate::http::routes::attachment;
-use crate::http::routes::queries::filter;
-use crate::http::schema::{self, binary, closed, fields, flag, named_or_null, or_null};
+use crate::http::routes::queries::parse_filter;
+use crate::http::schema::{self, binary, fields, flag, or_null, reference_or_null, strict_object};
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
@@ -29,17 +29,17 @@ pub fn routes() -> Vec<Route> {
             export
         )
         .query("format", format, "JSON lines (the default), or a table for spreadsheets.")
-        .takes(closed(json!({
-            "filter?": named_or_null("Filter"),
+        .json_body(strict_object(json!({
+            "filter?": reference_or_null("Filter"),
             "fields?": or_null(fields()),
             "as_of?": or_null(schema::time()),
             "as_of_seq?": schema::optional_count(),
             "all_revisions?": flag(),
         })))
-        .gives_as(200, "All matches, the oldest first.", NDJSON, binary())
+        .responds_as(200, "All matches, the oldest first.", NDJSON, binary())
         .deprecates(&["format"])
-        .or_as(Format::Csv, "exportTable")
-        .fails(&[Code::PreconditionFailed]),
+        .variant(ResponseFormat::Csv, "exportTable")
+        .fails_with(&[Code::PreconditionFailed]),
     ]
 }
 
@@ -56,28 +56,28 @@ struct Selection<'a> {
     all_revisions: bool,
 }
 
-fn options_of(body: &str, format: FileFormat) -> Result<ExportOptions> {
+fn parse_options(body: &str, format: FileFormat) -> Result<ExportOptions> {
     let Selection { filter: raw, fields, as_of, as_of_seq, all_revisions } = parse(body)?;
-    let filter = filter(raw)?;
+    let filter = parse_filter(raw)?;
     let fields = fields.unwrap_or_default();
     if format != FileFormat::Csv && !fields.is_empty() {
         return Err(Error::invalid("`fields` chooses the columns of a table; add ?format=csv"));
     }
-    let moment = LogBound::moment(as_of.as_deref(), as_of_seq)?;
-    let moment = Some(moment).filter(|moment| *moment != LogBound::Open);
+    let position = LogBound::moment(as_of.as_deref(), as_of_seq)?;
+    let position = Some(position).filter(|position| *position != LogBound::Open);
     let options = ExportOptions { format, filter, fields, ..ExportOptions::default() };
     Ok(match all_revisions {
         true => {
-            let until = moment.map(|moment| When::parse(&moment.to_string())).transpose()?;
+            let until = position.map(|position| When::parse(&position.to_string())).transpose()?;
             ExportOptions { until, ..options }
         }
-        false => ExportOptions { newest: moment.is_none(), as_of: moment, ..options },
+        false => ExportOptions { newest: position.is_none(), as_of: position, ..options },
     })
 }
 
-async fn export(mut call: Call) -> Answer {
+async fn export(mut call: HttpCall) -> HttpResult {
     let accepted = (call.accepts(CSV) && !call.accepts(NDJSON)).then_some("csv");
-    let (format, media, ending) = match call.query("format").as_deref().or(accepted) {
+    let (format, media, extension) = match call.query("format").as_deref().or(accepted) {
         None | Some("jsonl") => (FileFormat::Jsonl, NDJSON, "jsonl"),
         Some("csv") => (FileFormat::Csv, "text/csv; charset=utf-8", "csv"),
         Some(other) => {
@@ -86,16 +86,16 @@ async fn export(mut call: Call) -> Answer {
             );
         }
     };
-    let body = call.text().await?;
-    let options = call.convert(body.len(), move || options_of(&body, format)).await?;
+    let body = call.body_text().await?;
+    let options = call.convert(body.len(), move || parse_options(&body, format)).await?;
     let name = call.path("collection");
     // The header is sent only if the collection exists, and such a name needs no escaping.
-    let disposition = format!("attachment; filename=\"{name}.{ending}\"");
-    let file = attachment::body(&call, move |app, out| {
+    let disposition = format!("attachment; filename=\"{name}.{extension}\"");
+    let file = attachment::stream_body(&call, move |app, out| {
         let mut export = Export::new(&app.db.collection(&name), &options)?;
         export.write(out)?;
         export.finish()?;
         Ok(())
     });
-    Ok(with(typed(media, file.await?), CONTENT_DISPOSITION, &disposition))
+    Ok(with_header(with_media_type(media, file.await?), CONTENT_DISPOSITION, &disposition))
 }

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::app::App;
-use crate::http::call::{Call, parse};
-use crate::http::route::{Answer, Route, on};
-use crate::http::schema::{closed, count, flag, list, named, object, or_null, text};
+use crate::http::call::{HttpCall, parse};
+use crate::http::route::{HttpResult, Route, on};
+use crate::http::schema::{count, flag, list, object, or_null, reference, strict_object, text};
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
@@ -25,7 +25,7 @@ pub fn routes() -> Vec<Route> {
             "Returns the fields of the newest 10,000 records, with their types.",
             describe
         )
-        .gives(
+        .responds(
             200,
             "The fields. `complete` is false if other records can have more.",
             object(json!({ "records": count(), "complete": flag(), "fields": list(field) })),
@@ -37,7 +37,7 @@ pub fn routes() -> Vec<Route> {
             "Returns how records are shown: their time, the order of fields, and decimals.",
             layout
         )
-        .gives(
+        .responds(
             200,
             "The layout. Without the setting, `time_field` is recognised in the newest records.",
             object(json!({
@@ -53,10 +53,10 @@ pub fn routes() -> Vec<Route> {
             "/times",
             "readTimes",
             "Reads values of a field as times in the zone of the collection.",
-            times
+            read_times
         )
-        .takes(closed(json!({ "field": text(), "values": list(json!({})) })))
-        .gives(
+        .json_body(strict_object(json!({ "field": text(), "values": list(json!({})) })))
+        .responds(
             200,
             "For each value a day, a time with its offset, or null.",
             object(json!({ "times": list(or_null(text())) })),
@@ -68,23 +68,23 @@ pub fn routes() -> Vec<Route> {
             "Translates a typed query, such as `user:ada -failed`, to a filter.",
             translate
         )
-        .takes(closed(json!({ "query": text() })))
-        .gives(
+        .json_body(strict_object(json!({ "query": text() })))
+        .responds(
             200,
             "The filter, `hints` that may explain an empty result, and `warnings` for every result.",
-            object(json!({ "filter": named("Filter"), "hints": list(text()), "warnings": list(text()) })),
+            object(json!({ "filter": reference("Filter"), "hints": list(text()), "warnings": list(text()) })),
         ),
     ]
 }
 
-async fn describe(call: Call) -> Answer {
+async fn describe(call: HttpCall) -> HttpResult {
     let name = call.path("collection");
-    call.answer(move |app| fields::describe(&app.db.collection(&name))).await
+    call.run_to_json(move |app| fields::describe(&app.db.collection(&name))).await
 }
 
-async fn layout(call: Call) -> Answer {
+async fn layout(call: HttpCall) -> HttpResult {
     let name = call.path("collection");
-    call.answer(move |app| {
+    call.run_to_json(move |app| {
         let collection = app.db.collection(&name);
         Presentation::of(&collection)?.layout(&collection)
     })
@@ -99,10 +99,10 @@ struct Written {
     values: Vec<serde_json::Value>,
 }
 
-async fn times(mut call: Call) -> Answer {
-    let body = call.text().await?;
+async fn read_times(mut call: HttpCall) -> HttpResult {
+    let body = call.body_text().await?;
     let name = call.path("collection");
-    call.answer(move |app| {
+    call.run_to_json(move |app| {
         let Written { field, values } = parse(&body)?;
         let collection = app.db.collection(&name);
         // Without this call, a caller who may not see the settings would get times in the default notation.
@@ -125,20 +125,20 @@ struct Body {
 }
 
 #[derive(Serialize)]
-struct Translated {
+struct Translation {
     filter: Document,
     hints: Vec<String>,
     warnings: Vec<String>,
 }
 
-async fn translate(mut call: Call) -> Answer {
-    let body = call.text().await?;
+async fn translate(mut call: HttpCall) -> HttpResult {
+    let body = call.body_text().await?;
     let name = call.path("collection");
-    call.answer(move |app| translated(app, &name, &body)).await
+    call.run_to_json(move |app| translate_query(app, &name, &body)).await
 }
 
-fn translated(app: &App, name: &str, body: &str) -> Result<Translated> {
+fn translate_query(app: &App, name: &str, body: &str) -> Result<Translation> {
     let Body { query } = parse(body)?;
     let typed::Typed { filter, hints, warnings } = typed::parse(&query, &app.db.collection(name))?;
-    Ok(Translated { filter: Document::from_value(&filter)?, hints, warnings })
+    Ok(Translation { filter: Document::from_value(&filter)?, hints, warnings })
 }

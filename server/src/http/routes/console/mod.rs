@@ -1,16 +1,16 @@
 //! Public routes that the console needs in addition to the others.
 
+mod anomalies;
 mod caller;
 mod export;
 mod fields;
 mod trust;
-mod unusual;
 
 use crate::http::route::Route;
 
 /// The routes of this module.
 pub fn routes() -> Vec<Route> {
-    [caller::routes(), export::routes(), fields::routes(), trust::routes(), unusual::routes()]
+    [caller::routes(), export::routes(), fields::routes(), trust::routes(), anomalies::routes()]
         .into_iter()
         .flatten()
         .collect()

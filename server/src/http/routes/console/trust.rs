@@ -3,22 +3,22 @@
 
 use axum::http::Method;
 use blockdb::hosting::access::{Needs, Permission};
-use blockdb::hosting::removals_of;
+use blockdb::hosting::summarize_removals;
 use blockdb::proof::{Assessment, Removals};
 use blockdb::{Code, Error, Result};
 use blockdb_console::inclusion;
-use blockdb_console::trust::{self, Job, Jobs, Mark, Trust};
+use blockdb_console::trust::{self, CoveredPrefix, ProtectionJob, ProtectionJobs, TrustReport};
 use schemars::schema_for;
 use serde_json::json;
 use tokio::time::Instant;
 
 use crate::app::App;
-use crate::config::places::is_next_to;
-use crate::http::answer::typed;
-use crate::http::call::Call;
-use crate::http::route::{Answer, Route, on};
+use crate::config::paths::is_on_same_device;
+use crate::http::call::HttpCall;
+use crate::http::response::with_media_type;
+use crate::http::route::{HttpResult, Route, on};
 use crate::http::schema::{
-    count, flag, list, object, optional_count, optional_text, or_null, plain, text, time,
+    count, flag, list, object, optional_count, optional_text, or_null, simplified, text, time,
 };
 
 /// The routes of this module.
@@ -37,7 +37,7 @@ pub fn routes() -> Vec<Route> {
     }));
     let facts = object(json!({
         "collection": text(), "size": count(), "folder": optional_text(), "facts": list(fact),
-        "assessment": plain(schema_for!(Assessment).to_value()),
+        "assessment": simplified(schema_for!(Assessment).to_value()),
     }));
     let step = object(json!({
         "side": one_of(&["left", "right"]),
@@ -53,11 +53,11 @@ pub fn routes() -> Vec<Route> {
         "/inclusion",
         "getInclusion",
         "Returns the hashes between a leaf and the root. Seals no block.",
-        include
+        get_inclusion
     )
     .query("seq", count(), "The sequence number of the leaf.")
-    .gives(200, "The path, from the leaf upwards.", path)
-    .fails(&[Code::NotFound, Code::IntegrityViolation]);
+    .responds(200, "The path, from the leaf upwards.", path)
+    .fails_with(&[Code::NotFound, Code::IntegrityViolation]);
     inclusion.params[0].required = true;
     vec![
         on!(
@@ -65,9 +65,9 @@ pub fn routes() -> Vec<Route> {
             "/trust",
             "getTrust",
             "Returns how far a collection is signed, witnessed, published, verified and backed up.",
-            describe
+            get_trust
         )
-        .gives(200, "Five facts, each with advice if something is missing.", facts),
+        .responds(200, "Five facts, each with advice if something is missing.", facts),
         inclusion,
         Route::new(
             Method::GET,
@@ -76,7 +76,7 @@ pub fn routes() -> Vec<Route> {
             "Returns the verifier keys, and a checkpoint of each collection that the caller sees.",
             make_auditor_file,
         )
-        .gives_as(200, "The file for `--verifier-key`.", "text/plain", text()),
+        .responds_as(200, "The file for `--verifier-key`.", "text/plain", text()),
         on!(
             Method::GET,
             "/removals",
@@ -85,71 +85,79 @@ pub fn routes() -> Vec<Route> {
             list_removals
         )
         .query("key", text(), "Count only the revisions of this key.")
-        .gives(
+        .responds(
             200,
             "One entry for each kind and user.",
-            object(json!({ "removals": plain(schema_for!(Removals).to_value()) })),
+            object(json!({ "removals": simplified(schema_for!(Removals).to_value()) })),
         ),
     ]
 }
 
-async fn make_auditor_file(call: Call) -> Answer {
+async fn make_auditor_file(call: HttpCall) -> HttpResult {
     let file = call.run(|app: &App| app.db.auditor_file(&[])).await?;
-    Ok(typed("text/plain; charset=utf-8", file.to_string()))
+    Ok(with_media_type("text/plain; charset=utf-8", file.to_string()))
 }
 
-async fn list_removals(call: Call) -> Answer {
+async fn list_removals(call: HttpCall) -> HttpResult {
     let name = call.path("collection");
     let key = call.query("key");
-    call.answer(move |app| {
-        let removals = removals_of(app.reach("find", &name)?, &name, key.as_deref())?;
+    call.run_to_json(move |app| {
+        let removals =
+            summarize_removals(app.checked_engine("find", &name)?, &name, key.as_deref())?;
         Ok(json!({ "removals": removals }))
     })
     .await
 }
 
-async fn include(call: Call) -> Answer {
+async fn get_inclusion(call: HttpCall) -> HttpResult {
     let missing = || Error::invalid("the parameter seq is missing");
     let name = call.path("collection");
     let seq = call.number("seq")?.ok_or_else(missing)?;
-    call.answer(move |app| inclusion::of(app.reach("prove", &name)?, &name, seq)).await
+    call.run_to_json(move |app| {
+        inclusion::build_path(app.checked_engine("prove", &name)?, &name, seq)
+    })
+    .await
 }
 
-async fn describe(call: Call) -> Answer {
+async fn get_trust(call: HttpCall) -> HttpResult {
     let name = call.path("collection");
-    call.answer(move |app| trust_of(app, &name)).await
+    call.run_to_json(move |app| trust_report(app, &name)).await
 }
 
-fn trust_of(app: &App, name: &str) -> Result<Trust> {
-    app.check("trust", Needs::Sight, name, None)?;
+fn trust_report(app: &App, name: &str) -> Result<TrustReport> {
+    app.check_permission("trust", Needs::Sight, name, None)?;
     let id = app.engine.collection(name)?.id;
     // A failure can name storage locations, and the collections of other users.
     let principal = app.caller.as_ref().map(|caller| &caller.guard.principal);
     let is_operator = principal.is_none_or(|it| it.may_everywhere(Permission::Operate));
-    let shown = |failure: Option<String>| {
-        failure.map(|why| if is_operator { why } else { "an operator can see the reason".into() })
+    let redact = |failure: Option<String>| {
+        failure.map(
+            |reason| if is_operator { reason } else { "an operator can see the reason".into() },
+        )
     };
-    let is_local = |place: &str| is_next_to(place, app.engine.dir());
-    let backups = app.backups.state().map(|state| Job {
-        last: state.last_us,
-        failure: shown(state.problem()),
-        is_local: is_local(state.place()),
+    let is_local = |destination: &str| is_on_same_device(destination, app.engine.dir());
+    let backups = app.backups.state().map(|state| ProtectionJob {
+        last_success: state.last_us,
+        failure: redact(state.problem()),
+        is_local: is_local(state.destination()),
     });
-    let mut jobs = Jobs { backups, ..Jobs::default() };
-    if let Some(attesting) = app.attesting() {
-        let witnesses = attesting.witnesses.load();
-        let published = &attesting.published;
+    let mut jobs = ProtectionJobs { backups, ..ProtectionJobs::default() };
+    if let Some(attestation) = app.attestation_jobs() {
+        let witnesses = attestation.witnesses.load();
+        let publishing = &attestation.publishing;
         let now = Instant::now();
-        jobs.witnessing = (!witnesses.is_empty()).then(|| Job {
-            last: None,
-            failure: shown(witnesses.iter().find_map(|witness| witness.complaint(now))),
+        jobs.witnessing = (!witnesses.is_empty()).then(|| ProtectionJob {
+            last_success: None,
+            failure: redact(witnesses.iter().find_map(|witness| witness.alert_message(now))),
             is_local: false,
         });
-        jobs.publishing = published.place().map(|place| Job {
-            is_local: is_local(&place),
-            last: published.copy_of(id).map(|(size, at_us)| Mark { at_us, size }),
-            failure: shown(published.complaint(now)),
+        jobs.publishing = publishing.destination().map(|destination| ProtectionJob {
+            is_local: is_local(&destination),
+            last_success: publishing
+                .last_copy(id)
+                .map(|(size, at_us)| CoveredPrefix { at_us, size }),
+            failure: redact(publishing.alert_message(now)),
         });
     }
-    trust::of(&app.engine, name, jobs, &app.verifications)
+    trust::build_report(&app.engine, name, jobs, &app.verifications)
 }

@@ -1,9 +1,9 @@
 //! Tests of the connections between nodes: many requests at once, and restarts.
 
 use blockdb::doc;
-use blockdb::internals::raft::peer::{Peer, client, identity_target};
+use blockdb::internals::raft::peer::{PeerConnection, client, identity_target};
 use blockdb::internals::raft::{TypeConfig, Vote};
-use blockdb::internals::shard::commit::acts::Act;
+use blockdb::internals::shard::commit::admin_op::AdminOp;
 use blockdb_proto::cluster as wire;
 use blockdb_test_support::{ports, wait};
 use futures_util::FutureExt;
@@ -13,11 +13,11 @@ use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::time::timeout;
 
-use super::{Alone, peer};
+use super::{SingleNodeCluster, peer};
 
 /// Sends a request without entries, from node 9 as the leader of `term`.
 async fn append(
-    peer: &mut Peer,
+    peer: &mut PeerConnection,
     term: u64,
 ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
     let request = AppendEntriesRequest::<TypeConfig> {
@@ -31,39 +31,39 @@ async fn append(
 
 #[test]
 fn many_requests_of_other_nodes_leave_threads_for_the_log() {
-    let node = Alone::found();
+    let node = SingleNodeCluster::bootstrap();
     let server = node.serve(node.open(), ports::ANY).unwrap();
-    let cluster = server.running().cluster.clone().unwrap();
+    let cluster = server.context().cluster.clone().unwrap();
     let shard = &cluster.database.shard;
     // No event can be stored before this operation ends, because the first one creates the audit log.
-    let act = wait::until_ok("the node leads", || Act::begin(shard));
+    let op = wait::until_ok("the node leads", || AdminOp::begin(shard));
     let entered = node.runtime.enter();
     let connection = client(&node.peer_address, None).unwrap();
-    let note = |target: Option<wire::Target>, number: i64| {
+    let audit_call = |target: Option<wire::Target>, number: i64| {
         let event = doc! { "number": number }.into_bytes();
         let request = wire::NoteRequest { target, event, user: None };
         let mut connection = connection.clone();
         async move { connection.note(request).await }.boxed()
     };
     // These are more requests than the runtime has threads.
-    let notes: Vec<_> = (0..600)
+    let audit_calls: Vec<_> = (0..600)
         .map(|number| {
-            let mut note = note(Some(identity_target(cluster.identity())), number);
+            let mut audit_call = audit_call(Some(identity_target(cluster.identity())), number);
             // The first poll queues the request for the connection.
-            assert!((&mut note).now_or_never().is_none());
-            node.runtime.spawn(note)
+            assert!((&mut audit_call).now_or_never().is_none());
+            node.runtime.spawn(audit_call)
         })
         .collect();
     drop(entered);
     // The node reads this request after all others, and refuses it without a thread.
-    let refused = node.runtime.block_on(note(None, 600)).unwrap_err();
-    assert!(refused.message().contains("another cluster"), "{refused}");
+    let error = node.runtime.block_on(audit_call(None, 600)).unwrap_err();
+    assert!(error.message().contains("another cluster"), "{error}");
     let other_work = node.runtime.spawn_blocking(|| {});
     wait::until("other work gets a thread", || other_work.is_finished());
-    drop(act);
-    for note in notes {
+    drop(op);
+    for audit_call in audit_calls {
         node.runtime
-            .block_on(async { timeout(wait::TIMEOUT, note).await })
+            .block_on(async { timeout(wait::TIMEOUT, audit_call).await })
             .unwrap()
             .unwrap()
             .unwrap();
@@ -73,15 +73,15 @@ fn many_requests_of_other_nodes_leave_threads_for_the_log() {
 
 #[test]
 fn the_first_request_after_the_restart_of_a_node_reaches_it() {
-    let node = Alone::found();
+    let node = SingleNodeCluster::bootstrap();
     let mut connection = None;
     for _ in 0..2 {
         let server = node.serve(node.open(), ports::ANY).unwrap();
-        let cluster = server.running().cluster.clone().unwrap();
+        let cluster = server.context().cluster.clone().unwrap();
         // From now on the node is in a later term than the request.
         node.runtime.block_on(cluster.leader()).unwrap();
-        let connected = || peer(cluster.identity(), &node.peer_address);
-        let connection = connection.get_or_insert_with(connected);
+        let connect = || peer(cluster.identity(), &node.peer_address);
+        let connection = connection.get_or_insert_with(connect);
         let response = node.runtime.block_on(append(connection, 0)).unwrap();
         assert!(matches!(response, Err(AppendError::HigherVote(_))), "{response:?}");
         node.runtime.block_on(server.stop()).unwrap();
@@ -90,15 +90,15 @@ fn the_first_request_after_the_restart_of_a_node_reaches_it() {
 
 #[test]
 fn the_only_voter_stops_if_another_node_leads() {
-    let node = Alone::found();
+    let node = SingleNodeCluster::bootstrap();
     let server = node.serve(node.open(), ports::ANY).unwrap();
-    let cluster = server.running().cluster.clone().unwrap();
+    let cluster = server.context().cluster.clone().unwrap();
     node.runtime.block_on(async {
         cluster.leader().await.unwrap();
         let mut connection = peer(cluster.identity(), &node.peer_address);
-        let refused = append(&mut connection, 1000).await.unwrap_err();
-        assert!(refused.to_string().contains("an older copy"), "{refused}");
-        let stopped = timeout(wait::TIMEOUT, server.broken()).await.unwrap();
+        let error = append(&mut connection, 1000).await.unwrap_err();
+        assert!(error.to_string().contains("an older copy"), "{error}");
+        let stopped = timeout(wait::TIMEOUT, server.wait_for_failure()).await.unwrap();
         assert!(stopped.detail().contains("`blockdb cluster remove 1`"), "{stopped}");
     });
     // The database refuses everything now, so the server may report an error.

@@ -1,17 +1,17 @@
 //! Tests that waiting inserts share one round of Raft.
 
-use blockdb::api::each::{Insert, Inserter};
+use blockdb::api::group_insert::{Insert, Inserter};
 use blockdb::{CollectionOptions, Keyed, doc};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 
-use super::Alone;
+use super::SingleNodeCluster;
 
 #[test]
 fn one_round_serves_the_waiting_inserts_of_all_collections() {
-    let node = Alone::found();
-    let (db, server) = node.lead();
-    let running = server.running();
+    let node = SingleNodeCluster::bootstrap();
+    let (db, server) = node.start_as_leader();
+    let running = server.context();
     let cluster = running.cluster.clone().unwrap();
     let names: Vec<String> = (0..8).map(|number| format!("c{number}")).collect();
     for name in &names {
@@ -22,14 +22,16 @@ fn one_round_serves_the_waiting_inserts_of_all_collections() {
     db.settle().unwrap();
 
     let _entered = node.runtime.enter();
-    let held = Inserter::new(db.database());
-    let before = cluster.agreements().count;
-    let read = || Ok(Insert { item: Keyed { key: None, document: doc! {} }, request: None });
-    let mut inserts = join_all(names.iter().map(|name| running.app.insert(name.clone(), 10, read)));
+    let busy_inserter = Inserter::new(db.database());
+    let rounds_before = cluster.replication_stats().count;
+    let parse_insert =
+        || Ok(Insert { item: Keyed { key: None, document: doc! {} }, request: None });
+    let mut inserts =
+        join_all(names.iter().map(|name| running.app.insert(name.clone(), 10, parse_insert)));
     assert!((&mut inserts).now_or_never().is_none(), "all of them wait in the queue");
-    drop(held);
+    drop(busy_inserter);
     let records = node.runtime.block_on(inserts);
-    assert_eq!(cluster.agreements().count - before, 1);
+    assert_eq!(cluster.replication_stats().count - rounds_before, 1);
     for (record, name) in records.into_iter().zip(&names) {
         assert_eq!(record.unwrap().collection, *name);
     }

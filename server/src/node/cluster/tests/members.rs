@@ -6,10 +6,10 @@ use std::net::{SocketAddr, TcpStream};
 
 use blockdb::Options;
 use blockdb::api::remote::Credentials;
-use blockdb::internals::raft::membership::{founding, members, recovering};
+use blockdb::internals::raft::membership::{bootstrap, members, quorum_loss};
 use blockdb::internals::raft::peer::client;
-use blockdb::internals::raft::{Member, Membership};
-use blockdb::internals::shard::environment::level::Level;
+use blockdb::internals::raft::{MemberAddresses, Membership};
+use blockdb::internals::shard::environment::feature_level::FeatureLevel;
 use blockdb_proto::cluster as wire;
 use blockdb_test_support::{ports, wait};
 use openraft::ChangeMembers;
@@ -17,9 +17,9 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
-use super::Alone;
+use super::SingleNodeCluster;
 use crate::Config;
-use crate::node::cluster::{Cluster, Question, ask, join};
+use crate::node::cluster::{ClusterNode, NodeAdminRequest, join, send_node_request};
 
 /// Returns the whole HTTP response of the server at `address` for `/health/ready`.
 fn readiness(address: SocketAddr) -> String {
@@ -27,27 +27,27 @@ fn readiness(address: SocketAddr) -> String {
     stream.set_read_timeout(Some(wait::TIMEOUT)).unwrap();
     let request = "GET /health/ready HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
     stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 /// The number of sets of voters. It is 2 during a change of the voters.
-fn voter_sets(cluster: &Cluster) -> usize {
+fn voter_sets(cluster: &ClusterNode) -> usize {
     let metrics = cluster.node().metrics();
     metrics.borrow_watched().membership_config.get_joint_config().len()
 }
 
 #[test]
 fn a_node_that_joins_again_replaces_the_learner_of_its_first_attempt() {
-    let node = Alone::found();
+    let node = SingleNodeCluster::bootstrap();
     let server = node.serve(node.open(), ports::ANY).unwrap();
-    let cluster = server.running().cluster.clone().unwrap();
+    let cluster = server.context().cluster.clone().unwrap();
     let join = |address: &str, folder: u8| {
         let request = wire::JoinRequest {
             peer_address: address.to_owned(),
             folder: vec![folder; 16].into(),
-            level: Level::OWN.number(),
+            level: FeatureLevel::CURRENT.number(),
             ..wire::JoinRequest::default()
         };
         node.runtime.block_on(async {
@@ -69,8 +69,8 @@ fn a_node_that_joins_again_replaces_the_learner_of_its_first_attempt() {
         assert_eq!(members(), expected, "{address} {folder}");
     }
     // Only an operator removes a voter.
-    let refused = join(&node.peer_address, 4).unwrap_err();
-    assert_eq!(refused.code(), tonic::Code::InvalidArgument, "{refused}");
+    let error = join(&node.peer_address, 4).unwrap_err();
+    assert_eq!(error.code(), tonic::Code::InvalidArgument, "{error}");
     let problems = cluster.status().problems;
     for learner in [4, 5] {
         let command = format!("`blockdb cluster remove {learner}`");
@@ -81,15 +81,15 @@ fn a_node_that_joins_again_replaces_the_learner_of_its_first_attempt() {
 
 #[test]
 fn a_new_node_does_not_replace_a_running_one_with_the_same_address() {
-    let node = Alone::found();
+    let node = SingleNodeCluster::bootstrap();
     let server = node.serve(node.open(), ports::ANY).unwrap();
-    let cluster = server.running().cluster.clone().unwrap();
+    let cluster = server.context().cluster.clone().unwrap();
     let request = wire::JoinRequest {
         peer_address: ports::reserve_address(),
         client_address: ports::ANY.to_owned(),
         learner: true,
         folder: vec![1; 16].into(),
-        level: Level::OWN.number(),
+        level: FeatureLevel::CURRENT.number(),
         unencrypted: false,
     };
     let dir = node.folder.path().join("learner");
@@ -106,28 +106,30 @@ fn a_new_node_does_not_replace_a_running_one_with_the_same_address() {
     // The disk of the test machine may be nearly full.
     config.alerts.disk_free_bytes_min = 1;
     let learner = node.serve_with(db, ports::ANY, config).unwrap();
-    let refused = node.runtime.block_on(async {
+    let error = node.runtime.block_on(async {
         client(&node.peer_address, None).unwrap().join(request).await.unwrap_err()
     });
-    assert!(refused.message().contains("node 2 is running"), "{refused}");
+    assert!(error.message().contains("node 2 is running"), "{error}");
     assert_eq!(cluster.status().nodes.len(), 2);
 
     // A removed learner gets no log entry about this. It learns it from the other node.
     let removed = members::remove(cluster.node(), &cluster.database, 2);
     node.runtime.block_on(removed).unwrap();
-    let own = learner.running().cluster.clone().unwrap();
-    wait::until("the learner knows that it was removed", || own.contact().ended().is_some());
-    let status = own.status();
+    let learner_node = learner.context().cluster.clone().unwrap();
+    wait::until("the learner knows that it was removed", || {
+        learner_node.contact().retirement().is_some()
+    });
+    let status = learner_node.status();
     assert!(
         status.nodes.len() == 1 && status.problems[0].contains("node 2 was removed"),
         "{status:?}"
     );
     // A load balancer must not send requests to the removed node.
     wait::until_ok("the learner is not ready", || {
-        let answer = readiness(learner.address());
+        let response = readiness(learner.address());
         let is_refused =
-            answer.starts_with("HTTP/1.1 503") && answer.contains("node 2 was removed");
-        if is_refused { Ok(()) } else { Err(answer) }
+            response.starts_with("HTTP/1.1 503") && response.contains("node 2 was removed");
+        if is_refused { Ok(()) } else { Err(response) }
     });
     node.runtime.block_on(learner.stop()).unwrap();
     node.runtime.block_on(server.stop()).unwrap();
@@ -136,22 +138,23 @@ fn a_new_node_does_not_replace_a_running_one_with_the_same_address() {
 #[test]
 fn a_leader_completes_the_change_of_voters_that_an_earlier_one_has_begun() {
     // After the first step of a change there are two sets of voters. Here they are equal.
-    let node = Alone::found_with(vec![BTreeSet::from([1]), BTreeSet::from([1])], &[1]);
+    let node =
+        SingleNodeCluster::bootstrap_with(vec![BTreeSet::from([1]), BTreeSet::from([1])], &[1]);
     let server = node.serve(node.open(), ports::ANY).unwrap();
-    let cluster = server.running().cluster.clone().unwrap();
+    let cluster = server.context().cluster.clone().unwrap();
     wait::until("the change is complete", || voter_sets(&cluster) <= 1);
     node.runtime.block_on(server.stop()).unwrap();
 }
 
 #[test]
 fn the_number_of_a_first_node_is_not_given_again_after_its_removal() {
-    let node = Alone::found_with(vec![BTreeSet::from([1])], &[1, 2]);
+    let node = SingleNodeCluster::bootstrap_with(vec![BTreeSet::from([1])], &[1, 2]);
     let server = node.serve(node.open(), ports::ANY).unwrap();
-    let cluster = server.running().cluster.clone().unwrap();
+    let cluster = server.context().cluster.clone().unwrap();
     let request = wire::JoinRequest {
         peer_address: ports::reserve_address(),
         folder: vec![1; 16].into(),
-        level: Level::OWN.number(),
+        level: FeatureLevel::CURRENT.number(),
         ..wire::JoinRequest::default()
     };
     let joined = node.runtime.block_on(async {
@@ -165,9 +168,9 @@ fn the_number_of_a_first_node_is_not_given_again_after_its_removal() {
 
 #[test]
 fn a_node_continues_alone_if_the_second_one_is_lost_when_it_gets_its_vote() {
-    let node = Alone::found_with(vec![BTreeSet::from([1])], &[1, 2]);
+    let node = SingleNodeCluster::bootstrap_with(vec![BTreeSet::from([1])], &[1, 2]);
     let server = node.serve(node.open(), ports::ANY).unwrap();
-    let cluster = server.running().cluster.clone().unwrap();
+    let cluster = server.context().cluster.clone().unwrap();
     node.runtime.block_on(cluster.leader()).unwrap();
     // Node 2 does not run, so the cluster can agree on nothing from now on.
     let change = ChangeMembers::AddVoterIds(BTreeSet::from([2]));
@@ -175,20 +178,21 @@ fn a_node_continues_alone_if_the_second_one_is_lost_when_it_gets_its_vote() {
     let changed = node.runtime.spawn(async move { raft.change_membership(change, true).await });
     wait::until("the change has begun", || members::voters(cluster.node()).contains(&2));
     let removed = members::remove(cluster.node(), &cluster.database, 2);
-    let refused = node.runtime.block_on(removed).unwrap_err();
+    let error = node.runtime.block_on(removed).unwrap_err();
     changed.abort();
     assert!(!matches!(node.runtime.block_on(changed), Ok(Ok(_))), "the change is complete");
     let problems = cluster.status().problems;
-    for advice in [refused.detail(), problems[0].as_str()] {
+    for advice in [error.detail(), problems[0].as_str()] {
         assert!(advice.contains("`blockdb cluster recover`"), "{advice}");
     }
     assert!(!problems.iter().any(|it| it.contains("cluster remove")), "{problems:?}");
     node.runtime.block_on(server.stop()).unwrap();
 
-    recovering::continue_alone(&node.folder.path().join("data"), &Options::new(), None).unwrap();
+    quorum_loss::force_new_cluster(&node.folder.path().join("data"), &Options::new(), None)
+        .unwrap();
     let db = node.open();
     let server = node.serve(db.clone(), ports::ANY).unwrap();
-    let cluster = server.running().cluster.clone().unwrap();
+    let cluster = server.context().cluster.clone().unwrap();
     node.runtime.block_on(cluster.leader()).unwrap();
     db.create_collection("events", Default::default()).unwrap();
     assert_eq!(cluster.status().nodes.len(), 1);
@@ -199,20 +203,20 @@ fn a_node_continues_alone_if_the_second_one_is_lost_when_it_gets_its_vote() {
 fn a_cluster_with_a_leader_keeps_running_and_reports_the_newer_cluster_of_a_recovered_node() {
     // Node 1 is the only voter, so it leads without node 2.
     let [own, other] = [ports::reserve_address(), ports::reserve_address()];
-    let member = |address: &str| Member::new(address, ports::ANY).unwrap();
+    let member = |address: &str| MemberAddresses::new(address, ports::ANY).unwrap();
     let nodes = BTreeMap::from([(1, member(&own)), (2, member(&other))]);
     let membership = Membership::new(vec![BTreeSet::from([1])], nodes).unwrap();
     let [old, recovered] = [(1, own), (2, other)].map(|(number, peer_address)| {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
-        founding::found(&data, &Options::new(), number, [7; 16], &membership).unwrap();
-        Alone { folder, peer_address, runtime: Runtime::new().unwrap() }
+        bootstrap::bootstrap_node(&data, &Options::new(), number, [7; 16], &membership).unwrap();
+        SingleNodeCluster { folder, peer_address, runtime: Runtime::new().unwrap() }
     });
-    recovering::continue_alone(&recovered.folder.path().join("data"), &Options::new(), None)
+    quorum_loss::force_new_cluster(&recovered.folder.path().join("data"), &Options::new(), None)
         .unwrap();
-    let (db, server) = old.lead();
-    let cluster = server.running().cluster.clone().unwrap();
-    wait::until("the lead is confirmed", || cluster.contact().is_present());
+    let (db, server) = old.start_as_leader();
+    let cluster = server.context().cluster.clone().unwrap();
+    wait::until("the lead is confirmed", || cluster.contact().is_connected());
 
     let newer = recovered.serve(recovered.open(), ports::ANY).unwrap();
     let expected = "a newer cluster continues this database";
@@ -222,7 +226,7 @@ fn a_cluster_with_a_leader_keeps_running_and_reports_the_newer_cluster_of_a_reco
     });
     assert!(problem.contains(&format!("node 2 ({})", recovered.peer_address)), "{problem}");
     assert!(problem.contains("`blockdb cluster remove 2`"), "{problem}");
-    assert!(cluster.contact().ended().is_none());
+    assert!(cluster.contact().retirement().is_none());
     db.create_collection("events", Default::default()).unwrap();
     recovered.runtime.block_on(newer.stop()).unwrap();
     old.runtime.block_on(server.stop()).unwrap();
@@ -230,25 +234,25 @@ fn a_cluster_with_a_leader_keeps_running_and_reports_the_newer_cluster_of_a_reco
 
 #[test]
 fn the_only_voter_cannot_be_removed() {
-    let node = Alone::found();
+    let node = SingleNodeCluster::bootstrap();
     let server = node.serve(node.open(), ports::ANY).unwrap();
     let url = format!("http://{}", server.address());
-    let refused = ask(&url, Question::Remove(1)).unwrap_err();
-    assert!(refused.detail().contains("the only voter"), "{refused}");
+    let error = send_node_request(&url, NodeAdminRequest::Remove(1)).unwrap_err();
+    assert!(error.detail().contains("the only voter"), "{error}");
     node.runtime.block_on(server.stop()).unwrap();
 }
 
 #[test]
 fn the_reason_is_given_if_a_node_cannot_take_the_lead() {
-    let node = Alone::found_with(vec![BTreeSet::from([1])], &[1, 2]);
+    let node = SingleNodeCluster::bootstrap_with(vec![BTreeSet::from([1])], &[1, 2]);
     let server = node.serve(node.open(), ports::ANY).unwrap();
-    let cluster = server.running().cluster.clone().unwrap();
+    let cluster = server.context().cluster.clone().unwrap();
     for (number, reason) in [(0, "the only voter"), (2, "a learner"), (3, "has no node 3")] {
-        let refused = node.runtime.block_on(async {
+        let error = node.runtime.block_on(async {
             cluster.leader().await.unwrap();
-            members::transfer(cluster.node(), number).await.unwrap_err()
+            members::transfer_leadership(cluster.node(), number).await.unwrap_err()
         });
-        assert!(refused.detail().contains(reason), "{refused}");
+        assert!(error.detail().contains(reason), "{error}");
     }
     node.runtime.block_on(server.stop()).unwrap();
 }

@@ -5,24 +5,24 @@
 #![allow(clippy::disallowed_methods, reason = "tests use real sockets and clocks")]
 
 mod connections;
-mod copying;
-mod erasing;
+mod erasure;
 mod inserts;
-mod joining;
-mod leading;
+mod join;
+mod leadership;
 mod members;
-mod stopping;
-mod upgrading;
+mod rolling_upgrade;
+mod shutdown;
+mod state_transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use blockdb::internals::collection::CollectionId;
 use blockdb::internals::host::Host;
-use blockdb::internals::raft::membership::founding;
-use blockdb::internals::raft::peer::{Peer, Peers, identity_target};
-use blockdb::internals::raft::{Member, Membership, NodeId};
-use blockdb::internals::shard::member::Identity;
+use blockdb::internals::raft::membership::bootstrap;
+use blockdb::internals::raft::peer::{PeerConnection, PeerNetwork, identity_target};
+use blockdb::internals::raft::{MemberAddresses, Membership, NodeId};
+use blockdb::internals::shard::member::ReplicaIdentity;
 use blockdb::internals::shard::restart_point::RestartPoint;
 use blockdb::{Db, Options, Result};
 use blockdb_proto::cluster as wire;
@@ -34,35 +34,35 @@ use crate::Config;
 use crate::Server;
 
 /// A node that is the only one of its cluster.
-struct Alone {
+struct SingleNodeCluster {
     folder: tempfile::TempDir,
     /// The address for other nodes.
     peer_address: String,
     runtime: Runtime,
 }
 
-impl Alone {
-    fn found() -> Self {
+impl SingleNodeCluster {
+    fn bootstrap() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let peer_address = ports::reserve_address();
-        let member = Member::new(peer_address.clone(), ports::ANY).unwrap();
+        let member = MemberAddresses::new(peer_address.clone(), ports::ANY).unwrap();
         let nodes = [(folder.path().join("data"), member)];
-        founding::found_together(&Options::new(), &nodes).unwrap();
+        bootstrap::bootstrap_cluster(&Options::new(), &nodes).unwrap();
         let runtime = Runtime::new().unwrap();
-        Alone { folder, peer_address, runtime }
+        SingleNodeCluster { folder, peer_address, runtime }
     }
 
     /// Creates node 1 of a cluster with these sets of voters and these members. All members have the address of node
     /// 1.
-    fn found_with(voters: Vec<BTreeSet<NodeId>>, members: &[NodeId]) -> Self {
+    fn bootstrap_with(voters: Vec<BTreeSet<NodeId>>, members: &[NodeId]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let peer_address = ports::reserve_address();
-        let member = Member::new(peer_address.clone(), ports::ANY).unwrap();
+        let member = MemberAddresses::new(peer_address.clone(), ports::ANY).unwrap();
         let members: BTreeMap<_, _> = members.iter().map(|node| (*node, member.clone())).collect();
         let members = Membership::new(voters, members).unwrap();
         let data = folder.path().join("data");
-        founding::found(&data, &Options::new(), 1, [7; 16], &members).unwrap();
-        Alone { folder, peer_address, runtime: Runtime::new().unwrap() }
+        bootstrap::bootstrap_node(&data, &Options::new(), 1, [7; 16], &members).unwrap();
+        SingleNodeCluster { folder, peer_address, runtime: Runtime::new().unwrap() }
     }
 
     fn open(&self) -> Db {
@@ -79,11 +79,11 @@ impl Alone {
     fn lose_entries(&self) -> wire::CopyNeededRequest {
         let (id, mut restart) = self.restart_point();
         let member = restart.member.as_mut().unwrap();
-        member.seen += 1000;
+        member.min_readable_index += 1000;
         let request = wire::CopyNeededRequest {
             target: Some(identity_target(member.identity)),
             vote: Some(wire::Vote { term: 1000, node: 9, committed: true }),
-            deleted: Some(wire::LogId { term: 999, index: member.seen }),
+            deleted: Some(wire::LogId { term: 999, index: member.min_readable_index }),
         };
         restart.store(&*Host::real().vfs, &self.folder.path().join("data"), id, 0).unwrap();
         request
@@ -102,17 +102,17 @@ impl Alone {
     }
 
     /// Opens and serves the database, and waits until the node leads its cluster.
-    fn lead(&self) -> (Db, Server) {
+    fn start_as_leader(&self) -> (Db, Server) {
         let db = self.open();
         let server = self.serve(db.clone(), ports::ANY).unwrap();
-        let cluster = server.running().cluster.clone().unwrap();
+        let cluster = server.context().cluster.clone().unwrap();
         self.runtime.block_on(cluster.leader()).unwrap();
         (db, server)
     }
 }
 
 /// Creates a connection to the node at `address`.
-fn peer(identity: Identity, address: &str) -> Peer {
-    let member = Member::new(address, "").unwrap();
-    Peers::new(identity, Arc::default()).peer(identity.node, &member)
+fn peer(identity: ReplicaIdentity, address: &str) -> PeerConnection {
+    let member = MemberAddresses::new(address, "").unwrap();
+    PeerNetwork::new(identity, Arc::default()).peer(identity.node, &member)
 }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use blockdb::internals::lsm::cache::{CacheKey, Kind};
+use blockdb::internals::lsm::cache::{CacheKey, CacheKind};
 
 use crate::trace::{Access, Score};
 
@@ -19,7 +19,8 @@ pub fn replay(trace: &[Access], capacity: u64) -> Score {
     let mut cached = BTreeMap::<Class, BTreeSet<usize>>::new();
     let (mut score, mut bytes, mut skipped) = (Score::default(), 0, 0);
     for (now, access) in trace.iter().enumerate() {
-        let class = (access.weight(), Kind::of(access.key).miss_ns(access.bytes.into()));
+        let class =
+            (access.weight(), CacheKind::from_key(access.key).miss_cost_ns(access.bytes.into()));
         let uses = cached.entry(class).or_default();
         let (is_cached, is_needed) = (uses.remove(&now), skipped == 0);
         if is_cached {

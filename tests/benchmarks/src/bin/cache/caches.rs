@@ -3,7 +3,7 @@
 use std::hash::BuildHasherDefault;
 
 use blockdb::internals::lsm::cache::{
-    BlockCache, CacheKey, ENTRY_OVERHEAD_BYTES, PlaceHasher, RecentKeys,
+    BlockCache, CacheKey, CacheKeyHasher, ENTRY_OVERHEAD_BYTES, RecentKeys,
 };
 use quick_cache::Weighter;
 use quick_cache::sync::DefaultLifecycle;
@@ -58,15 +58,15 @@ impl Cache for BlockCache {
     }
 
     fn has_room(&self) -> bool {
-        BlockCache::has_room(self)
+        BlockCache::has_free_space(self)
     }
 
     fn is_missed_again(&self, key: CacheKey, misses: u32) -> bool {
-        BlockCache::is_missed_again(self, key, misses)
+        BlockCache::record_repeated_miss(self, key, misses)
     }
 
     fn is_wanted(&self, key: CacheKey) -> bool {
-        BlockCache::is_wanted(self, key)
+        BlockCache::should_admit(self, key)
     }
 }
 
@@ -81,7 +81,7 @@ impl Weighter<CacheKey, u32> for ByBytes {
 
 /// All kinds in one `quick_cache` with its default options, behind the engine's rules of admission.
 pub struct OnePool {
-    pieces: quick_cache::sync::Cache<CacheKey, u32, ByBytes, BuildHasherDefault<PlaceHasher>>,
+    pieces: quick_cache::sync::Cache<CacheKey, u32, ByBytes, BuildHasherDefault<CacheKeyHasher>>,
     recent_misses: RecentKeys,
     inserts: u64,
     is_full: bool,
@@ -114,12 +114,12 @@ impl Cache for OnePool {
     }
 
     fn is_missed_again(&self, key: CacheKey, misses: u32) -> bool {
-        self.recent_misses.note(key, misses)
+        self.recent_misses.record(key, misses)
     }
 
     fn is_wanted(&self, key: CacheKey) -> bool {
         self.has_room()
             || self.is_missed_again(key, u32::MAX)
-            || self.recent_misses.events().wrapping_mul(0x9e37_79b9) < u32::MAX / 8
+            || self.recent_misses.event_count().wrapping_mul(0x9e37_79b9) < u32::MAX / 8
     }
 }

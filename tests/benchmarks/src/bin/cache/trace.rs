@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use blockdb::internals::lsm::cache::{CacheKey, ENTRY_OVERHEAD_BYTES, Kind};
+use blockdb::internals::lsm::cache::{CacheKey, CacheKind, ENTRY_OVERHEAD_BYTES};
 
 /// The time to find a record in tables and ledger if all their pieces are cached. Their misses are counted separately.
 const SEARCH_NS: u64 = 1500;
@@ -33,7 +33,7 @@ pub struct Access {
 }
 
 impl Access {
-    pub fn new(kind: Kind, file: u64, offset: u64, bytes: u32) -> Access {
+    pub fn new(kind: CacheKind, file: u64, offset: u64, bytes: u32) -> Access {
         let key = (kind.file_id(file), offset);
         Access { key, bytes, admission: Admission::Always, dependents: 0 }
     }
@@ -45,9 +45,9 @@ impl Access {
 
     /// The time for a miss, without the misses of its dependents.
     pub fn miss_ns(&self) -> u64 {
-        match Kind::of(self.key) {
-            Kind::Records => SEARCH_NS,
-            kind => kind.miss_ns(self.bytes.into()),
+        match CacheKind::from_key(self.key) {
+            CacheKind::Records => SEARCH_NS,
+            kind => kind.miss_cost_ns(self.bytes.into()),
         }
     }
 }
@@ -56,7 +56,8 @@ impl Access {
 pub fn read(path: &Path) -> Result<Vec<Access>> {
     let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
     let numbers = text.lines().filter_map(|line| line.trim().parse().ok());
-    let trace: Vec<_> = numbers.map(|at| Access::new(Kind::Tables, 1, at, BLOCK_BYTES)).collect();
+    let trace: Vec<_> =
+        numbers.map(|at| Access::new(CacheKind::Tables, 1, at, BLOCK_BYTES)).collect();
     anyhow::ensure!(!trace.is_empty(), "{} has no line with a number", path.display());
     Ok(trace)
 }

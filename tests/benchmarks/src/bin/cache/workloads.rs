@@ -1,8 +1,8 @@
 //! Seeded models of the engine's accesses. Sizes are those of the example in `docs/internals/costs.md`. The pieces of a
-//! read and their admission follow `ledger/mod.rs`, `ledger/store/frames.rs`, `ledger/read/ahead.rs` and
+//! read and their admission follow `ledger/mod.rs`, `ledger/files/frames.rs`, `ledger/read/readahead.rs` and
 //! `lsm/reader.rs` of the engine.
 
-use blockdb::internals::lsm::cache::Kind;
+use blockdb::internals::lsm::cache::CacheKind;
 
 use crate::trace::{Access, Admission, BLOCK_BYTES};
 
@@ -114,7 +114,7 @@ impl Model {
     }
 
     fn get(&mut self, seq: u64) {
-        let record = Access::new(Kind::Records, 1, seq, 348);
+        let record = Access::new(CacheKind::Records, 1, seq, 348);
         self.trace.push(Access { admission: Admission::IfWanted, dependents: 5, ..record });
         self.locate(seq);
         self.trace.extend([leaf_frame(seq), body_frame(seq, Admission::IfMissedAgain(2000))]);
@@ -123,9 +123,9 @@ impl Model {
     /// The index and a block of a table, and the head of a ledger block.
     fn locate(&mut self, seq: u64) {
         self.trace.extend([
-            Access::new(Kind::Tables, 2, seq / PER_TABLE, 34_000),
-            Access::new(Kind::Tables, 3, seq / PER_TABLE_BLOCK, BLOCK_BYTES),
-            Access::new(Kind::Frames, 4, seq / PER_HEAD, 2700),
+            Access::new(CacheKind::Tables, 2, seq / PER_TABLE, 34_000),
+            Access::new(CacheKind::Tables, 3, seq / PER_TABLE_BLOCK, BLOCK_BYTES),
+            Access::new(CacheKind::Frames, 4, seq / PER_HEAD, 2700),
         ]);
     }
 
@@ -133,8 +133,9 @@ impl Model {
     fn prove(&mut self) {
         let seq = self.skewed(10 * MILLION);
         self.get(seq);
-        let tile =
-            |level: u64| Access::new(Kind::Tiles, 7, level << 60 | seq >> (4 * level + 4), 960);
+        let tile = |level: u64| {
+            Access::new(CacheKind::Tiles, 7, level << 60 | seq >> (4 * level + 4), 960)
+        };
         self.trace.push(Access { dependents: 2, ..tile(0) });
         self.trace.extend([leaf_frame(seq), body_frame(seq, Admission::Never)]);
         self.trace.extend((1..6).map(tile));
@@ -173,13 +174,13 @@ impl Model {
 }
 
 fn leaf_frame(seq: u64) -> Access {
-    Access::new(Kind::Frames, 5, seq / PER_LEAF_FRAME, BLOCK_BYTES)
+    Access::new(CacheKind::Frames, 5, seq / PER_LEAF_FRAME, BLOCK_BYTES)
 }
 
 fn body_frame(seq: u64, admission: Admission) -> Access {
-    Access { admission, ..Access::new(Kind::Frames, 6, seq / PER_BODY_FRAME, BLOCK_BYTES) }
+    Access { admission, ..Access::new(CacheKind::Frames, 6, seq / PER_BODY_FRAME, BLOCK_BYTES) }
 }
 
 fn column(field: usize, piece: u64) -> Access {
-    Access::new(Kind::Columns, 8 + field as u64, piece, FIELDS_KIB[field] << 10)
+    Access::new(CacheKind::Columns, 8 + field as u64, piece, FIELDS_KIB[field] << 10)
 }

@@ -36,8 +36,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use blockdb::internals::raft::Member;
-use blockdb::internals::raft::membership::founding;
+use blockdb::internals::raft::MemberAddresses;
+use blockdb::internals::raft::membership::bootstrap;
 use blockdb::{ConnectOptions, Db, Options, Reads, doc};
 use command::free_ports;
 use process::{Process, Used};
@@ -151,9 +151,9 @@ fn start_cluster(
     let dir = |node: usize| folder.join(format!("node-{node}"));
     let (clients, peers) = ports.split_at(ports.len() / 2);
     create(&dir(0))?;
-    let member = |node: usize| Ok((dir(node), Member::new(&peers[node], &clients[node])?));
+    let member = |node: usize| Ok((dir(node), MemberAddresses::new(&peers[node], &clients[node])?));
     let members = (0..clients.len()).map(member).collect::<Result<Vec<_>>>()?;
-    founding::found_together(&Options::new(), &members)?;
+    bootstrap::bootstrap_cluster(&Options::new(), &members)?;
     let nodes = (0..clients.len()).map(|node| setup.start(&dir(node), &clients[node]));
     let urls = clients.iter().map(|port| format!("http://{port}"));
     Ok((nodes.collect::<Result<_>>()?, urls.collect()))

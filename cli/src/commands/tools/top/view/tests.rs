@@ -6,7 +6,7 @@ use unicode_width::UnicodeWidthStr;
 use super::*;
 use crate::stopwatch::Stopwatch;
 
-fn shown(screen: &Screen, width: usize, height: usize) -> Vec<String> {
+fn render(screen: &Screen, width: usize, height: usize) -> Vec<String> {
     screen.lines(width, height).into_iter().map(|line| line.text).collect()
 }
 
@@ -20,8 +20,8 @@ fn screen_of(names: &[&str]) -> Screen {
         stats
     };
     let collections = names.iter().map(stats).collect();
-    let look = Look { collections, ..Look::take(&db, Stopwatch::start()).unwrap() };
-    Screen::new("data".to_owned(), look)
+    let sample = StatsSample { collections, ..StatsSample::take(&db, Stopwatch::start()).unwrap() };
+    Screen::new("data".to_owned(), sample)
 }
 
 #[test]
@@ -29,20 +29,20 @@ fn rates_are_computed_from_the_difference_between_two_samples() {
     let dir = tempfile::tempdir().unwrap();
     let db = Db::open(dir.path().join("data")).unwrap();
     let events = db.create_collection("events", Default::default()).unwrap();
-    let look = |at_s: u64| {
-        let taken = Look::take(&db, Stopwatch::start()).unwrap();
-        Look { at: Duration::from_secs(at_s), ..taken }
+    let sample = |at_s: u64| {
+        let taken = StatsSample::take(&db, Stopwatch::start()).unwrap();
+        StatsSample { elapsed: Duration::from_secs(at_s), ..taken }
     };
-    let mut screen = Screen::new("a\u{1b}b".to_owned(), look(0));
+    let mut screen = Screen::new("a\u{1b}b".to_owned(), sample(0));
     for n in 0..30 {
         events.insert(doc! { "n": n }).unwrap();
     }
     events.get("missing").unwrap();
-    screen.show(look(2));
-    let shown = shown(&screen, 110, 16).join("\n");
-    assert!(shown.contains("blockdb top: a\\u{1b}b"), "{shown}");
-    assert!(shown.contains("15 writes, 1 reads"), "{shown}");
-    let row = shown.lines().find(|line| line.contains("events ")).unwrap();
+    screen.push_sample(sample(2));
+    let text = render(&screen, 110, 16).join("\n");
+    assert!(text.contains("blockdb top: a\\u{1b}b"), "{text}");
+    assert!(text.contains("15 writes, 1 reads"), "{text}");
+    let row = text.lines().find(|line| line.contains("events ")).unwrap();
     let cells: Vec<&str> = row.split_whitespace().collect();
     // Name, documents, size with its unit, records and reads per second.
     assert_eq!((cells[1], cells[4], cells[5]), ("30", "15", "1"), "{row}");
@@ -53,7 +53,7 @@ fn lines_fit_every_terminal_and_have_no_control_characters() {
     let mut screen = screen_of(&["a\u{1b}[2J\r\n\u{9b}b", &"注文".repeat(50)]);
     screen.history.extend([0, 1, u64::MAX]);
     for (width, height) in (0..120).flat_map(|width| (0..18).map(move |height| (width, height))) {
-        let lines = shown(&screen, width, height);
+        let lines = render(&screen, width, height);
         assert!(lines.len() <= height);
         for line in lines {
             assert!(line.width() <= width && !line.contains(char::is_control), "{width}: {line:?}");
@@ -63,7 +63,7 @@ fn lines_fit_every_terminal_and_have_no_control_characters() {
 
 #[test]
 fn a_small_terminal_shows_all_columns_of_a_collection_with_a_long_name() {
-    let lines = shown(&screen_of(&[&"n".repeat(200)]), 80, 9);
+    let lines = render(&screen_of(&[&"n".repeat(200)]), 80, 9);
     let headings = &lines[7];
     let row = &lines[8];
     assert!(headings.starts_with("collection ") && headings.ends_with(" read us"), "{headings}");

@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 use std::path::Path;
 
-use super::super::{TlogExport, export_tlog, read_checkpoint};
-use super::{Log, ORIGIN, OUT, exported, naive_root, names};
+use super::super::{TlogExport, export_tlog, parse_checkpoint};
+use super::{EXPORT_DIR, ORIGIN, TestLog, exported_files, exported_names, naive_root};
 use crate::cases::sample;
 use crate::disk::simulated::SimDisk;
 use crate::proof::tlog_tiles::{decode_bundle, decode_tile, tile_files};
@@ -12,12 +12,12 @@ use crate::proof::{hash_leaf, hash_node};
 
 #[test]
 fn every_size_has_exactly_the_files_of_the_specification() {
-    let log = Log::new(1_000, 0);
+    let log = TestLog::new(1_000, 0);
     for size in [0, 1, 2, 3, 255, 256, 257, 511, 512, 513, 999, 1_000] {
         let disk = SimDisk::new();
         let export = log.export(size, &disk).unwrap();
-        let expected = log.files(size);
-        assert!(exported(&disk) == expected, "{size}");
+        let expected = log.expected_files(size);
+        assert!(exported_files(&disk) == expected, "{size}");
         let tiles = tile_files(size).count() as u64;
         let bundles = size.div_ceil(256);
         let bytes = expected.values().map(|bytes| bytes.len() as u64).sum();
@@ -27,11 +27,11 @@ fn every_size_has_exactly_the_files_of_the_specification() {
 
 #[test]
 fn an_exported_folder_can_be_read_as_a_complete_log() {
-    let log = Log::new(600, 0);
+    let log = TestLog::new(600, 0);
     let disk = SimDisk::new();
     log.export(600, &disk).unwrap();
     assert_eq!(
-        names(&disk),
+        exported_names(&disk),
         [
             "checkpoint",
             "tile/0/000",
@@ -43,27 +43,27 @@ fn an_exported_folder_can_be_read_as_a_complete_log() {
             "tile/entries/002.p/88",
         ]
     );
-    let files = exported(&disk);
+    let files = exported_files(&disk);
     let hashes = decode_tile(&files["tile/0/002.p/88"], 88).unwrap();
     let leaves = decode_bundle(&files["tile/entries/002.p/88"], 88).unwrap();
     assert_eq!(hashes, leaves.iter().map(|leaf| hash_leaf(leaf)).collect::<Vec<_>>());
     let upper = decode_tile(&files["tile/1/000.p/2"], 2).unwrap();
     let left = hash_node(&upper[0], &upper[1]);
-    let checkpoint = read_checkpoint(std::str::from_utf8(&files["checkpoint"]).unwrap()).unwrap();
+    let checkpoint = parse_checkpoint(std::str::from_utf8(&files["checkpoint"]).unwrap()).unwrap();
     assert_eq!(checkpoint.root, hash_node(&left, &naive_root(&hashes)));
     assert_eq!((&*checkpoint.origin, checkpoint.size), (ORIGIN, 600));
 }
 
 #[test]
 fn seventy_thousand_leaves_grow_over_the_edge_of_a_level() {
-    let log = Log::new(70_000, 0);
+    let log = TestLog::new(70_000, 0);
     let disk = SimDisk::new();
     for size in sample(3, [65_535, 65_536, 65_537]).chain([70_000]) {
         log.export(size, &disk).unwrap();
         // Every partial file is full or unchanged at the next size, so none remains.
-        assert!(exported(&disk) == log.files(size), "{size}");
+        assert!(exported_files(&disk) == log.expected_files(size), "{size}");
     }
-    let files = exported(&disk);
+    let files = exported_files(&disk);
     assert_eq!(files["tile/1/000"].len(), 8_192);
     assert_eq!(files["tile/1/001.p/17"].len(), 17 * 32);
     assert_eq!(files["tile/2/000.p/1"], naive_root(&log.levels[0][..65_536]));
@@ -72,34 +72,34 @@ fn seventy_thousand_leaves_grow_over_the_edge_of_a_level() {
 
 #[test]
 fn a_later_export_adds_keeps_and_removes_what_full_files_replace() {
-    let log = Log::new(1_000, 0);
+    let log = TestLog::new(1_000, 0);
     let disk = SimDisk::new();
     log.export(5, &disk).unwrap();
     log.export(200, &disk).unwrap();
     // Clients with the checkpoint of size 5 may still request its files.
     let partial = ["tile/0/000.p/200", "tile/0/000.p/5"];
     let bundles = ["tile/entries/000.p/200", "tile/entries/000.p/5"];
-    assert_eq!(names(&disk), [&["checkpoint"], &partial[..], &bundles].concat());
+    assert_eq!(exported_names(&disk), [&["checkpoint"], &partial[..], &bundles].concat());
 
     let export = log.export(300, &disk).unwrap();
-    assert!(exported(&disk) == log.files(300));
+    assert!(exported_files(&disk) == log.expected_files(300));
     assert_eq!((export.tiles, export.bundles, export.files_kept), (3, 2, 0));
     let export = log.export(1_000, &disk).unwrap();
-    let mut expected = log.files(1_000);
+    let mut expected = log.expected_files(1_000);
     // The tile of level 1 is not full, so its earlier versions are kept.
     expected.insert("tile/1/000.p/1".to_owned(), log.levels[1][0].to_vec());
-    assert!(exported(&disk) == expected);
+    assert!(exported_files(&disk) == expected);
     assert_eq!((export.tiles, export.bundles, export.files_kept), (4, 3, 2));
 
     let again = log.export(1_000, &disk).unwrap();
     let kept = export.tiles + export.bundles + export.files_kept;
     assert_eq!(again, TlogExport { size: 1_000, files_kept: kept, ..TlogExport::default() });
-    assert!(exported(&disk) == expected);
+    assert!(exported_files(&disk) == expected);
 }
 
 #[test]
 fn a_checkpoint_with_more_signatures_replaces_that_of_the_same_size() {
-    let log = Log::new(10, 0);
+    let log = TestLog::new(10, 0);
     let disk = SimDisk::new();
     log.export(10, &disk).unwrap();
     let note = log.note(10);
@@ -111,37 +111,37 @@ fn a_checkpoint_with_more_signatures_replaces_that_of_the_same_size() {
 
 #[test]
 fn bodies_that_were_erased_change_no_byte() {
-    let log = Log::new(700, 0);
+    let log = TestLog::new(700, 0);
     let disk = SimDisk::new();
     log.ledger.purge_bodies().unwrap();
     log.export(700, &disk).unwrap();
-    assert!(exported(&disk) == log.files(700));
+    assert!(exported_files(&disk) == log.expected_files(700));
 }
 
 #[test]
 fn unrelated_files_in_the_folder_are_not_changed() {
-    let log = Log::new(600, 0);
+    let log = TestLog::new(600, 0);
     let disk = SimDisk::new();
     log.export(5, &disk).unwrap();
     let foreign =
         ["index.html", "tile/note", "tile/0/x000/000.p/5", "tile/0/000.p/x", "tile/9/1/2"];
     for name in foreign {
-        disk.write_file(Path::new(OUT).join(name), name);
+        disk.write_file(Path::new(EXPORT_DIR).join(name), name);
     }
     log.export(600, &disk).unwrap();
-    let mut expected = log.files(600);
+    let mut expected = log.expected_files(600);
     expected.extend(foreign.map(|name| (name.to_owned(), name.as_bytes().to_vec())));
-    assert!(exported(&disk) == expected);
+    assert!(exported_files(&disk) == expected);
 }
 
 #[test]
 fn progress_reaches_the_end() {
-    let log = Log::new(700, 0);
+    let log = TestLog::new(700, 0);
     let seen = RefCell::new(Vec::new());
     let progress = |done, total| seen.borrow_mut().push((done, total));
     let note = log.note(600);
     let root = log.root(600);
     let disk = SimDisk::new();
-    export_tlog(&log.ledger, &note, 600, &root, &disk, Path::new(OUT), &progress).unwrap();
+    export_tlog(&log.ledger, &note, 600, &root, &disk, Path::new(EXPORT_DIR), &progress).unwrap();
     assert_eq!(*seen.borrow(), [(256, 600), (512, 600), (600, 600)]);
 }

@@ -22,7 +22,7 @@ use crate::proof::{
 };
 
 const ORIGIN: &str = "blockdb.example/shop/orders";
-const OUT: &str = "/out/log";
+const EXPORT_DIR: &str = "/out/log";
 /// Records per block. The header is one more leaf.
 const BLOCK_RECORDS: u64 = 999;
 
@@ -30,7 +30,7 @@ const BLOCK_RECORDS: u64 = 999;
 type Files = BTreeMap<String, Vec<u8>>;
 
 /// A ledger on a separate simulated disk, with its expected content.
-struct Log {
+struct TestLog {
     disk: SimDisk,
     ledger: Ledger,
     leaves: Vec<Vec<u8>>,
@@ -38,12 +38,12 @@ struct Log {
     levels: Vec<Vec<Hash>>,
 }
 
-impl Log {
+impl TestLog {
     /// A log of at least `size` leaves. Another `salt` gives another log.
-    fn new(size: u64, salt: u8) -> Log {
+    fn new(size: u64, salt: u8) -> TestLog {
         let disk = SimDisk::new();
         disk.create_dir(Path::new("/col")).unwrap();
-        let ledger = open(&disk, LedgerPosition::default());
+        let ledger = open_ledger(&disk, LedgerPosition::default());
         while ledger.position().end_seq < size {
             add_block(&ledger, BLOCK_RECORDS, salt);
         }
@@ -61,7 +61,7 @@ impl Log {
             let below = &levels[levels.len() - 1];
             levels.push(below.chunks_exact(256).map(naive_root).collect());
         }
-        Log { disk, ledger, leaves, levels }
+        TestLog { disk, ledger, leaves, levels }
     }
 
     fn root(&self, size: u64) -> Hash {
@@ -73,7 +73,7 @@ impl Log {
     }
 
     fn note(&self, size: u64) -> String {
-        note_of(ORIGIN, size, self.root(size))
+        signed_checkpoint(ORIGIN, size, self.root(size))
     }
 
     fn export(&self, size: u64, disk: &SimDisk) -> Result<TlogExport> {
@@ -85,7 +85,7 @@ impl Log {
     }
 
     /// The expected files of a first export.
-    fn files(&self, size: u64) -> Files {
+    fn expected_files(&self, size: u64) -> Files {
         let tiles = tile_files(size).map(|file| {
             let TileContent::Hashes { level } = file.content else { panic!("a tile of hashes") };
             let first = file.index as usize * 256;
@@ -103,7 +103,7 @@ impl Log {
     }
 }
 
-fn open(disk: &SimDisk, position: LedgerPosition) -> Ledger {
+fn open_ledger(disk: &SimDisk, position: LedgerPosition) -> Ledger {
     let pool = Arc::new(FilePool::new(Arc::new(disk.clone()), 8));
     let cache = Arc::new(BlockCache::new(1 << 20));
     let options = LedgerOptions::default();
@@ -144,7 +144,7 @@ fn naive_root(hashes: &[Hash]) -> Hash {
     }
 }
 
-fn note_of(origin: &str, size: u64, root: Hash) -> String {
+fn signed_checkpoint(origin: &str, size: u64, root: Hash) -> String {
     let key = SigningKey::from_seed("blockdb.example/shop", KeyKind::Log, &[7; 32]).unwrap();
     Checkpoint::new(origin, size, root).unwrap().sign(&[&key]).unwrap().to_string()
 }
@@ -156,28 +156,28 @@ fn export_from(
     root: &Hash,
     disk: &SimDisk,
 ) -> Result<TlogExport> {
-    export_tlog(ledger, note, size, root, disk, Path::new(OUT), &|_, _| ())
+    export_tlog(ledger, note, size, root, disk, Path::new(EXPORT_DIR), &|_, _| ())
 }
 
-fn exported(disk: &SimDisk) -> Files {
+fn exported_files(disk: &SimDisk) -> Files {
     let files = disk.files().into_iter().map(|path| {
-        let name = path.strip_prefix(OUT).unwrap().to_str().unwrap().replace('\\', "/");
+        let name = path.strip_prefix(EXPORT_DIR).unwrap().to_str().unwrap().replace('\\', "/");
         (name, disk.read_file(path))
     });
     files.collect()
 }
 
-fn names(disk: &SimDisk) -> Vec<String> {
-    exported(disk).into_keys().collect()
+fn exported_names(disk: &SimDisk) -> Vec<String> {
+    exported_files(disk).into_keys().collect()
 }
 
 /// A disk with the same files, all synced.
-fn copy(disk: &SimDisk) -> SimDisk {
+fn clone_disk(disk: &SimDisk) -> SimDisk {
     SimDisk::load_from(disk, Path::new("/")).unwrap()
 }
 
 #[track_caller]
-fn refused(outcome: Result<TlogExport>, code: Code, part: &str) {
+fn assert_refused(outcome: Result<TlogExport>, code: Code, part: &str) {
     let error = outcome.unwrap_err();
     assert_eq!(error.code(), code, "{error}");
     assert!(error.to_string().contains(part), "{error}");

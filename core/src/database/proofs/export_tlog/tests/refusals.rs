@@ -4,78 +4,88 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{Log, ORIGIN, OUT, copy, export_from, exported, names, note_of, refused};
+use super::{
+    EXPORT_DIR, ORIGIN, TestLog, assert_refused, clone_disk, export_from, exported_files,
+    exported_names, signed_checkpoint,
+};
 use crate::disk::Vfs;
 use crate::disk::simulated::SimDisk;
 use crate::error::Code;
 
 /// One byte more than the limit of a note.
-const NOTE_BYTES: usize = crate::limits::NOTE_BYTES_MAX + 1;
+const OVERSIZED_NOTE_BYTES: usize = crate::limits::NOTE_BYTES_MAX + 1;
 
 #[test]
 fn an_inconsistent_export_is_refused_before_anything_is_written() {
-    let log = Log::new(700, 0);
-    let held = SimDisk::new();
+    let log = TestLog::new(700, 0);
+    let existing = SimDisk::new();
     let empty = SimDisk::new();
-    log.export(600, &held).unwrap();
-    let before = exported(&held);
-    let ops = held.ops();
-    let other = Log::new(1_000, 1);
-    for disk in [&held, &empty] {
+    log.export(600, &existing).unwrap();
+    let before = exported_files(&existing);
+    let ops = existing.ops();
+    let other = TestLog::new(1_000, 1);
+    for disk in [&existing, &empty] {
         let root = log.root(650);
         let export = |note: &str, size, root| export_from(&log.ledger, note, size, root, disk);
-        refused(export(&log.note(649), 650, &root), Code::InvalidArgument, "650 leaves");
-        refused(export(&log.note(650), 650, &[1; 32]), Code::InvalidArgument, "this root");
-        refused(export("no note", 650, &root), Code::IntegrityViolation, "blank line");
-        let beyond = note_of(ORIGIN, 5_000, [1; 32]);
+        assert_refused(export(&log.note(649), 650, &root), Code::InvalidArgument, "650 leaves");
+        assert_refused(export(&log.note(650), 650, &[1; 32]), Code::InvalidArgument, "this root");
+        assert_refused(export("no note", 650, &root), Code::IntegrityViolation, "blank line");
+        let beyond = signed_checkpoint(ORIGIN, 5_000, [1; 32]);
         let root = [1; 32];
-        refused(export(&beyond, 5_000, &root), Code::InvalidArgument, "the ledger has");
-        let wrong = note_of(ORIGIN, 650, [1; 32]);
-        refused(export(&wrong, 650, &root), Code::IntegrityViolation, "root of the checkpoint");
+        assert_refused(export(&beyond, 5_000, &root), Code::InvalidArgument, "the ledger has");
+        let wrong = signed_checkpoint(ORIGIN, 650, [1; 32]);
+        assert_refused(
+            export(&wrong, 650, &root),
+            Code::IntegrityViolation,
+            "root of the checkpoint",
+        );
     }
     assert_eq!((empty.files(), empty.ops()), (vec![], 0));
 
-    let elsewhere = note_of("blockdb.example/shop/other", 700, log.root(700));
-    let outcome = log.export_note(&elsewhere, 700, &held);
-    refused(outcome, Code::InvalidArgument, "blockdb.example/shop/orders");
-    refused(log.export(599, &held), Code::IntegrityViolation, "rolled back");
-    refused(other.export(700, &held), Code::IntegrityViolation, "a fork");
-    refused(other.export(600, &held), Code::IntegrityViolation, "a fork");
-    assert_eq!(held.ops(), ops);
-    assert!(exported(&held) == before);
-    for text in [&b"hello\n"[..], b"\xff", &[b'a'; NOTE_BYTES]] {
-        held.write_file("/out/log/checkpoint", text);
-        refused(log.export(700, &held), Code::IntegrityViolation, "/out/log");
-        assert_eq!((held.ops(), &*held.read_file("/out/log/checkpoint")), (ops, text));
+    let other_origin = signed_checkpoint("blockdb.example/shop/other", 700, log.root(700));
+    let outcome = log.export_note(&other_origin, 700, &existing);
+    assert_refused(outcome, Code::InvalidArgument, "blockdb.example/shop/orders");
+    assert_refused(log.export(599, &existing), Code::IntegrityViolation, "rolled back");
+    assert_refused(other.export(700, &existing), Code::IntegrityViolation, "a fork");
+    assert_refused(other.export(600, &existing), Code::IntegrityViolation, "a fork");
+    assert_eq!(existing.ops(), ops);
+    assert!(exported_files(&existing) == before);
+    for text in [&b"hello\n"[..], b"\xff", &[b'a'; OVERSIZED_NOTE_BYTES]] {
+        existing.write_file("/out/log/checkpoint", text);
+        assert_refused(log.export(700, &existing), Code::IntegrityViolation, "/out/log");
+        assert_eq!((existing.ops(), &*existing.read_file("/out/log/checkpoint")), (ops, text));
     }
 }
 
 #[test]
 fn a_file_with_other_content_is_named_and_stays() {
-    let log = Log::new(1_000, 0);
+    let log = TestLog::new(1_000, 0);
     let full = SimDisk::new();
     log.export(600, &full).unwrap();
-    for name in log.files(600).keys().filter(|name| *name != "checkpoint") {
-        let path = Path::new(OUT).join(name);
-        let right = full.read_file(&path);
-        let mut flipped = right.clone();
+    for name in log.expected_files(600).keys().filter(|name| *name != "checkpoint") {
+        let path = Path::new(EXPORT_DIR).join(name);
+        let correct = full.read_file(&path);
+        let mut flipped = correct.clone();
         *flipped.last_mut().unwrap() ^= 1;
-        let longer = [&right[..], &[0]].concat();
-        for wrong in [&flipped, &right[..right.len() - 1], &longer, b""] {
-            let disk = copy(&full);
+        let longer = [&correct[..], &[0]].concat();
+        for wrong in [&flipped, &correct[..correct.len() - 1], &longer, b""] {
+            let disk = clone_disk(&full);
             disk.write_file(&path, wrong);
-            let before = exported(&disk);
-            refused(log.export(600, &disk), Code::IntegrityViolation, name);
-            assert!(exported(&disk) == before, "{name}");
+            let before = exported_files(&disk);
+            assert_refused(log.export(600, &disk), Code::IntegrityViolation, name);
+            assert!(exported_files(&disk) == before, "{name}");
             // A larger size has other partial files.
             let later = log.export(1_000, &disk);
             if name.contains(".p/") {
                 assert!(later.is_ok(), "{name}");
             } else {
-                refused(later, Code::IntegrityViolation, name);
+                assert_refused(later, Code::IntegrityViolation, name);
                 assert_eq!(disk.read_file("/out/log/checkpoint"), log.note(600).as_bytes());
             }
-            assert_eq!(names(&disk).iter().filter(|name| name.starts_with("export")).count(), 0);
+            assert_eq!(
+                exported_names(&disk).iter().filter(|name| name.starts_with("export")).count(),
+                0
+            );
         }
     }
 }
@@ -83,43 +93,43 @@ fn a_file_with_other_content_is_named_and_stays() {
 #[test]
 fn another_log_without_a_checkpoint_is_not_continued() {
     let disk = SimDisk::new();
-    Log::new(700, 1).export(700, &disk).unwrap();
+    TestLog::new(700, 1).export(700, &disk).unwrap();
     disk.unlink(Path::new("/out/log/checkpoint")).unwrap();
-    let before = exported(&disk);
-    let log = Log::new(700, 0);
-    refused(log.export(700, &disk), Code::IntegrityViolation, "tile/0/000 exists");
-    assert!(exported(&disk) == before);
+    let before = exported_files(&disk);
+    let log = TestLog::new(700, 0);
+    assert_refused(log.export(700, &disk), Code::IntegrityViolation, "tile/0/000 exists");
+    assert!(exported_files(&disk) == before);
 }
 
 #[test]
 fn one_export_at_a_time_writes_into_a_folder() {
-    let log = Log::new(600, 0);
+    let log = TestLog::new(600, 0);
     let disk = SimDisk::new();
     log.export(5, &disk).unwrap();
     let lock = disk.lock(Path::new("/out/log/export.lock"), "somebody").unwrap();
-    let before = exported(&disk);
-    refused(log.export(600, &disk), Code::Locked, "another export");
-    assert!(exported(&disk) == before);
+    let before = exported_files(&disk);
+    assert_refused(log.export(600, &disk), Code::Locked, "another export");
+    assert!(exported_files(&disk) == before);
     drop(lock);
     // A killed export leaves the lock file and a partly written file.
     disk.write_file("/out/log/export.tmp", "half");
     log.export(600, &disk).unwrap();
-    assert!(exported(&disk) == log.files(600));
+    assert!(exported_files(&disk) == log.expected_files(600));
 }
 
 #[test]
 fn a_lock_whose_file_was_removed_does_not_block_other_exports() {
-    let log = Log::new(600, 0);
+    let log = TestLog::new(600, 0);
     let disk = SimDisk::new();
     log.export(5, &disk).unwrap();
-    let before = exported(&disk);
+    let before = exported_files(&disk);
     // The owner's name is written after the file was opened and locked.
-    disk.observe(Some(Arc::new(|disk: &SimDisk, op| {
+    disk.set_observer(Some(Arc::new(|disk: &SimDisk, op| {
         if op.path.ends_with("export.lock") && op.len > 0 {
-            disk.observe(None);
+            disk.set_observer(None);
             disk.unlink(Path::new("/out/log/export.lock")).unwrap();
         }
     })));
-    refused(log.export(600, &disk), Code::Locked, "another export");
-    assert!(exported(&disk) == before);
+    assert_refused(log.export(600, &disk), Code::Locked, "another export");
+    assert!(exported_files(&disk) == before);
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use blockdb::proof::answer::followed::{TIME, author, changed_columns};
 use blockdb::proof::{CheckOptions, VerifierKeys};
-use blockdb::{Collection, Object, Tally, Timestamp, doc};
+use blockdb::{Collection, Object, QueryWarnings, Timestamp, doc};
 use blockdb_evidence::{Selection, check, collect};
 use serde_json::{Value, json};
 
@@ -88,7 +88,7 @@ impl Answers<'_> {
     }
 
     pub fn check_state(&self, step: usize) {
-        let tally = Tally::default();
+        let tally = QueryWarnings::default();
         let find = self.table().find(doc! {}).unwrap().as_of(self.time(step));
         let rows = find.tallying(&tally).all().unwrap();
         let excused = self.excused(step, step, tally.take().iter().map(|it| it.code.as_str()));
@@ -160,7 +160,7 @@ impl Answers<'_> {
             Object::from_iter([(TIME, Object::from_iter([("$gt", first), ("$lte", last)]))]);
         let evidence =
             collect(db, "t", &Selection { filter, ..Selection::default() }, last).unwrap();
-        let period = evidence.period.unwrap_or_else(|| panic!("{:?}", evidence.unanswered));
+        let period = evidence.period.unwrap_or_else(|| panic!("{:?}", evidence.unproven_reason));
         let doubts = period.coverage.unwrap().doubts(Some(first), Some(last));
         let excused = self.excused(after, until, doubts.iter().map(|it| it.code()));
         let keys = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
@@ -168,7 +168,7 @@ impl Answers<'_> {
         if excused == Excused::All {
             return;
         }
-        let replaced = checked.replaced().unwrap().unwrap();
+        let replaced = checked.previous_documents().unwrap().unwrap();
         let mut shown = Vec::new();
         for record in checked.findings.records.iter().map(|it| &it.record) {
             let row = record.document.to_object();

@@ -8,10 +8,10 @@ mod audit;
 use std::collections::BTreeSet;
 
 use blockdb::Timestamp;
-use blockdb::internals::host::simulated::Dice;
+use blockdb::internals::host::simulated::SeededRng;
 use blockdb_postgres::Settings;
 use blockdb_postgres::client::Connection;
-use blockdb_test_support::postgres::Server;
+use blockdb_test_support::postgres::PostgresServer;
 use blockdb_test_support::wait;
 
 use self::answers::Answers;
@@ -42,8 +42,8 @@ struct Moment {
 
 struct World {
     pair: Pair,
-    standby: Server,
-    dice: Dice,
+    standby: PostgresServer,
+    dice: SeededRng,
     /// The moment after each step.
     moments: Vec<Moment>,
     /// The codes of the warnings for which each round gives a reason.
@@ -208,7 +208,7 @@ impl World {
 
     /// Checks the state at each moment from `first` on, and a number of random `periods` between them.
     fn check(&mut self, first: usize, periods: usize) {
-        let mut dice = Dice::new(self.dice.bits());
+        let mut dice = SeededRng::new(self.dice.next_u64());
         let end = self.moments.len();
         let answers = Answers { audit: Audit::read(&self.pair, &self.erased), world: self };
         (first..end).for_each(|step| answers.check_state(step));
@@ -229,8 +229,8 @@ fn run(seed: u64) {
     );
     let mut world = World {
         pair: Pair::with(&format!("{SCHEMA}; {}; {rows}", audit::SCHEMA)),
-        standby: Server::start(),
-        dice: Dice::new(seed),
+        standby: PostgresServer::start(),
+        dice: SeededRng::new(seed),
         moments: Vec::new(),
         causes: vec![BTreeSet::new()],
         erased: BTreeSet::new(),

@@ -73,18 +73,20 @@ impl Reader<'_> {
 
     fn number(&mut self) -> Option<Value> {
         let floor = float_of_sortable(u64::from_be_bytes(self.array()?));
-        let above = if has_distance(floor) { u16::from_be_bytes(self.array()?) } else { 0 };
+        let distance = if has_distance(floor) { u16::from_be_bytes(self.array()?) } else { 0 };
         let in_range = floor >= i64::MIN as f64 && floor < -(i64::MIN as f64);
         if in_range && floor.fract() == 0.0 {
-            return (floor as i64).checked_add(i64::from(above)).map(Value::Int);
+            return (floor as i64).checked_add(i64::from(distance)).map(Value::Int);
         }
-        (above == 0).then_some(Value::Float(floor))
+        (distance == 0).then_some(Value::Float(floor))
     }
 
     fn text(&mut self) -> Option<Vec<u8>> {
-        let plain = memchr::memchr2(tag::END ^ self.mask, ESCAPE ^ self.mask, self.bytes)?;
-        let mut out: Vec<u8> = self.bytes[..plain].iter().map(|byte| byte ^ self.mask).collect();
-        self.bytes = &self.bytes[plain..];
+        let unescaped_bytes =
+            memchr::memchr2(tag::END ^ self.mask, ESCAPE ^ self.mask, self.bytes)?;
+        let mut out: Vec<u8> =
+            self.bytes[..unescaped_bytes].iter().map(|byte| byte ^ self.mask).collect();
+        self.bytes = &self.bytes[unescaped_bytes..];
         loop {
             match self.byte()? {
                 tag::END => return Some(out),

@@ -19,7 +19,7 @@ fn object<const N: usize>(fields: [(&str, Value); N]) -> Value {
 }
 
 /// One value for each position in the order, ascending.
-fn ladder() -> Vec<Value> {
+fn ascending_values() -> Vec<Value> {
     let exact = EXACT_INTEGERS_END as i64;
     let mut values = vec![Value::Null, Value::Bool(false), Value::Bool(true)];
     values.extend([f64::NAN, f64::NEG_INFINITY, f64::MIN, -1e19].map(Value::Float));
@@ -63,9 +63,9 @@ fn ladder() -> Vec<Value> {
 
 #[test]
 fn sample_values_and_their_encodings_have_the_same_order() {
-    let ladder = ladder();
-    for (i, a) in ladder.iter().enumerate() {
-        for (j, b) in ladder.iter().enumerate() {
+    let values = ascending_values();
+    for (i, a) in values.iter().enumerate() {
+        for (j, b) in values.iter().enumerate() {
             assert_eq!(compare(a, b), i.cmp(&j), "{a:?} and {b:?}");
             assert_eq!(encoded(a, false).cmp(&encoded(b, false)), i.cmp(&j), "{a:?} and {b:?}");
             assert_eq!(encoded(a, true).cmp(&encoded(b, true)), j.cmp(&i), "{a:?} and {b:?}");
@@ -156,7 +156,10 @@ fn compare_tuples(a: &[Value], b: &[Value], directions: &[bool]) -> Ordering {
 
 fn encode_tuple(values: &[Value], directions: &[bool]) -> Vec<u8> {
     let mut out = Vec::new();
-    values.iter().zip(directions).for_each(|(value, down)| encode(value, *down, &mut out));
+    values
+        .iter()
+        .zip(directions)
+        .for_each(|(value, is_descending)| encode(value, *is_descending, &mut out));
     out
 }
 

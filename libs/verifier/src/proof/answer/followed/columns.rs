@@ -18,26 +18,26 @@ pub struct ColumnChange<'a> {
     pub is_migrated: bool,
 }
 
-fn of_change<'r>(row: &'r Object, name: &str) -> Option<&'r Value> {
+fn change_field<'r>(row: &'r Object, name: &str) -> Option<&'r Value> {
     row.get(CHANGE)?.as_object()?.get(name)
 }
 
 /// Whether the field `list` of a revision's change names `column`.
-fn lists(row: &Object, list: &str, column: &str) -> bool {
-    match of_change(row, list) {
+fn is_listed(row: &Object, list: &str, column: &str) -> bool {
+    match change_field(row, list) {
         Some(Value::Array(names)) => names.iter().any(|it| it.as_str() == Some(column)),
         Some(Value::Object(names)) => names.contains(column),
         _ => false,
     }
 }
 
-fn is_ended(row: &Object) -> bool {
-    of_change(row, "ended").is_some()
+fn is_soft_deleted(row: &Object) -> bool {
+    change_field(row, "ended").is_some()
 }
 
 /// The user whom the application has named for a revision.
 pub fn author(row: &Object) -> Option<String> {
-    of_change(row, "user").map(|user| match user {
+    change_field(row, "user").map(|user| match user {
         Value::String(name) => name.clone(),
         other => serde_json::to_string(other).expect("each value has a JSON text"),
     })
@@ -46,17 +46,18 @@ pub fn author(row: &Object) -> Option<String> {
 /// Whether a migration has made `column` differ between two neighbouring revisions. An update cannot add or remove a
 /// column, so the follower only has to list those that a migration has filled or converted.
 pub fn is_migrated(before: &Object, after: &Object, column: &str) -> bool {
-    let knows_it = |row: &Object| {
+    let has_column_state = |row: &Object| {
         !row.is_empty()
-            && !is_ended(row)
-            && !lists(row, "missing", column)
-            && !lists(row, "hashed", column)
+            && !is_soft_deleted(row)
+            && !is_listed(row, "missing", column)
+            && !is_listed(row, "hashed", column)
     };
     let has_other_columns = matches!(
         (before.get(column), after.get(column)),
         (Some(_), None) | (None, Some(Value::Null))
     );
-    lists(after, MIGRATED, column) || has_other_columns && knows_it(before) && knows_it(after)
+    is_listed(after, MIGRATED, column)
+        || has_other_columns && has_column_state(before) && has_column_state(after)
 }
 
 /// The columns that differ between two neighbouring revisions, sorted by name. A deleted row has none, not even its
@@ -65,8 +66,8 @@ pub fn changed_columns<'a>(before: &'a Object, after: &'a Object) -> Vec<ColumnC
     let names: BTreeSet<&str> = before.iter().chain(after.iter()).map(|(name, _)| name).collect();
     let change = |name: &'a str| ColumnChange {
         name,
-        before: before.get(name).filter(|_| !is_ended(before)),
-        after: after.get(name).filter(|_| !is_ended(after)),
+        before: before.get(name).filter(|_| !is_soft_deleted(before)),
+        after: after.get(name).filter(|_| !is_soft_deleted(after)),
         is_migrated: is_migrated(before, after, name),
     };
     names

@@ -23,7 +23,7 @@ pub struct Coverage {
 /// A reason why a history can differ from its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Doubt {
+pub enum CoverageWarning {
     /// The time is before [`Coverage::since`].
     Early(Option<Timestamp>),
     /// One of [`Coverage::gaps`].
@@ -59,19 +59,25 @@ impl Coverage {
 
     /// The warnings about the states from `first` to `last`. `None` stands for the beginning and the end of the
     /// history.
-    pub fn doubts(&self, first: Option<Timestamp>, last: Option<Timestamp>) -> Vec<Doubt> {
-        let mut doubts = Vec::new();
+    pub fn doubts(
+        &self,
+        first: Option<Timestamp>,
+        last: Option<Timestamp>,
+    ) -> Vec<CoverageWarning> {
+        let mut warnings = Vec::new();
         if self.since.is_none_or(|since| first.or(last).is_some_and(|time| time < since)) {
-            doubts.push(Doubt::Early(self.since));
+            warnings.push(CoverageWarning::Early(self.since));
         }
         let overlaps =
             |it: &Gap| it.overlaps(first.unwrap_or(Timestamp::MIN), last.unwrap_or(Timestamp::MAX));
-        doubts.extend(self.gaps.iter().copied().filter(overlaps).map(Doubt::Gap));
-        doubts.extend(self.migrations.iter().copied().filter(overlaps).map(Doubt::Migration));
+        warnings.extend(self.gaps.iter().copied().filter(overlaps).map(CoverageWarning::Gap));
+        warnings.extend(
+            self.migrations.iter().copied().filter(overlaps).map(CoverageWarning::Migration),
+        );
         if self.since.is_some() && last.or(first) > self.until {
-            doubts.push(Doubt::Behind(self.until));
+            warnings.push(CoverageWarning::Behind(self.until));
         }
-        doubts
+        warnings
     }
 
     /// Whether the follower was stopped or behind at `now`.
@@ -82,12 +88,12 @@ impl Coverage {
     /// Adds to a verdict what a proof of the changes from `first` to `last` lacks. The caller states where the proof
     /// ends.
     pub fn assess(&self, assessment: &mut Assessment, first: Option<Timestamp>, last: Timestamp) {
-        for doubt in self.doubts(first, Some(last)) {
-            let text = doubt.about("the collection");
-            match doubt {
-                Doubt::Behind(_) => {}
+        for warning in self.doubts(first, Some(last)) {
+            let text = warning.about("the collection");
+            match warning {
+                CoverageWarning::Behind(_) => {}
                 // The proof has all revisions of its copy.
-                Doubt::Migration(period)
+                CoverageWarning::Migration(period)
                     if first <= period.since && !period.overlaps(last, last) =>
                 {
                     assessment.limit("coverage", Standing::Open, text);
@@ -105,50 +111,52 @@ impl Coverage {
     }
 }
 
-impl Doubt {
+impl CoverageWarning {
     /// The code of its warning.
     pub fn code(&self) -> &'static str {
         match self {
-            Doubt::Early(_) => "before_history",
-            Doubt::Gap(_) => "gap",
-            Doubt::Migration(_) => "migration",
-            Doubt::Erased(_) => "erased_revision",
-            Doubt::Behind(_) => "follower_behind",
+            CoverageWarning::Early(_) => "before_history",
+            CoverageWarning::Gap(_) => "gap",
+            CoverageWarning::Migration(_) => "migration",
+            CoverageWarning::Erased(_) => "erased_revision",
+            CoverageWarning::Behind(_) => "follower_behind",
         }
     }
 
     /// The period that it concerns, as far as it is known.
     pub fn period(&self) -> Gap {
         match *self {
-            Doubt::Early(until) => Gap { since: None, until },
-            Doubt::Gap(period) | Doubt::Migration(period) => period,
-            Doubt::Erased(_) => Gap { since: None, until: None },
-            Doubt::Behind(since) => Gap { since, until: None },
+            CoverageWarning::Early(until) => Gap { since: None, until },
+            CoverageWarning::Gap(period) | CoverageWarning::Migration(period) => period,
+            CoverageWarning::Erased(_) => Gap { since: None, until: None },
+            CoverageWarning::Behind(since) => Gap { since, until: None },
         }
     }
 
     /// The sentence about the collection `name`.
     pub fn about(&self, name: &str) -> String {
         match self {
-            Doubt::Early(Some(since)) => format!("the history of {name} only begins at {since}"),
-            Doubt::Early(None) => {
+            CoverageWarning::Early(Some(since)) => {
+                format!("the history of {name} only begins at {since}")
+            }
+            CoverageWarning::Early(None) => {
                 format!("the first copy of {name} has not ended, so rows can be missing")
             }
-            Doubt::Gap(gap) => format!("{name} has {gap}"),
-            Doubt::Migration(Gap { since, until }) => {
+            CoverageWarning::Gap(gap) => format!("{name} has {gap}"),
+            CoverageWarning::Migration(Gap { since, until }) => {
                 let since = since.map(|it| format!(" after {it}")).unwrap_or_default();
                 let until = until.map_or("the end of its copy".to_owned(), |it| it.to_string());
                 format!(
                     "a migration may have changed rows of {name}{since}; they can have their earlier values until {until}"
                 )
             }
-            Doubt::Erased(seq) => format!(
+            CoverageWarning::Erased(seq) => format!(
                 "the revision at seq {seq} of {name} is erased, so it is unknown whether PostgreSQL had already committed it then"
             ),
-            Doubt::Behind(Some(until)) => format!(
+            CoverageWarning::Behind(Some(until)) => format!(
                 "the follower of {name} has the commits up to {until}; if it is stopped or behind, later changes are missing"
             ),
-            Doubt::Behind(None) => format!(
+            CoverageWarning::Behind(None) => format!(
                 "it is unknown which commits the follower of {name} has; if it is stopped or behind, changes are missing"
             ),
         }

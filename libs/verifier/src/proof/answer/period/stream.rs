@@ -8,16 +8,18 @@ use std::collections::BTreeMap;
 
 use minicbor::Decoder;
 
-use super::tally::Tally;
+use super::accumulator::PeriodAccumulator;
 use super::{Period, PeriodVerdict, decode, document_of, encode};
 use crate::document::Document;
 use crate::error::{Code, Error, Result};
 use crate::limits::BODY_BYTES_MAX;
-use crate::proof::answer::file::{read_hashes, read_leaf, read_list, write_leaves, written};
-use crate::proof::answer::page::Log;
+use crate::proof::answer::encoding::{
+    encode_cbor, read_hashes, read_leaf, read_list, write_leaves,
+};
+use crate::proof::answer::page::SignedTree;
 use crate::proof::answer::{Form, Head, ShownLeaf};
-use crate::proof::check::{collection_of, in_part};
-use crate::proof::leaf::{Decoded, fixed};
+use crate::proof::check::{collection_of, part_error};
+use crate::proof::leaf::{DecodeResult, fixed_bytes};
 use crate::proof::{
     Checkpoint, Hash, LeafRef, RangeProof, Replacement, VerifiedCheckpoint, VerifierKeys, batch,
     decode_leaf, verify_range, violation,
@@ -56,7 +58,7 @@ pub fn beginning(head: &Head) -> Vec<u8> {
 pub fn write_run(leaves: &[RunLeaf<'_>], proof: &RangeProof, file: &mut Vec<u8>) {
     file.extend(END_FRAME);
     let start = file.len();
-    *file = written(std::mem::take(file), |out| {
+    *file = encode_cbor(std::mem::take(file), |out| {
         out.bytes(proof.left.as_flattened())?.bytes(proof.right.as_flattened())?;
         for RunLeaf { leaf, opening } in leaves {
             match opening {
@@ -72,28 +74,28 @@ pub fn write_run(leaves: &[RunLeaf<'_>], proof: &RangeProof, file: &mut Vec<u8>)
 
 /// Appends the frame with the revisions that the records of the next run replace. `path` is their common proof.
 pub fn write_earlier(leaves: &[ShownLeaf], path: &[Hash], file: &mut Vec<u8>) {
-    let frame = written(Vec::new(), |out| write_leaves(leaves, path, out));
+    let frame = encode_cbor(Vec::new(), |out| write_leaves(leaves, path, out));
     file.extend((frame.len() as u32).to_be_bytes());
     file.extend(frame);
 }
 
-fn has_earlier(frame: &[u8]) -> bool {
+fn is_earlier_revisions(frame: &[u8]) -> bool {
     Decoder::new(frame).array().is_ok()
 }
 
-fn read_run(frame: &[u8]) -> Decoded<(Vec<RunLeaf<'_>>, RangeProof)> {
-    let mut from = Decoder::new(frame);
-    let proof = RangeProof { left: read_hashes(&mut from)?, right: read_hashes(&mut from)? };
+fn read_run(frame: &[u8]) -> DecodeResult<(Vec<RunLeaf<'_>>, RangeProof)> {
+    let mut decoder = Decoder::new(frame);
+    let proof = RangeProof { left: read_hashes(&mut decoder)?, right: read_hashes(&mut decoder)? };
     let mut leaves = Vec::new();
-    while from.position() < frame.len() {
+    while decoder.position() < frame.len() {
         if leaves.len() == RUN_LEAVES_MAX {
             return Err(minicbor::decode::Error::message("too many leaves"));
         }
-        let fields = from.array()?;
-        let leaf = from.bytes()?;
+        let fields = decoder.array()?;
+        let leaf = decoder.bytes()?;
         let opening = match fields {
             Some(1) => None,
-            Some(3) => Some((fixed(from.bytes()?)?, from.bytes()?)),
+            Some(3) => Some((fixed_bytes(decoder.bytes()?)?, decoder.bytes()?)),
             _ => return Err(minicbor::decode::Error::message("not a leaf")),
         };
         leaves.push(RunLeaf { leaf, opening });
@@ -104,20 +106,20 @@ fn read_run(frame: &[u8]) -> Decoded<(Vec<RunLeaf<'_>>, RangeProof)> {
 /// The decoded leaves of a frame. Nothing is verified.
 #[derive(Debug)]
 struct Run<'a> {
-    shown: Vec<RunLeaf<'a>>,
+    encoded: Vec<RunLeaf<'a>>,
     leaves: Vec<LeafRef<'a>>,
     proof: RangeProof,
 }
 
 impl<'a> Run<'a> {
     fn read(frame: &'a [u8]) -> Result<Run<'a>> {
-        let (shown, proof) = read_run(frame)
+        let (encoded, proof) = read_run(frame)
             .map_err(|error| violation(format!("a part of it is malformed: {error}")))?;
-        let mut leaves = Vec::with_capacity(shown.len());
-        for it in &shown {
+        let mut leaves = Vec::with_capacity(encoded.len());
+        for it in &encoded {
             leaves.push(decode_leaf(it.leaf)?);
         }
-        Ok(Run { shown, leaves, proof })
+        Ok(Run { encoded, leaves, proof })
     }
 }
 
@@ -134,12 +136,12 @@ pub type EachRecord<'a> = &'a mut dyn FnMut(&LeafRef<'_>, &[u8]) -> Result<()>;
 
 /// What a period file contains. It verifies no hash, so only the maker of a file uses it alone.
 #[derive(Debug)]
-pub struct StreamSummary(Tally);
+pub struct StreamSummary(PeriodAccumulator);
 
 impl StreamSummary {
     /// Begins after the head.
     pub fn new(head: &Head) -> Result<StreamSummary> {
-        Tally::new(&head.question).map(StreamSummary)
+        PeriodAccumulator::new(&head.question).map(StreamSummary)
     }
 
     /// Adds one or more whole frames, each with its length.
@@ -149,7 +151,7 @@ impl StreamSummary {
                 rest.split_at_checked(u32::from_be_bytes(*length) as usize)
             });
             let (frame, rest) = next.ok_or_else(|| violation("a part of it is cut off"))?;
-            if !has_earlier(frame) {
+            if !is_earlier_revisions(frame) {
                 self.add(&Run::read(frame)?, &mut |_, _| Ok(()))?;
             }
             frames = rest;
@@ -157,12 +159,12 @@ impl StreamSummary {
         Ok(())
     }
 
-    fn add(&mut self, run: &Run<'_>, each: EachRecord<'_>) -> Result<()> {
-        for (leaf, shown) in run.leaves.iter().zip(&run.shown) {
-            let body = shown.opening.map(|(_, body)| body);
+    fn add(&mut self, run: &Run<'_>, on_record: EachRecord<'_>) -> Result<()> {
+        for (leaf, encoded) in run.leaves.iter().zip(&run.encoded) {
+            let body = encoded.opening.map(|(_, body)| body);
             match (self.0.add(leaf, body)?, body) {
-                (true, Some(body)) => each(leaf, body)?,
-                (true, None) => self.0.note_lacking(leaf),
+                (true, Some(body)) => on_record(leaf, body)?,
+                (true, None) => self.0.add_undisclosed(leaf),
                 (false, _) => {}
             }
         }
@@ -171,7 +173,7 @@ impl StreamSummary {
 
     /// The result. Fails if the file withholds a document or an erasure.
     pub fn finish(self) -> Result<Period> {
-        if let Some(seq) = self.0.lacking().next() {
+        if let Some(seq) = self.0.undisclosed().next() {
             return Err(violation(format!(
                 "it leaves out the document of the record with seq {seq}, and shows no erasure of it"
             )));
@@ -201,12 +203,13 @@ impl StreamCheck {
     /// left to a [`Reader`](crate::proof::Reader).
     pub fn new(frame: &[u8], keys: &VerifierKeys) -> Result<StreamCheck> {
         let head = decode(frame)?;
-        let is_whole = head.question.form == Form::History && head.question.as_of_seq.is_none();
-        if !is_whole || !head.leaves.is_empty() || !head.path.is_empty() {
+        let is_full_history =
+            head.question.form == Form::History && head.question.as_of_seq.is_none();
+        if !is_full_history || !head.leaves.is_empty() || !head.path.is_empty() {
             return Err(violation("not the head of a period file"));
         }
         let signed = VerifiedCheckpoint::verify(&head.checkpoint, keys)
-            .map_err(|error| in_part("checkpoint", error))?;
+            .map_err(|error| part_error("checkpoint", error))?;
         Ok(StreamCheck { summary: StreamSummary::new(&head)?, head, signed })
     }
 
@@ -223,16 +226,18 @@ impl StreamCheck {
     /// Checks a frame of [`write_earlier`].
     fn read_earlier(&self, frame: &[u8]) -> Result<BTreeMap<u64, Document>> {
         let malformed = || violation("a part with earlier revisions is malformed");
-        let mut from = Decoder::new(frame);
-        let shown = read_list(&mut from, read_leaf).map_err(|_| malformed())?;
-        let path = read_hashes(&mut from).map_err(|_| malformed())?;
-        if from.position() < frame.len() {
+        let mut decoder = Decoder::new(frame);
+        let encoded = read_list(&mut decoder, read_leaf).map_err(|_| malformed())?;
+        let path = read_hashes(&mut decoder).map_err(|_| malformed())?;
+        if decoder.position() < frame.len() {
             return Err(malformed());
         }
         let Checkpoint { size, root, .. } = *self.signed.checkpoint();
         let mut earlier = BTreeMap::new();
-        for (leaf, shown) in (Log { size, root }).check(&shown, &path)?.0.iter().zip(&shown) {
-            let opening = shown.opening.as_ref().ok_or_else(malformed)?;
+        for (leaf, encoded) in
+            (SignedTree { size, root }).verify_leaves(&encoded, &path)?.0.iter().zip(&encoded)
+        {
+            let opening = encoded.opening.as_ref().ok_or_else(malformed)?;
             earlier.insert(leaf.seq, document_of(leaf, &opening.body)?);
         }
         Ok(earlier)
@@ -241,23 +246,23 @@ impl StreamCheck {
     /// Verifies the hashes in the content of a further frame. This is most of the work, and several threads can do it
     /// at once.
     pub fn verify<'a>(&self, frame: &'a [u8]) -> Result<VerifiedRun<'a>> {
-        if has_earlier(frame) {
+        if is_earlier_revisions(frame) {
             return Ok(VerifiedRun { run: None, earlier: self.read_earlier(frame)? });
         }
         let run = Run::read(frame)?;
         let first_seq = run.leaves.first().ok_or_else(|| violation("a part of it is empty"))?.seq;
         let Checkpoint { size, root, .. } = self.signed.checkpoint();
-        let hashes = batch::hash_leaves(run.shown.iter().map(|it| it.leaf));
+        let hashes = batch::hash_leaves(run.encoded.iter().map(|it| it.leaf));
         verify_range(first_seq, &hashes, *size, &run.proof, root)?;
 
-        let openings = run.shown.iter().filter_map(|it| it.opening.as_ref());
+        let openings = run.encoded.iter().filter_map(|it| it.opening.as_ref());
         let mut commitments =
             batch::commitments(openings.map(|(salt, body)| (salt, *body))).into_iter();
-        for ((leaf, shown), seq) in run.leaves.iter().zip(&run.shown).zip(first_seq..) {
+        for ((leaf, encoded), seq) in run.leaves.iter().zip(&run.encoded).zip(first_seq..) {
             if leaf.seq != seq {
                 return Err(violation(format!("the entry with seq {seq} states another position")));
             }
-            if let Some((_, body)) = shown.opening {
+            if let Some((_, body)) = encoded.opening {
                 leaf.check_commitment(
                     &commitments.next().expect("each body has a commitment"),
                     body,
@@ -268,8 +273,8 @@ impl StreamCheck {
     }
 
     /// Adds the next frame, which this check has verified.
-    pub fn add(&mut self, run: &VerifiedRun<'_>, each: EachRecord<'_>) -> Result<()> {
-        run.run.as_ref().map_or(Ok(()), |run| self.summary.add(run, each))
+    pub fn add(&mut self, run: &VerifiedRun<'_>, on_record: EachRecord<'_>) -> Result<()> {
+        run.run.as_ref().map_or(Ok(()), |run| self.summary.add(run, on_record))
     }
 
     /// Ends the check. Fails if the file withholds a document or an erasure.
@@ -281,7 +286,7 @@ impl StreamCheck {
             collection: collection_of(&checkpoint.origin).to_owned(),
             checkpoint: checkpoint.clone(),
             witnesses: self.signed.witnesses().to_vec(),
-            replaces: Replacement::of(&self.head.checkpoint, checkpoint)?,
+            replaces: Replacement::from_note(&self.head.checkpoint, checkpoint)?,
         })
     }
 }

@@ -1,0 +1,120 @@
+//! The input of a bulk insert whose items can arrive slowly, such as events that a client sends when they happen. Its
+//! source pauses while no item is available, so that the items before are stored although their batch is not full.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::api::range::Keyed;
+use crate::api::results::InsertMany;
+use crate::host::Clock;
+pub use crate::transaction::Skipping;
+
+/// The options of a bulk insert, with those that only servers set.
+#[derive(Clone, Copy, Debug)]
+pub struct BulkRules {
+    /// Items per batch.
+    pub batch: usize,
+    /// Which rejected items are skipped, instead of ending the call.
+    pub skipping: Skipping,
+}
+
+impl From<InsertMany> for BulkRules {
+    fn from(InsertMany { batch, on_error }: InsertMany) -> Self {
+        BulkRules { batch, skipping: Skipping { on_error, identical: false } }
+    }
+}
+
+/// An element of the input of a bulk insert.
+#[derive(Clone, Debug, PartialEq)]
+pub enum BulkInput {
+    /// An item to insert.
+    Item(Keyed),
+    /// No item is available at the moment. The items before are committed, and the result is reported.
+    Pause,
+}
+
+/// The longest time for which an item waits until its batch is full.
+pub const WAIT_US_MAX: u64 = 250_000;
+
+/// Decides when a source pauses. Batches that become full in time are never split, so this does not slow down a fast
+/// import.
+#[derive(Debug)]
+pub struct BatchTimer {
+    clock: Arc<dyn Clock>,
+    /// Items per batch. `None` if batches must not be split.
+    batch: Option<usize>,
+    /// Items of the current batch.
+    count: usize,
+    /// When the source returned the first item of the newest batch, in monotonic microseconds. `None` if all items are
+    /// committed.
+    batch_started_us: Option<u64>,
+}
+
+impl BatchTimer {
+    /// Begins an input without items. `batch` is the batch size if the caller has chosen one. The caller may rely on it,
+    /// so the source never pauses then.
+    pub fn new(clock: Arc<dyn Clock>, batch: Option<usize>) -> Self {
+        let batch = if batch.is_some() { None } else { Some(InsertMany::default().batch) };
+        BatchTimer { clock, batch, count: 0, batch_started_us: None }
+    }
+
+    /// Notes that the source returns an item.
+    pub fn note_item(&mut self) {
+        let Some(batch) = self.batch else { return };
+        if self.count == 0 {
+            self.batch_started_us = Some(self.clock.monotonic_us());
+        }
+        self.count = (self.count + 1) % batch;
+    }
+
+    /// Notes that the source returns a pause.
+    pub fn note_pause(&mut self) {
+        self.count = 0;
+        self.batch_started_us = None;
+    }
+
+    /// How long the source may wait for its next item before it has to pause. `None` if it can wait for ever, because
+    /// all items are committed.
+    pub fn patience(&self) -> Option<Duration> {
+        let deadline_us = self.batch_started_us? + WAIT_US_MAX;
+        Some(Duration::from_micros(deadline_us.saturating_sub(self.clock.monotonic_us())))
+    }
+}
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{BatchTimer as Pauses, BulkInput as Incoming};
+
+#[cfg(all(test, not(explored)))]
+mod tests {
+    use super::*;
+    use crate::host::simulated::SimClock;
+
+    #[test]
+    fn a_source_pauses_only_while_items_wait_for_their_batch() {
+        let clock = SimClock::new(0);
+        let mut timer = BatchTimer::new(Arc::new(clock.clone()), None);
+        assert_eq!(timer.patience(), None);
+        timer.note_item();
+        assert_eq!(timer.patience(), Some(Duration::from_millis(250)));
+        clock.advance_us(200_000);
+        // The first item determines the limit, also if others follow.
+        timer.note_item();
+        assert_eq!(timer.patience(), Some(Duration::from_millis(50)));
+        clock.advance_us(200_000);
+        assert_eq!(timer.patience(), Some(Duration::ZERO));
+        timer.note_pause();
+        assert_eq!(timer.patience(), None);
+        for _ in 0..1001 {
+            timer.note_item();
+        }
+        assert_eq!(timer.patience(), Some(Duration::from_millis(250)), "a new batch has begun");
+    }
+
+    #[test]
+    fn a_chosen_batch_is_not_split() {
+        let mut timer = BatchTimer::new(Arc::new(SimClock::new(0)), Some(1000));
+        timer.note_item();
+        assert_eq!(timer.patience(), None);
+    }
+}

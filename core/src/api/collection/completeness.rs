@@ -1,0 +1,223 @@
+//! The calls of a collection that prove that a query result is complete.
+
+use super::Collection;
+use crate::api::answers::{FindVerifiedOptions, ProveFindOptions, VerifiedCount, into_record};
+use crate::api::engine::Records;
+use crate::api::find::IntoFilter;
+use crate::api::info::IndexInfo;
+use crate::api::operation::answers::{AnswerPiece, MakeProvable, ProveFind};
+use crate::api::record::Record;
+use crate::api::witnessed::WitnessWait;
+use crate::document::Document;
+use crate::error::{Code, Error, Reason, Result};
+use crate::host::suspension;
+use crate::proof::answer::{AnswerDecoder, AnswerOptions, Checker};
+use crate::proof::{Checkpoint, Note};
+
+impl Collection {
+    /// Makes an index provable, and with it the collection. `sum` is the field that totals add up. From now on, a record is refused if
+    /// it has an array in a field of the index, or another value than an amount or null in `sum`.
+    ///
+    /// Errors: `invalid_argument` names a stored revision that breaks these rules; `precondition_failed` if the index is not ready.
+    pub fn make_provable(&self, index: &str, sum: Option<&str>) -> Result<IndexInfo> {
+        let collection = self.name.clone();
+        let index = index.to_owned();
+        self.perform(&MakeProvable { collection, index, sum: sum.map(str::to_owned) })
+    }
+
+    /// Returns an answer: all records of `filter`, or their totals, with the proof that nothing was left out.
+    /// [`check_answer`](crate::check_answer) needs only these bytes and a verifier key. The filter is a condition on `$key`, or has
+    /// equalities on the first fields of a provable index and at most one range or `$prefix` on the next one. The call waits until the
+    /// maps are built.
+    ///
+    /// Errors: `precondition_failed` if the collection has no map for the filter; `invalid_argument` if no map could answer it.
+    pub fn prove_find(
+        &self,
+        filter: impl IntoFilter,
+        options: &ProveFindOptions,
+    ) -> Result<Vec<u8>> {
+        let mut request = self.prove_find_request(filter, options.clone())?;
+        let mut answer = self.fetch_piece(&mut request)?;
+        while request.cursor.is_some() {
+            answer.extend(self.fetch_piece(&mut request)?);
+        }
+        Ok(answer)
+    }
+
+    /// Returns the records of a filter as [`Collection::prove_find`] proves them, each page verified. The result is complete only if the
+    /// iterator ends without an error. It covers all leaves of the checkpoint that this client remembers. Erased revisions are left out.
+    ///
+    /// Errors are those of [`Collection::prove_find`] and [`Collection::get_verified`].
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// use blockdb::{Options, doc};
+    ///
+    /// # let path = dir.path().join("data");
+    /// # let db = blockdb::Db::open(&path)?;
+    /// # let line = db.verifier_key()?;
+    /// # db.close()?;
+    /// let db = Options::new().verifier_key(&line).open(&path)?;
+    /// let payments = db.create_collection("payments", Default::default())?;
+    /// payments.create_index("by_customer", &["customer"], Default::default())?;
+    /// payments.make_provable("by_customer", Some("amount"))?;
+    /// payments.insert(("p-1", doc! { "customer": 17, "amount": "12.50" }))?;
+    /// payments.insert(("p-2", doc! { "customer": 17, "amount": 0.1 }))?;
+    ///
+    /// assert_eq!(payments.find_verified(doc! { "customer": 17 }, Default::default())?.count(), 2);
+    /// let totals = payments.count_verified(doc! { "customer": 17 }, Some("amount"))?;
+    /// assert_eq!((totals.count, totals.sum.as_deref()), (2, Some("12.6")));
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn find_verified(
+        &self,
+        filter: impl IntoFilter,
+        options: FindVerifiedOptions,
+    ) -> Result<Records> {
+        let FindVerifiedOptions { history, as_of_seq } = options;
+        let request = self.prove_find_request(
+            filter,
+            ProveFindOptions { history, as_of_seq, ..Default::default() },
+        )?;
+        Ok(Box::new(VerifiedRecords::begin(self, request)?))
+    }
+
+    /// Returns the number of records of a filter, and the sum of their field `sum`, verified like [`Collection::find_verified`].
+    pub fn count_verified(
+        &self,
+        filter: impl IntoFilter,
+        sum: Option<&str>,
+    ) -> Result<VerifiedCount> {
+        let options =
+            ProveFindOptions { totals: true, sum: sum.map(str::to_owned), ..Default::default() };
+        let totals = VerifiedRecords::begin(self, self.prove_find_request(filter, options)?)?
+            .checker
+            .finish()?
+            .unwrap_or_default();
+        Ok(VerifiedCount { count: totals.count, sum: sum.map(|_| totals.sum.to_string()) })
+    }
+
+    fn prove_find_request(
+        &self,
+        filter: impl IntoFilter,
+        options: ProveFindOptions,
+    ) -> Result<ProveFind> {
+        let ProveFindOptions { history, totals, sum, as_of_seq, since, last } = options;
+        let collection = self.name.clone();
+        let filter = Document::from_value(&filter.into_filter()?)?;
+        Ok(ProveFind {
+            collection,
+            filter,
+            history,
+            totals,
+            sum,
+            as_of_seq,
+            since,
+            last,
+            cursor: None,
+            period: false,
+        })
+    }
+
+    /// Returns the next piece, and moves the cursor of `request` after it.
+    fn fetch_piece(&self, request: &mut ProveFind) -> Result<Vec<u8>> {
+        loop {
+            // Only the first request of a call could wait without a thread.
+            match suspension::blocking(|| self.perform(request)) {
+                Err(error) if error.reason() == Some(Reason::MapsBuilding) => {}
+                piece => {
+                    let AnswerPiece { answer, next_cursor } = piece?;
+                    request.cursor = next_cursor;
+                    return Ok(answer.0);
+                }
+            }
+        }
+    }
+}
+
+/// The verified records of an answer. It requests each page when the one before it is used up.
+struct VerifiedRecords {
+    collection: Collection,
+    request: ProveFind,
+    checker: Checker,
+    buffered: std::vec::IntoIter<Record>,
+    has_ended: bool,
+}
+
+impl VerifiedRecords {
+    fn begin(collection: &Collection, mut request: ProveFind) -> Result<VerifiedRecords> {
+        let trust = &collection.trust;
+        let query = request.question()?;
+        trust.require_key()?;
+        let expected = AnswerOptions {
+            filter: Some(&query.filter),
+            form: Some(query.form),
+            as_of_seq: query.as_of_seq,
+            ..AnswerOptions::default()
+        };
+        // The size that the client had verified before the request. Other calls can verify later checkpoints meanwhile.
+        let mut trusted_size_before = None;
+        loop {
+            request.cursor = None;
+            let bytes = collection.fetch_piece(&mut request)?;
+            let mut pieces = AnswerDecoder(&bytes);
+            let head = pieces.head()?;
+            let origin = Checkpoint::parse_text(Note::parse(&head.checkpoint)?.text())?.origin;
+            let trusted_size =
+                trust.held(&origin).map_or(0, |trusted_size| trusted_size.checkpoint().size);
+            let observed =
+                suspension::blocking(|| collection.verify_checkpoint(&head.checkpoint))?.checkpoint;
+            let checker = Checker::new(&head, observed.checkpoint())?;
+            AnswerOptions { sum: request.sum.as_deref(), ..expected }.compare(&checker)?;
+            // The answer is older than the trusted checkpoint. Request it once more before refusing it.
+            if checker.claim.covered < trusted_size && trusted_size_before.is_none() {
+                trusted_size_before = Some(trusted_size);
+                continue;
+            }
+            checker.claim.require(trusted_size_before.unwrap_or(trusted_size))?;
+            let wait = WitnessWait::begin(collection.engine.embedded().is_none());
+            suspension::blocking(|| wait.require(collection, trust.keys(), observed.checkpoint()))?;
+            trust.warn(|assessment, keys| assessment.predecessor(keys, &head.checkpoint));
+            let collection = collection.clone();
+            let buffered = Vec::new().into_iter();
+            let mut verified =
+                VerifiedRecords { collection, request, checker, buffered, has_ended: false };
+            return verified.verify_pages(pieces).map(|()| verified);
+        }
+    }
+
+    fn verify_pages(&mut self, pieces: AnswerDecoder<'_>) -> Result<()> {
+        if pieces.0.is_empty() {
+            return Err(Error::new(
+                Code::IntegrityViolation,
+                "a piece of the completeness proof has no page",
+            ));
+        }
+        let mut records = Vec::new();
+        for page in pieces {
+            let found = self.checker.page(&page?)?.into_iter();
+            records
+                .extend(found.filter_map(|found| into_record(&self.collection.name, found).ok()));
+        }
+        self.collection.trust.warn(|assessment, _| self.checker.claim.assess(assessment));
+        self.buffered = records.into_iter();
+        self.has_ended = self.checker.is_complete() || self.request.cursor.is_none();
+        if self.has_ended { self.checker.finish().map(drop) } else { Ok(()) }
+    }
+}
+
+impl Iterator for VerifiedRecords {
+    type Item = Result<Record>;
+
+    fn next(&mut self) -> Option<Result<Record>> {
+        while self.buffered.len() == 0 && !self.has_ended {
+            let piece = self.collection.fetch_piece(&mut self.request);
+            if let Err(error) = piece.and_then(|bytes| self.verify_pages(AnswerDecoder(&bytes))) {
+                self.buffered = Vec::new().into_iter();
+                self.has_ended = true;
+                return Some(Err(error));
+            }
+        }
+        self.buffered.next().map(Ok)
+    }
+}

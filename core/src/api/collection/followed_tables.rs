@@ -1,0 +1,89 @@
+//! The calls for collections that follow a table of PostgreSQL.
+
+use super::Collection;
+use crate::api::operation::followed::{CheckCoverage, Claim, GetJournal};
+use crate::api::position::{LogBound, LogPosition};
+use crate::document::Object;
+use crate::error::{Code, Result};
+use crate::host::suspension::blocking;
+use crate::proof::answer::followed::GAPS;
+use crate::query::Warning;
+
+fn time_us(bound: LogBound) -> Option<i64> {
+    if let LogBound::Place(LogPosition::Time(time)) = bound { Some(time.micros()) } else { None }
+}
+
+impl Collection {
+    /// Returns the reasons why the state at an earlier time can differ from the table that the collection follows.
+    /// Call it before [`Collection::get_as_of`] or a scan; queries put the same into their [`Tally`](crate::Tally).
+    /// Other collections, and other moments than times, have no warnings.
+    ///
+    /// ```
+    /// # let db = blockdb::Db::open(":memory:")?;
+    /// # let orders = db.create_collection("orders", Default::default())?;
+    /// for warning in orders.warnings_at(blockdb::Timestamp::parse("2026-03-03T12:00:00Z")?)? {
+    ///     eprintln!("{}: {}", warning.code, warning.message);
+    /// }
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn warnings_at(&self, moment: impl Into<LogBound>) -> Result<Vec<Warning>> {
+        let moment = moment.into();
+        if time_us(moment).is_some() {
+            self.warnings_between(moment, moment)
+        } else {
+            Ok(Vec::new())
+        }
+    }
+
+    /// [`Collection::warnings_at`] for the period of a [`Collection::diff`]. A bound that is not a time counts as open.
+    pub fn warnings_between(
+        &self,
+        after: impl Into<LogBound>,
+        until: impl Into<LogBound>,
+    ) -> Result<Vec<Warning>> {
+        let check = CheckCoverage {
+            collection: self.name.clone(),
+            first_us: time_us(after.into()),
+            last_us: time_us(until.into()),
+        };
+        // The caller's read follows, and only one operation of a call can wait without a thread.
+        blocking(|| match self.perform(&check) {
+            Err(error) if error.code() == Code::Unsupported => {
+                let message = format!(
+                    "the server is of an earlier version, and cannot say what the history of {} covers; upgrade it",
+                    self.name
+                );
+                let is_followed = self.describe()?.settings.is_followed();
+                Ok(Vec::from_iter(
+                    is_followed.then(|| Warning::new("unknown_coverage", GAPS, message)),
+                ))
+            }
+            warnings => warnings,
+        })
+    }
+
+    /// The journal of the follower that owns the collection. A server of an earlier version knows no owners.
+    #[doc(hidden)]
+    pub fn journal(&self) -> Result<Option<String>> {
+        match self.perform(&GetJournal { collection: self.name.clone() }) {
+            Err(error) if error.code() == Code::Unsupported => Ok(None),
+            ownership => ownership.map(|it| it.journal),
+        }
+    }
+
+    /// Lets only the follower with this `journal` write to the collection. This cannot be taken back.
+    #[doc(hidden)]
+    pub fn claim(&self, journal: &str) -> Result<()> {
+        self.perform(&Claim { collection: self.name.clone(), journal: journal.to_owned() })
+    }
+
+    /// Replaces a time by the position of the last revision that a read of this time sees. It can have been stored much later.
+    #[doc(hidden)]
+    pub fn position_at(&self, bound: LogBound) -> Result<LogBound> {
+        if time_us(bound).is_none() {
+            return Ok(bound);
+        }
+        let earlier = self.find(Object::new())?.all_revisions(true).as_of(bound);
+        Ok(earlier.sort("-$seq")?.first()?.map_or(0, |last| last.seq).into())
+    }
+}

@@ -1,0 +1,50 @@
+//! Warnings about the records that a query has skipped, because it could not compare or sort a value.
+
+use crate::api::find::{Find, FindQuery};
+use crate::error::Result;
+use crate::query::{QueryWarnings, Warning};
+
+impl Find {
+    /// Lets the query count the records whose values it could not compare or sort. `tally` has them at the end of a result, a
+    /// page or a count. It stays empty with a server of an earlier version.
+    pub fn tallying(mut self, tally: &QueryWarnings) -> Self {
+        self.query = self.query.tallying(tally);
+        self
+    }
+
+    /// Executes the query, and returns the messages that [`Find::tallying`] gives. [`Find::explain`] has them in `plan.notes`.
+    /// Neither names the misspelt fields of a filter. The argument has no effect.
+    ///
+    /// ```
+    /// # let db = blockdb::Db::open(":memory:")?;
+    /// # let events = db.create_collection("events", Default::default())?;
+    /// use blockdb::doc;
+    /// events.insert(doc! { "status": 404 })?;
+    /// let notes = events.find(doc! { "status": "404" })?.notes(false)?;
+    /// assert!(notes[0].ends_with("write the operand as 404"));
+    /// # Ok::<(), blockdb::Error>(())
+    /// ```
+    pub fn notes(&self, _has_matches: bool) -> Result<Vec<String>> {
+        let query = self.query.parse()?.search;
+        if !query.filter.needs_document() && query.sort.paths().next().is_none() {
+            return Ok(Vec::new());
+        }
+        let plan = self.explain()?.plan;
+        let notes = plan["notes"].as_array().into_iter().flatten();
+        Ok(notes.filter_map(|note| note.as_str().map(str::to_owned)).collect())
+    }
+}
+
+impl FindQuery {
+    /// Like [`Find::tallying`]. A query in a transaction collects no warnings.
+    pub fn tallying(self, tally: &QueryWarnings) -> Self {
+        FindQuery { warnings: Some(tally.clone()), ..self }
+    }
+
+    /// Passes warnings to the caller, if it collects them.
+    pub(crate) fn report_warnings(&self, skipped: impl IntoIterator<Item = Warning>) {
+        if let Some(tally) = &self.warnings {
+            tally.add(skipped);
+        }
+    }
+}

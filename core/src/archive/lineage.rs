@@ -1,0 +1,121 @@
+//! The claims that a copied or moved folder inherits. They still have the fingerprint of the original folder.
+//!
+//! A folder that takes over an object store succeeds the folder that has claimed this object store, and no other one.
+//! It gets the former object stores and the backups of that predecessor. All other inherited claims stay as they are
+//! until an operator names them.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::claims::{ArchiveClaim, ArchiveClaims};
+use super::ownership::FolderFingerprint;
+use super::{Archive, ArchiveStore};
+use crate::error::{Code, Error, Result, Storage};
+
+/// A folder in an object store that another copy of the database has claimed, or this folder before it was moved.
+#[derive(Debug)]
+pub(crate) struct InheritedClaim {
+    pub store: Arc<ArchiveStore>,
+    pub folder: String,
+    /// The fingerprint of the folder that has claimed it.
+    pub predecessor: String,
+}
+
+impl Archive {
+    /// The claims of other folders.
+    pub(crate) fn inherited_claims(&self) -> Result<Vec<InheritedClaim>> {
+        let own_fingerprint = self.fingerprint()?.hash;
+        let claims = self
+            .claims()?
+            .claims
+            .into_iter()
+            .filter(|it| it.term > 0 && it.fingerprint != own_fingerprint);
+        let inherited = |ArchiveClaim { address, folder, fingerprint, .. }| InheritedClaim {
+            store: self.store_at(&address),
+            folder,
+            predecessor: fingerprint,
+        };
+        Ok(claims.map(inherited).collect())
+    }
+
+    /// Makes the claim of `folder` and the backups of its predecessor those of this folder.
+    pub(crate) fn take_over_claim(&self, store: &ArchiveStore, folder: &str) -> Result<()> {
+        let own_fingerprint = self.fingerprint()?.hash;
+        let take_over = |claims: &mut ArchiveClaims| {
+            let Some(predecessor) =
+                claims.find(store.address(), folder).map(|it| it.fingerprint.clone())
+            else {
+                return;
+            };
+            claims
+                .backups
+                .values_mut()
+                .filter(|it| **it == predecessor)
+                .for_each(|it| it.clone_from(&own_fingerprint));
+            // A claim without a marker was an attempt that failed.
+            let is_taken = |it: &&mut ArchiveClaim| {
+                it.fingerprint == predecessor
+                    && (it.term == 0 || it.address == store.address() && it.folder == folder)
+            };
+            claims
+                .claims
+                .iter_mut()
+                .filter(is_taken)
+                .for_each(|it| it.fingerprint.clone_from(&own_fingerprint));
+        };
+        self.update_claims(take_over).map(drop)
+    }
+
+    /// Gives the inherited claims of a node of a cluster its own fingerprint, so that it no longer counts as a copy.
+    /// They only keep their endpoints, because the marker lists the former object stores.
+    pub(super) fn adopt_claims(&self, own_fingerprint: &str) -> Result<()> {
+        let adopt = |claim: &mut ArchiveClaim| {
+            (claim.fingerprint, claim.term) = (own_fingerprint.to_owned(), 0)
+        };
+        self.update_claims(|it| {
+            it.claims.iter_mut().filter(|it| it.fingerprint != own_fingerprint).for_each(adopt)
+        })
+        .map(drop)
+    }
+
+    /// Refuses to let a copy of the folder continue the backup of its original at `address`. Its erasures would reach
+    /// that backup, and the original could not continue it any more.
+    pub(crate) fn check_backup(&self, address: &str, is_new: bool) -> Result<()> {
+        let ArchiveClaims { claims, backups, has_claimed, .. } = self.claims()?;
+        if claims.is_empty()
+            && (has_claimed || self.settings.place.is_empty() || self.identity().is_replica)
+        {
+            return Ok(());
+        }
+        let FolderFingerprint { hash: own_fingerprint, created_us } = self.fingerprint()?;
+        // Earlier versions wrote no claims, so a copy of such a folder is recognised only by its age.
+        let is_copy = match claims.is_empty() {
+            true => self.identity().predates(created_us),
+            false => claims.iter().any(|it| it.fingerprint != own_fingerprint),
+        };
+        // A folder has many spellings, and a mount can put another one under the same path.
+        let name = match address.contains("://") || !is_copy {
+            true => address.to_owned(),
+            false => {
+                let path =
+                    self.vfs.resolve(Path::new(address)).during("resolve", Path::new(address))?;
+                let created_us =
+                    self.vfs.folder_identity(&path).during("inspect", &path)?.created_us;
+                format!("{} {}", path.display(), created_us.unwrap_or_default())
+            }
+        };
+        if !is_copy || backups.get(&name) == Some(&own_fingerprint) {
+            return Ok(());
+        }
+        if is_new {
+            return self
+                .update_claims(|it| drop(it.backups.insert(name, own_fingerprint)))
+                .map(drop);
+        }
+        let detail = format!(
+            "this folder is a copy, or was moved, so it does not continue the backup in {address}. Back up to a new destination. If it has \
+             replaced its original for good, run `blockdb archive --take-over`, and follow its notes"
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+}

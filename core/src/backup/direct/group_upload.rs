@@ -1,0 +1,305 @@
+//! The work of one group for a direct backup. Any replica that has the blocks of the snapshot can do it, so a change
+//! of the leader only repeats a call.
+//!
+//! `conflict` means that a collection has left the group or was purged after the snapshot. The backup then needs a
+//! later snapshot.
+
+use bytes::Bytes;
+
+use super::BackupBucket;
+use super::catalog::{LogPiece, PieceFormat};
+use super::objects::{ObjectPacker, StoredObject, sha256_hex};
+use crate::backup::references::explain_missing_object;
+use crate::backup::snapshot::SourceCollection;
+use crate::collection::{CollectionId, CollectionStatus};
+use crate::disk::fields::{Field, fields};
+use crate::error::{Code, Error, Result};
+use crate::ledger::{ArchivedObject, CheckDepth, StoredLeaf};
+use crate::proof::{Hash, LeafKind, Positions};
+use crate::shard::Shard;
+use crate::shard::open_collection::OpenCollection;
+use crate::shard::placement::transfer::TransferLeaf;
+
+/// A piece ends with the block that gives it this size before compression. An erasure sends its piece again.
+const PIECE_BYTES: u64 = 8 << 20;
+/// One call ends with the piece that gives it this size before compression. All its pieces are in memory.
+const BATCH_BYTES: usize = 32 << 20;
+
+/// About the size of a leaf without its body.
+const LEAF_BYTES: usize = 128;
+
+/// The end of a log at a snapshot.
+#[derive(Clone, Copy, Debug)]
+pub struct LogEnd {
+    pub id: CollectionId,
+    pub end_seq: u64,
+    pub head: Hash,
+    pub is_purged: bool,
+}
+
+/// A log that has changed since an earlier snapshot.
+#[derive(Clone, Copy, Debug)]
+pub struct LogGrowth {
+    pub before: LogEnd,
+    pub now: LogEnd,
+}
+
+/// Whole blocks that the backup lacks.
+#[derive(Clone, Copy, Debug)]
+pub struct BackupGap {
+    pub log: LogEnd,
+    pub first_seq: u64,
+    pub end_seq: u64,
+}
+
+/// The result of one call.
+#[derive(Clone, Debug, Default)]
+pub struct PieceBatch {
+    /// The pieces in the order of the gaps, each with its collection and the position of its first leaf.
+    pub pieces: Vec<(CollectionId, u64, LogPiece)>,
+    /// The number of their blocks.
+    pub blocks: u64,
+    /// Whether they may lack documents that were erased after the snapshot.
+    pub lacks_documents: bool,
+}
+
+fields! {
+    LogEnd { id, end_seq, head, is_purged }
+    LogGrowth { before, now }
+    BackupGap { log, first_seq, end_seq }
+    PieceBatch { pieces, blocks, lacks_documents }
+}
+
+/// The runs of earlier records that a log has erased while it grew, and the number of its archived leaves. `None` if
+/// it does not continue the earlier log.
+pub type LogChanges = Option<(Vec<(u64, u64)>, u64)>;
+
+impl LogEnd {
+    pub fn from_source(source: &SourceCollection) -> LogEnd {
+        let SourceCollection { end_seq, head, .. } = *source;
+        LogEnd { id: source.descriptor.id, end_seq, head, is_purged: source.is_purged() }
+    }
+
+    /// Runs `read` on the collection, if this replica has its log up to this end.
+    fn with_collection<T>(
+        &self,
+        shard: &Shard,
+        read: impl FnOnce(&OpenCollection) -> Result<T>,
+    ) -> Result<T> {
+        let current_collection = || {
+            let state = shard.snapshot();
+            let view = state.collections.get(&self.id).filter(|view| {
+                let status = view.descriptor.status;
+                status.has_all_leaves() && (self.is_purged || status != CollectionStatus::Purged)
+            });
+            view.map(|view| view.collection.clone()).ok_or_else(|| {
+                let detail =
+                    format!("collection {} was moved or purged during the backup", self.id);
+                Error::new(Code::Conflict, detail)
+            })
+        };
+        let collection = current_collection()?;
+        if collection.ledger.position().end_seq < self.end_seq {
+            shard.write_blocks()?;
+        }
+        let result =
+            collection.ledger.has_block(self.end_seq, &self.head).and_then(|has_last_block| {
+                let lacking =
+                    || format!("the replica lacks the last block of collection {}", self.id);
+                if has_last_block {
+                    read(&collection)
+                } else {
+                    Err(Error::new(Code::NotLeader, lacking()))
+                }
+            });
+        // Its files may have been deleted or emptied meanwhile.
+        current_collection().and(result)
+    }
+}
+
+/// Compares a log with its earlier state.
+pub fn find_changes(shard: &Shard, LogGrowth { before, now }: &LogGrowth) -> Result<LogChanges> {
+    now.with_collection(shard, |collection| {
+        let is_longer = before.end_seq <= now.end_seq;
+        if !is_longer || !collection.ledger.has_block(before.end_seq, &before.head)? {
+            return Ok(None);
+        }
+        // The leaves of a purged collection have no bodies, and all its pieces are sent again.
+        let new_seqs = before.end_seq..if now.is_purged { 0 } else { now.end_seq };
+        let erased = erased_by(collection, |seq| new_seqs.contains(&seq), 0, before.end_seq)?;
+        Ok(Some((erased.runs().to_vec(), collection.ledger.referable_end()?)))
+    })
+}
+
+/// The records from `first_seq` until `end_seq` that are erased by the leaves whose positions pass `is_selected`.
+fn erased_by(
+    collection: &OpenCollection,
+    is_selected: impl Fn(u64) -> bool,
+    first_seq: u64,
+    end_seq: u64,
+) -> Result<Positions> {
+    let erasures = collection.erasures_for_table();
+    let mut erased = Positions::default();
+    for leaf in &erasures.leaves {
+        if is_selected(leaf.seq) && leaf.first < end_seq && leaf.last >= first_seq {
+            erased.add(&collection.erasure_at(leaf.seq)?.positions.within(first_seq, end_seq));
+        }
+    }
+    Ok(erased)
+}
+
+/// Makes pieces for the first of the `gaps`. Returns them, and the objects that the caller has to store. With
+/// `copy_bucket`, archived segments are copied to this bucket. Otherwise the pieces refer to them.
+pub fn pack_gaps(
+    shard: &Shard,
+    packer: &ObjectPacker,
+    gaps: &[BackupGap],
+    copy_bucket: Option<&dyn BackupBucket>,
+) -> Result<(PieceBatch, Vec<(String, Bytes)>)> {
+    let mut builder = PieceBatchBuilder {
+        shard,
+        packer,
+        batch: PieceBatch::default(),
+        objects: Vec::new(),
+        bytes: 0,
+    };
+    for gap in gaps {
+        let mut remaining_gap = *gap;
+        while remaining_gap.first_seq < remaining_gap.end_seq && builder.bytes < BATCH_BYTES {
+            let piece = match copy_bucket {
+                Some(bucket) => builder.copy_piece(&remaining_gap, bucket)?,
+                None => builder.reference_piece(&remaining_gap)?,
+            };
+            let first_seq = std::mem::replace(&mut remaining_gap.first_seq, piece.end_seq);
+            builder.batch.pieces.push((remaining_gap.log.id, first_seq, piece));
+        }
+    }
+    Ok((builder.batch, builder.objects))
+}
+
+/// One call in progress. Its methods return the first piece of a gap.
+struct PieceBatchBuilder<'a> {
+    shard: &'a Shard,
+    packer: &'a ObjectPacker,
+    batch: PieceBatch,
+    objects: Vec<(String, Bytes)>,
+    /// The size of its pieces before compression.
+    bytes: usize,
+}
+
+impl PieceBatchBuilder<'_> {
+    fn reference_piece(&mut self, gap: &BackupGap) -> Result<LogPiece> {
+        let candidate = gap.log.with_collection(self.shard, |collection| {
+            collection.ledger.newest_reference_at(gap.first_seq)
+        });
+        let candidate = candidate.map_err(explain_missing_object)?;
+        let reference = match candidate
+            .filter(|it| it.end_seq() <= gap.end_seq && it.end_seq() < gap.log.end_seq)
+        {
+            Some(reference) if reference.first_seq() == gap.first_seq => reference,
+            // The next piece can be a reference again.
+            candidate => {
+                return self.leaves_piece(gap, candidate.map_or(gap.end_seq, |it| it.end_seq()));
+            }
+        };
+        // It may replace the last copy of these blocks.
+        reference
+            .check(&self.shard.env.archive, CheckDepth::Content)
+            .map_err(explain_missing_object)?;
+        // The segment was read, so this is the last piece of the call.
+        self.bytes += BATCH_BYTES;
+        let object = self.queue_object(&reference);
+        Ok(LogPiece {
+            end_seq: reference.end_seq(),
+            records: reference.records(),
+            format: PieceFormat::Reference,
+            object,
+        })
+    }
+
+    fn copy_piece(&mut self, gap: &BackupGap, bucket: &dyn BackupBucket) -> Result<LogPiece> {
+        let Some(object) = gap
+            .log
+            .with_collection(self.shard, |collection| collection.ledger.object_at(gap.first_seq))?
+        else {
+            return self.leaves_piece(gap, gap.end_seq);
+        };
+        let seqs = object.seqs();
+        let is_whole = seqs.start == gap.first_seq && seqs.end <= gap.end_seq;
+        let is_usable = !object.has_pending_erasure
+            && !gap.log.is_purged
+            && object.key().is_some() == self.packer.key.is_some();
+        match (is_whole && is_usable)
+            .then(|| self.copy_object(gap, &object, bucket))
+            .transpose()?
+            .flatten()
+        {
+            Some(piece) => Ok(piece),
+            None => self.leaves_piece(gap, seqs.end.min(gap.end_seq)),
+        }
+    }
+
+    /// `None` if the service does not make an intact copy. Reading the leaves then shows whether the object is
+    /// damaged.
+    fn copy_object(
+        &mut self,
+        gap: &BackupGap,
+        source: &ArchivedObject,
+        bucket: &dyn BackupBucket,
+    ) -> Result<Option<LogPiece>> {
+        let name = format!("{}/{}", self.packer.prefix, sha256_hex(source.name.as_bytes()));
+        if !bucket.copy(&source.object_store, &source.name, &name)? {
+            return Ok(None);
+        }
+        let Some(bytes) = bucket.get(&[&name])?.pop().flatten() else { return Ok(None) };
+        let leaves = gap.log.with_collection(self.shard, |collection| {
+            let read = || collection.ledger.leaves_of_object(&bytes, name.as_ref(), source.key());
+            collection.ledger.is_valid_copy(source, &bytes)?.then(read).transpose()
+        })?;
+        let Some(leaves) = leaves else { return Ok(None) };
+        let form = PieceFormat::Archived(sha256_hex(&bytes), source.key().cloned());
+        self.finish_piece(gap, &leaves, form, StoredObject { name, bytes: bytes.len() as u64 })
+            .map(Some)
+    }
+
+    /// A piece with leaves before `end_seq`.
+    fn leaves_piece(&mut self, gap: &BackupGap, end_seq: u64) -> Result<LogPiece> {
+        let log = gap.log;
+        let stored_leaves = log.with_collection(self.shard, |collection| {
+            collection.ledger.read_verified_blocks(gap.first_seq..end_seq, PIECE_BYTES)
+        })?;
+        let leaves = stored_leaves.iter().map(|leaf| {
+            let encoded = TransferLeaf::from_stored(log.id, leaf)?;
+            // The replica may not have deleted the documents of a purged collection yet.
+            Ok(if log.is_purged { TransferLeaf { salted_body: None, ..encoded } } else { encoded })
+        });
+        let object = self.queue_object(&leaves.collect::<Result<Vec<_>>>()?);
+        self.finish_piece(gap, &stored_leaves, PieceFormat::Leaves, object)
+    }
+
+    /// Counts `leaves`, which were read a moment ago, and returns their piece.
+    fn finish_piece(
+        &mut self,
+        gap: &BackupGap,
+        leaves: &[StoredLeaf],
+        format: PieceFormat,
+        object: StoredObject,
+    ) -> Result<LogPiece> {
+        let end_seq = gap.first_seq + leaves.len() as u64;
+        let is_later = |seq: u64| seq >= gap.log.end_seq;
+        let erased_later = gap.log.with_collection(self.shard, |collection| {
+            erased_by(collection, is_later, gap.first_seq, end_seq)
+        })?;
+        let count = |kind: LeafKind| leaves.iter().filter(|it| it.kind == kind).count() as u64;
+        self.bytes += leaves.iter().map(|leaf| LEAF_BYTES + leaf.body_len as usize).sum::<usize>();
+        self.batch.blocks += count(LeafKind::BlockHeader);
+        self.batch.lacks_documents |= !erased_later.is_empty();
+        Ok(LogPiece { end_seq, records: count(LeafKind::Record), format, object })
+    }
+
+    fn queue_object(&mut self, value: &impl Field) -> StoredObject {
+        let (object, content) = self.packer.pack(&*self.shard.env.host.random, value);
+        self.objects.push((object.name.clone(), content));
+        object
+    }
+}

@@ -1,0 +1,370 @@
+//! The ledgers of a folder that is not an open database: a backup, or a database that a restore is
+//! creating. They grow by whole blocks copied from other ledgers. Only blocks below the ends in the
+//! restart point are valid.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::archive::{Archive, SETTINGS_FILE};
+use crate::collection::CollectionId;
+use crate::database::recovery::{
+    FOLDERS, SHARD_NUMBER, make_folders, refuse_orphaned_data, take_lock,
+};
+use crate::disk::encryption::folder_keys::KEY_FILES;
+use crate::disk::if_exists::{list_if_exists, read_if_exists};
+use crate::disk::pool::FilePool;
+use crate::disk::replace::replace_file;
+use crate::disk::{Vfs, VfsLock};
+use crate::error::{Error, Result, Storage};
+use crate::host::Host;
+use crate::ledger::{
+    ArchiveDestination, Ledger, LedgerOptions, LedgerPosition, OldestLocalSegment,
+    SegmentUploadOptions,
+};
+use crate::limits::NOTE_BYTES_MAX;
+use crate::lsm::BlockCache;
+use crate::maps;
+use crate::proof::Positions;
+use crate::shard::restart_point::{self, RestartPoint};
+
+/// Limit of open files. They are closed when the copy is dropped.
+const FILE_HANDLES_MAX: usize = 16;
+const CACHE_BYTES: u64 = 4 << 20;
+
+/// The ledgers of a folder.
+#[derive(Debug)]
+pub(crate) struct LedgerCopies {
+    dir: PathBuf,
+    pub(super) vfs: Arc<dyn Vfs>,
+    pool: Arc<FilePool>,
+    cache: Arc<BlockCache>,
+    segment_bytes: u64,
+}
+
+/// How a copy treats the archived segments of its source.
+#[derive(Clone, Copy)]
+pub(crate) enum ArchiveCopyMode<'a> {
+    /// It copies only their stubs.
+    Reference,
+    /// It copies their blocks, and moves each segment to an archive of its own as soon as the callback returns true.
+    Rearchive(&'a ArchiveDestination, &'a dyn Fn(&OldestLocalSegment) -> Result<bool>),
+    /// It copies their blocks, and keeps them on the local disk.
+    CopyBlocks,
+}
+
+/// The result of copying one ledger.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LedgerCopyResult {
+    /// The end of the copy; everything before it is durable.
+    pub end: LedgerPosition,
+    /// Blocks that this call added, and their bytes.
+    pub blocks: u64,
+    pub bytes: u64,
+}
+
+/// The beginning of a copied ledger whose segments are in an archive.
+struct ArchivedStart {
+    /// The length of the blocks that had to be copied for it.
+    bytes: u64,
+    /// The leaves before this one are not read back from the local disk.
+    end_seq: u64,
+}
+
+impl LedgerCopies {
+    /// Refers to the ledgers in `dir` without accessing any file.
+    pub fn new(host: &Host, dir: &Path, segment_bytes: u64) -> Self {
+        let vfs = host.vfs.clone();
+        let dir = dir.to_owned();
+        let pool = Arc::new(FilePool::new(vfs.clone(), FILE_HANDLES_MAX));
+        LedgerCopies {
+            dir,
+            vfs,
+            pool,
+            cache: Arc::new(BlockCache::new(CACHE_BYTES)),
+            segment_bytes,
+        }
+    }
+
+    /// Lets its ledgers read archived segments.
+    pub fn with_archive(self, archive: &Arc<Archive>) -> Self {
+        self.pool.set_archive(archive);
+        self
+    }
+
+    /// The free space of its disk, if the system reports it.
+    pub fn free_bytes(&self) -> Result<Option<u64>> {
+        self.vfs.free_bytes(&self.dir).during("check the space of", &self.dir)
+    }
+
+    /// The runs that an audit keeps in the folder of a collection.
+    pub fn maps(&self, id: CollectionId) -> maps::RunFolder {
+        maps::RunFolder::new(self.pool.clone(), self.folder(id).join(maps::MAPS_FOLDER), id.0)
+    }
+
+    /// The folder of a collection.
+    pub(super) fn folder(&self, id: CollectionId) -> PathBuf {
+        self.dir.join("collections").join(id.folder())
+    }
+
+    /// A ledger that ends at `position`.
+    pub fn ledger(&self, id: CollectionId, position: LedgerPosition) -> Ledger {
+        let options = LedgerOptions { segment_bytes: self.segment_bytes, ..Default::default() };
+        let pool = self.pool.clone();
+        let cache = self.cache.clone();
+        Ledger::open(pool, cache, self.folder(id), id.0, options, position)
+    }
+
+    /// Opens the ledger of `id`, which ends at `start`, to add blocks from elsewhere.
+    pub fn open_for_append(&self, id: CollectionId, start: LedgerPosition) -> Result<Ledger> {
+        let ledger = self.ledger(id, start);
+        let folder = self.folder(id);
+        self.vfs.create_dir(&folder).during("create folder", &folder)?;
+        ledger.truncate()?;
+        Ok(ledger)
+    }
+
+    /// Appends the blocks of `source` up to `end_seq` to the ledger of `id`, which ends at `start`.
+    /// Then it reads the written blocks back and compares the root and the last header with those
+    /// of `source`.
+    pub fn append_from(
+        &self,
+        id: CollectionId,
+        start: LedgerPosition,
+        source: &Ledger,
+        end_seq: u64,
+        archived: ArchiveCopyMode<'_>,
+    ) -> Result<LedgerCopyResult> {
+        let ledger = self.ledger(id, start);
+        if start.end_seq >= end_seq {
+            let bytes = ledger.copy_blocks(source, end_seq)?;
+            return Ok(LedgerCopyResult { end: start, blocks: 0, bytes });
+        }
+        let folder = self.folder(id);
+        self.vfs.create_dir(&folder).during("create folder", &folder)?;
+        // Remove blocks that an interrupted copy left after the end in the restart point.
+        ledger.truncate()?;
+        let ArchivedStart { bytes: first_bytes, end_seq: checked_seq } = match archived {
+            ArchiveCopyMode::Reference => append_references(&ledger, source, end_seq)?,
+            ArchiveCopyMode::Rearchive(destination, is_due) => {
+                copy_and_archive(&ledger, source, end_seq, destination, is_due)?
+            }
+            ArchiveCopyMode::CopyBlocks => ArchivedStart { bytes: 0, end_seq: 0 },
+        };
+        let bytes = first_bytes + ledger.copy_blocks(source, end_seq)?;
+        let end = ledger.sync()?;
+        // The last header contains the root of all leaves before it, so equal headers and equal
+        // roots mean equal ledgers.
+        let is_same = end.head_hash == source.verified_head_hash(end_seq)?
+            && ledger.recompute_root(start.end_seq.max(checked_seq))? == ledger.root()?;
+        if !is_same {
+            return Err(Error::corrupt(
+                &folder,
+                0,
+                "the copied blocks differ when they are read back",
+            ));
+        }
+        Ok(LedgerCopyResult { end, blocks: end.blocks - start.blocks, bytes })
+    }
+
+    /// Replaces the ledger of `id` by a copy of the files of `source`, of which parts are lost. See
+    /// [`Ledger::salvage`].
+    pub fn salvage(
+        &self,
+        id: CollectionId,
+        source: &Ledger,
+        is_lost: &dyn Fn(&Error) -> bool,
+    ) -> Result<Positions> {
+        self.open_for_append(id, LedgerPosition::default())?.salvage(source, is_lost)
+    }
+
+    /// Reads and hashes the local segments of a ledger that ends at `end`, and compares its head and root with the
+    /// stored ones.
+    #[cfg(feature = "cluster")]
+    pub fn check(&self, id: CollectionId, end: LedgerPosition) -> Result<()> {
+        let ledger = self.ledger(id, end);
+        ledger.truncate()?;
+        let is_same = ledger.verified_head_hash(end.end_seq)? == end.head_hash
+            && ledger.recompute_root(ledger.archived_end()?)? == ledger.root()?;
+        match is_same {
+            true => Ok(()),
+            false => Err(Error::corrupt(&self.folder(id), 0, "the copy differs from its source")),
+        }
+    }
+
+    /// Erases all documents of a purged collection, including those copied before the purge.
+    /// Returns the new end of the ledger.
+    pub fn purge(&self, id: CollectionId, end: LedgerPosition) -> Result<LedgerPosition> {
+        self.maps(id).clear()?;
+        let ledger = self.ledger(id, end);
+        ledger.purge_bodies()?;
+        Ok(ledger.position())
+    }
+
+    /// Whether an erasure or a purge has passed over damage in the ledger of `id`.
+    pub fn has_unrepaired_damage(&self, id: CollectionId) -> bool {
+        self.pool
+            .damages()
+            .list()
+            .iter()
+            .any(|it| !it.is_repaired && it.file.starts_with(self.folder(id)))
+    }
+
+    /// Erases the documents of the records `erased_seqs`, which were copied before their erasure. Returns the new end
+    /// of the ledger, or `corrupt` if one of their segments is damaged.
+    pub fn erase(
+        &self,
+        id: CollectionId,
+        end: LedgerPosition,
+        erased_seqs: &Positions,
+    ) -> Result<LedgerPosition> {
+        let ledger = self.ledger(id, end);
+        ledger.hide(erased_seqs);
+        ledger.erase(erased_seqs, &|| {}).and_then(|()| ledger.check_frames(erased_seqs))?;
+        Ok(ledger.position())
+    }
+
+    /// Copies the last signed checkpoint of a collection from the folder `from`, if there is one.
+    pub fn copy_checkpoint(&self, id: CollectionId, from: &Path) -> Result<()> {
+        let path = from.join("checkpoint");
+        let checkpoint = read_if_exists(&*self.vfs, &path, NOTE_BYTES_MAX)?;
+        checkpoint.map_or(Ok(()), |checkpoint| self.store_checkpoint(id, &checkpoint))
+    }
+
+    /// Whether the file with the last signed checkpoint of a collection exists.
+    pub(super) fn has_checkpoint(&self, id: CollectionId) -> Result<bool> {
+        let entries = list_if_exists(&*self.vfs, &self.folder(id))?;
+        Ok(entries.iter().any(|entry| entry.name == "checkpoint"))
+    }
+
+    /// Stores the last signed checkpoint of a collection.
+    pub fn store_checkpoint(&self, id: CollectionId, checkpoint: &[u8]) -> Result<()> {
+        replace_file(&*self.vfs, &self.checkpoint_path(id), checkpoint)
+    }
+
+    /// The file with the last signed checkpoint of a collection.
+    pub(super) fn checkpoint_path(&self, id: CollectionId) -> PathBuf {
+        self.folder(id).join("checkpoint")
+    }
+
+    /// Stores the restart point, which makes all copied blocks valid at once.
+    pub fn store_restart_point(
+        &self,
+        restart: &RestartPoint,
+        database_id: CollectionId,
+    ) -> Result<()> {
+        let folder = self.dir.join("collections");
+        self.vfs.sync_dir(&folder).during("sync folder", &folder)?;
+        restart.store(&*self.vfs, &self.dir, database_id, SHARD_NUMBER)
+    }
+
+    /// Gives a new backup folder a restart point without collections. Without one, the ledgers of an interrupted first
+    /// backup would look like a damaged database, and no backup could use the folder again.
+    pub fn begin_backup(&self, existing: &RestartPoint, database_id: CollectionId) -> Result<()> {
+        if existing.copy_state.is_some() {
+            return Ok(());
+        }
+        let empty = RestartPoint {
+            copy_state: Some(restart_point::CopyState::Backup),
+            ..RestartPoint::default()
+        };
+        self.store_restart_point(&empty, database_id)
+    }
+}
+
+/// Adds the archived segments of `source` before `end_seq` to `ledger` as references. Returns the length of the blocks
+/// that it had to copy, and the end of the last reference.
+fn append_references(ledger: &Ledger, source: &Ledger, end_seq: u64) -> Result<ArchivedStart> {
+    let mut bytes = 0;
+    let mut referred_seq = 0;
+    let next_seq = || ledger.position().end_seq;
+    while let Some(reference) = source.reference_at(next_seq())?
+        && reference.end_seq() < end_seq
+        && ledger.accepts_references()?
+    {
+        if reference.first_seq() < next_seq() {
+            // The last backup has ended within this segment.
+            bytes += ledger.copy_blocks(source, reference.end_seq())?;
+        } else {
+            ledger.append_reference(&reference)?;
+            referred_seq = reference.end_seq();
+        }
+    }
+    Ok(ArchivedStart { bytes, end_seq: referred_seq })
+}
+
+/// Copies the blocks of `source` before `end_seq`, and moves each full segment to `destination` if it `is_due`. So the
+/// disk needs no more space than that of the original. Returns the length of the blocks, and the end of those that
+/// were moved.
+fn copy_and_archive(
+    ledger: &Ledger,
+    source: &Ledger,
+    end_seq: u64,
+    destination: &ArchiveDestination,
+    is_due: &dyn Fn(&OldestLocalSegment) -> Result<bool>,
+) -> Result<ArchivedStart> {
+    let upload_options = SegmentUploadOptions {
+        destination,
+        may_create: true,
+        awaits_erasures: false,
+        renews_keys: true,
+        cancel: &|| Ok(()),
+    };
+    let mut bytes = 0;
+    while ledger.position().end_seq < end_seq {
+        // This ends after one block.
+        bytes += ledger.copy_blocks(source, ledger.position().end_seq + 1)?;
+        if let Some(oldest) = ledger.oldest_local()?
+            && is_due(&oldest)?
+        {
+            ledger.sync()?;
+            ledger.archive_segment(oldest.number, &upload_options)?;
+        }
+    }
+    Ok(ArchivedStart { bytes, end_seq: ledger.archived_end()? })
+}
+
+/// Prepares a folder for a copy. `check` accepts or refuses it by its restart point. It runs twice:
+/// first without changing the folder, then under the folder's lock. A folder without a restart
+/// point must contain no foreign files.
+pub(crate) fn prepare_folder<T>(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    check: impl Fn(Option<(CollectionId, RestartPoint)>) -> Result<T>,
+) -> Result<(Box<dyn VfsLock>, T)> {
+    check_folder(vfs, dir, &check)?;
+    let lock = take_lock(vfs, dir, true)?;
+    let check_result = check_folder(vfs, dir, &check)?;
+    make_folders(vfs, dir, &FOLDERS)?;
+    Ok((lock, check_result))
+}
+
+/// The check of [`prepare_folder`]. It changes nothing.
+pub(crate) fn check_folder<T>(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    check: impl Fn(Option<(CollectionId, RestartPoint)>) -> Result<T>,
+) -> Result<T> {
+    let existing = RestartPoint::load(vfs, dir, SHARD_NUMBER)?;
+    if existing.is_none() {
+        refuse_foreign_files(vfs, dir)?;
+    }
+    check(existing)
+}
+
+/// Refuses a folder that contains anything except what an interrupted creation leaves, or what a new file system has.
+fn refuse_foreign_files(vfs: &dyn Vfs, dir: &Path) -> Result<()> {
+    let entries = list_if_exists(vfs, dir)?;
+    let is_expected = |name: &str| {
+        ["LOCK", SETTINGS_FILE, "lost+found"].contains(&name)
+            || FOLDERS.contains(&name)
+            || name.starts_with(KEY_FILES[0])
+    };
+    match entries.iter().find(|entry| !is_expected(&entry.name)) {
+        Some(other) => Err(Error::invalid(format!(
+            "{} is not empty: it contains {}; name a new folder",
+            dir.display(),
+            other.name
+        ))),
+        None => refuse_orphaned_data(vfs, dir),
+    }
+}

@@ -1,0 +1,133 @@
+//! Which copy of a database continues a backup. A restored database has the id of its original, so the id does not
+//! distinguish them. The generation of the system collection does: each restore raises it, and nothing else changes
+//! it.
+
+use std::path::Path;
+
+use crate::backup::direct::BackupBucket;
+use crate::backup::direct::catalog::BackupCatalog;
+use crate::backup::direct::objects::ObjectUnpacker;
+use crate::backup::ledger_copy::LedgerCopies;
+use crate::backup::{BackupManager, restore};
+use crate::collection::CollectionId;
+use crate::database::Database;
+use crate::disk::Vfs;
+use crate::disk::encryption::EncryptedVfs;
+use crate::error::{Code, Error, Result};
+use crate::proof;
+use crate::shard::Shard;
+
+impl Database {
+    /// The number of this copy of the database: 1 for the original, and a larger one after each restore.
+    pub fn generation(&self) -> u64 {
+        database_generation(&self.shard)
+    }
+}
+
+impl BackupManager<'_> {
+    /// The [generation](Database::generation) of the database that has made the backup in `dir`. `None` if there is no
+    /// backup.
+    pub fn backup_generation(&self, dir: &Path) -> Result<Option<u64>> {
+        let env = &self.shard.env;
+        let newest = self.newest_state(dir)?;
+        let Some(end) = newest.collections.get(&env.database_id) else { return Ok(None) };
+        let copy = LedgerCopies::new(&env.host, dir, env.tuning.ledger_segment_bytes);
+        let backup_ledger = copy.ledger(env.database_id, *end);
+
+        // Usually the backup has the beginning of the own system collection, with its last restore. Then nothing is
+        // scanned.
+        let state = self.shard.snapshot();
+        let system = &state.collections[&state.system_id];
+        let last_restore = system
+            .collection
+            .newest_revision(system.descriptor.key().as_bytes(), system.end_seq)?;
+        let tiles = system.collection.ledger.tiles();
+        if last_restore.is_none_or(|hit| hit.seq < end.end_seq)
+            && end.end_seq <= tiles.size()
+            && proof::root_at(&tiles, end.end_seq)? == backup_ledger.root()?
+        {
+            return Ok(Some(database_generation(self.shard)));
+        }
+        let descriptors = restore::read_descriptors(&backup_ledger, u64::MAX)?;
+        Ok(Some(descriptors.get(&env.database_id).map_or(1, |system| system.log_generation())))
+    }
+
+    /// Whether the backup in `dir` has blocks that this database lacks, so that it cannot continue this backup.
+    pub fn is_behind_folder(&self, dir: &Path) -> Result<bool> {
+        // `dir` can be temporary, and the file system of the database would keep its keys for ever.
+        let host = &self.shard.env.host;
+        let encryption = host.vfs.encryption();
+        let encryption = encryption
+            .map(|it| EncryptedVfs::new(it.inner().clone(), host.random.clone(), it.master_key()));
+        let vfs: &dyn Vfs = encryption.as_ref().map_or(&*host.vfs, |encryption| encryption);
+        let (_, newest) = restore::load_backup(vfs, dir)?;
+        for (id, end) in newest.collections {
+            if self.lacks_block(id, end.end_seq, &end.head_hash)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// [`BackupManager::is_behind_folder`] for a direct backup.
+    pub fn is_behind_bucket(&self, bucket: &dyn BackupBucket) -> Result<bool> {
+        let head = bucket.head()?;
+        let unpacker = ObjectUnpacker::new(&self.shard.env.host, bucket, &head, true)?;
+        for (id, log) in unpacker.read::<BackupCatalog>(&head.catalog)?.logs {
+            if self.lacks_block(id, log.source.end_seq, &log.source.head)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// False for the collections of other groups, which this node may not have.
+    fn lacks_block(&self, id: CollectionId, end_seq: u64, head: &proof::Hash) -> Result<bool> {
+        let state = self.shard.snapshot();
+        match state.collections.get(&id).filter(|view| view.descriptor.status.is_owned_here()) {
+            Some(view) => Ok(!view.collection.ledger.has_block(end_seq, head)?),
+            None => Ok(state.groups().is_none()),
+        }
+    }
+
+    /// Names the cause if a backup into `dir` has failed because another copy of the database has continued it.
+    pub(super) fn explain_mismatch(&self, dir: &Path, error: Error) -> Error {
+        if error.code() != Code::IntegrityViolation {
+            return error;
+        }
+        match self.backup_generation(dir) {
+            Ok(Some(generation)) if generation > database_generation(self.shard) => {
+                taken_over_error(&dir.display().to_string(), generation)
+            }
+            Ok(Some(generation)) if generation < database_generation(self.shard) => {
+                behind_original_error(&dir.display().to_string())
+            }
+            Ok(_) => error,
+            Err(read_error) => {
+                error.note(format!("its system collection cannot be read: {}", read_error.detail()))
+            }
+        }
+    }
+}
+
+fn database_generation(shard: &Shard) -> u64 {
+    let state = shard.snapshot();
+    state.collections[&state.system_id].descriptor.log_generation()
+}
+
+/// The error of a database whose backups in `location` were continued by its restored copy with this generation.
+pub fn taken_over_error(location: &str, generation: u64) -> Error {
+    let detail = format!(
+        "a restored copy of this database (restore-{generation}) has continued the backups in {location}, so a restore from there \
+         returns the records of this copy; use a new destination for the backups of this database"
+    );
+    Error::new(Code::PreconditionFailed, detail)
+}
+
+/// The error of a restored database that lacks records of the backup in `location`.
+pub fn behind_original_error(location: &str) -> Error {
+    let detail = format!(
+        "this database was restored, and the backup in {location} has later records of its original; use a new destination"
+    );
+    Error::new(Code::PreconditionFailed, detail)
+}

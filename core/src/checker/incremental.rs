@@ -1,0 +1,118 @@
+//! Incremental verification: continues after the leaves that earlier runs have verified. The checker reads and
+//! compares, and an [`AuditState`] stores the results.
+
+use super::{LogChecker, SignedLog};
+use crate::api::CollectionInfo;
+use crate::api::leaves::VerifiedLeaf;
+use crate::error::{Code, Error, Result};
+use crate::verify::VerifyReport;
+use crate::verify::retention_audit::LogSummary;
+
+/// Leaves that are verified before the progress is stored.
+const LEAVES_PER_SAVE: u64 = 1 << 20;
+
+/// What an auditor or a monitor remembers between runs. The newest checkpoints are in the state file of the database's handle.
+pub trait AuditState {
+    /// Whether the log `origin`, of which the verifier keys have a checkpoint, must still exist.
+    fn expects_log(&self, origin: &str) -> bool;
+
+    /// Gets the `listed` collections, and the origins of the checkpoints that are compared. Returns the names of the collections to follow.
+    fn begin(&mut self, listed: &[CollectionInfo], pinned: Vec<String>) -> Result<Vec<String>>;
+
+    /// Receives the response to a request for a checkpoint. All responses arrive before the first leaf is read.
+    fn on_checkpoint(&mut self, log: Option<&SignedLog>) -> Result<()>;
+
+    /// Decides whether a log may be remembered, for example by its witnesses. Returns false if it is only compared.
+    fn admit(&mut self, log: &SignedLog) -> Result<bool>;
+
+    /// Returns where the reading of a log continues.
+    fn resume(&mut self, log: &SignedLog) -> Result<ResumePosition>;
+
+    /// Gets the next verified leaves. An empty batch shows that the search for an erasure has made progress.
+    fn store_leaves(&mut self, log: &SignedLog, leaves: Vec<VerifiedLeaf>) -> Result<()>;
+
+    /// Judges the new ones among the leaves since the last call. `end_seq` is their end, or `None` if the reading has failed.
+    fn save_progress(
+        &mut self,
+        log: &SignedLog,
+        new_leaves: &LogSummary,
+        end_seq: Option<u64>,
+    ) -> Result<()>;
+
+    /// Gets the outcome for the collection `name`. An error of this call ends the run.
+    fn finish_collection(&mut self, name: &str, outcome: Result<&SignedLog>) -> Result<()>;
+}
+
+/// Where the reading of a log continues.
+#[derive(Clone, Copy, Debug)]
+pub struct ResumePosition {
+    /// The first leaf that the audit state needs, for example for its copy.
+    pub first_seq: u64,
+    /// The first leaf that is not judged yet.
+    pub new_seq: u64,
+}
+
+impl SignedLog {
+    /// Passes the leaves that `audit_state` lacks to it, and returns the summary of the new ones. `progress` gets the
+    /// number of these.
+    pub fn read_new_leaves(
+        &self,
+        audit_state: &mut dyn AuditState,
+        progress: &dyn Fn(u64),
+    ) -> Result<LogSummary> {
+        let ResumePosition { mut first_seq, new_seq } = audit_state.resume(self)?;
+        let size = self.checkpoint().size;
+        let mut total = LogSummary::new(&self.name);
+        loop {
+            let end_seq = size.min(first_seq + LEAVES_PER_SAVE);
+            let mut new_leaves = LogSummary::new(&self.name);
+            let read = self.collection().leaves_verified(first_seq, end_seq).and_then(|batches| {
+                for leaves in batches {
+                    let leaves = leaves?;
+                    for it in leaves.iter().filter(|it| it.leaf.seq >= new_seq) {
+                        new_leaves.add_received(
+                            &it.leaf.as_ref(),
+                            it.opening.as_ref().map(|(_, body)| body),
+                        );
+                    }
+                    progress(new_leaves.seqs.end.saturating_sub(new_seq));
+                    audit_state.store_leaves(self, leaves)?;
+                }
+                Ok(())
+            });
+            // A copy also has the leaves before a failure, so their removals are judged in any case.
+            let save_result =
+                audit_state.save_progress(self, &new_leaves, read.is_ok().then_some(end_seq));
+            read.and(save_result)?;
+            total.append(new_leaves);
+            first_seq = end_seq;
+            if first_seq == size {
+                return Ok(total);
+            }
+        }
+    }
+}
+
+impl LogChecker<'_> {
+    /// Compares a log with the pinned checkpoints, and reads its new leaves. Returns their summary.
+    pub(super) fn verify_new_leaves(
+        &self,
+        log: &SignedLog,
+        audit_state: &mut dyn AuditState,
+        progress: &dyn Fn(u64),
+    ) -> Result<LogSummary> {
+        let mut report = VerifyReport::default();
+        for pinned in self.pinned_checkpoints.iter().filter(|it| it.collection() == log.name) {
+            self.check_consistency(pinned, log, &mut report)?;
+            if let Some(fault) = report.faults.pop() {
+                let error =
+                    Error::new(Code::IntegrityViolation, fault.what).with_reason(fault.reason);
+                return Err(error.within("compared with the checkpoint in your file"));
+            }
+        }
+        match audit_state.admit(log)? {
+            true => log.read_new_leaves(audit_state, progress),
+            false => Ok(LogSummary::new(&log.name)),
+        }
+    }
+}

@@ -1,0 +1,490 @@
+//! Batches single inserts, reads and requests for receipts of several callers into shared gRPC calls, because such a
+//! call costs more than the work that it asks for.
+//!
+//! ```text
+//!   caller ──▶ queue ──▶ sender, a task ──▶ Insert or InsertEach, Get or GetEach, Prove or ProveEach
+//!      ▲                     │
+//!      └───── response ◀─────┘    a caller without a response makes the call itself
+//! ```
+//!
+//! A request is sent at once if no call is in flight. Otherwise it waits in the queue, and the next call
+//! carries all waiting requests. If the call in flight is slow, a waiting caller starts another sender after
+//! `BATCH_WAIT_MAX`. So slow calls and long distances delay other callers by a few milliseconds at most.
+//!
+//! In a cluster with several groups, each group has queues of its own, because a node executes a shared call in the group
+//! of its first request. Requests for other groups get no response. Their callers then make the call themselves, and
+//! so the client learns their group.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use blockdb_proto::v1::insert_each_result::Result as Inserted;
+use blockdb_proto::{Message, v1};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tonic::Status;
+
+use crate::client::routes::{GROUPS_MAX, insert_bounded};
+use crate::client::status::{decode_error, error_of, is_unknown_method};
+use crate::client::transport::{
+    BoxedFuture, ClientTransport, GrpcClient, RETRY_DELAY_MIN, RetryPolicy, calling, is_transient,
+};
+use crate::error::Result;
+use crate::host::batch_delay;
+use crate::limits::RESPONSE_BYTES_MAX;
+use crate::transaction::locks::EnclosingTransactions;
+
+/// How long a request waits for a call that is in flight. Calls to a near server are faster.
+const BATCH_WAIT_MAX: Duration = Duration::from_millis(5);
+/// Maximum number of requests in one call. Each waits for the responses to all others.
+const REQUESTS_MAX: usize = 256;
+/// Larger requests are sent alone. So a call stays below 4 MiB, which gRPC servers accept by default.
+const REQUEST_BYTES_MAX: usize = 15 << 10;
+const _: () = assert!(REQUESTS_MAX * (REQUEST_BYTES_MAX + 4) <= RESPONSE_BYTES_MAX);
+
+/// The result of a shared call: a response for each request, in their order. Callers without a response make the
+/// call themselves.
+type BatchFuture<A> = BoxedFuture<Result<Vec<Option<Result<A>>>, Status>>;
+
+/// The shared calls of a client.
+#[derive(Debug)]
+pub struct CallBatcher {
+    inserts: GroupBatchers<v1::InsertRequest, v1::Record>,
+    gets: GroupBatchers<v1::GetRequest, v1::GetResponse>,
+    proofs: GroupBatchers<v1::ProveRequest, v1::Receipt>,
+}
+
+impl Default for CallBatcher {
+    fn default() -> Self {
+        CallBatcher {
+            inserts: GroupBatchers::new(insert_all),
+            gets: GroupBatchers::new(get_all),
+            proofs: GroupBatchers::new(prove_all),
+        }
+    }
+}
+
+impl CallBatcher {
+    /// Inserts a record. The response lacks the document if it is the one in the request.
+    pub async fn insert(
+        &self,
+        transport: &Arc<ClientTransport>,
+        request: v1::InsertRequest,
+    ) -> Result<v1::Record> {
+        let deadline = Instant::now() + transport.timeout();
+        let group = transport.group_of(&request.collection);
+        // Within the function of a transaction, the call needs a header of its own.
+        if EnclosingTransactions::remote().is_empty()
+            && let Some(record) = self.inserts.submit(transport, group, &request, deadline).await?
+        {
+            return Ok(record);
+        }
+        let destination = transport.leader_of(&request.collection);
+        transport
+            .call(deadline, RetryPolicy::Idempotent, &destination, calling!(insert, request))
+            .await
+    }
+
+    /// Reads a record.
+    pub async fn get(
+        &self,
+        transport: &Arc<ClientTransport>,
+        request: v1::GetRequest,
+    ) -> Result<v1::GetResponse> {
+        let deadline = Instant::now() + transport.timeout();
+        let group = transport.group_of(&request.collection);
+        if let Some(found) = self.gets.submit(transport, group, &request, deadline).await? {
+            return Ok(found);
+        }
+        let destination = transport.reader_of(&request.collection);
+        transport
+            .call(deadline, RetryPolicy::Idempotent, &destination, calling!(get, request))
+            .await
+    }
+
+    /// Requests the receipt of a record.
+    pub async fn prove(
+        &self,
+        transport: &Arc<ClientTransport>,
+        request: v1::ProveRequest,
+    ) -> Result<v1::Receipt> {
+        let deadline = Instant::now() + transport.timeout();
+        let group = transport.group_of(&request.collection);
+        if EnclosingTransactions::remote().is_empty()
+            && let Some(receipt) = self.proofs.submit(transport, group, &request, deadline).await?
+        {
+            return Ok(receipt);
+        }
+        let destination = transport.leader_of(&request.collection);
+        transport
+            .call(deadline, RetryPolicy::Idempotent, &destination, calling!(prove, request))
+            .await
+    }
+}
+
+/// Sends a single insert with `Insert`, and several with `InsertEach`.
+fn insert_all(
+    transport: Arc<ClientTransport>,
+    inserts: Vec<v1::InsertRequest>,
+) -> BatchFuture<v1::Record> {
+    Box::pin(async move {
+        let destination =
+            transport.leader_of(inserts.first().map_or("", |first| &first.collection));
+        let inserts = match <[_; 1]>::try_from(inserts) {
+            Err(inserts) => inserts,
+            Ok([insert]) => {
+                let send = |mut client: GrpcClient| async move { client.insert(insert).await };
+                let record = transport.call_once(&destination, send).await;
+                return Ok(vec![Some(record.map_err(|status| error_of(&status)))]);
+            }
+        };
+        let request = v1::InsertEachRequest { inserts };
+        let send = |mut client: GrpcClient| async move { client.insert_each(request).await };
+        let results = transport.call_once(&destination, send).await?.results.into_iter();
+        let responses = results.map(|result| {
+            result.result.map(|result| match result {
+                Inserted::Record(record) => Ok(record),
+                Inserted::Status(status) => Err(decode_error(status)),
+            })
+        });
+        Ok(responses.collect())
+    })
+}
+
+/// Sends a single read with `Get`, and several with `GetEach`.
+fn get_all(
+    transport: Arc<ClientTransport>,
+    gets: Vec<v1::GetRequest>,
+) -> BatchFuture<v1::GetResponse> {
+    Box::pin(async move {
+        let destination = transport.reader_of(gets.first().map_or("", |first| &first.collection));
+        let gets = match <[_; 1]>::try_from(gets) {
+            Err(gets) => gets,
+            Ok([get]) => {
+                let send = |mut client: GrpcClient| async move { client.get(get).await };
+                let found = transport.call_once(&destination, send).await;
+                return Ok(vec![Some(found.map_err(|status| error_of(&status)))]);
+            }
+        };
+        let request = v1::GetEachRequest { gets };
+        let send = |mut client: GrpcClient| async move { client.get_each(request).await };
+        let results = transport.call_once(&destination, send).await?.results.into_iter();
+        Ok(results.map(|result| result.found.map(Ok)).collect())
+    })
+}
+
+/// Sends a single request for a receipt with `Prove`, and several with `ProveEach`.
+fn prove_all(
+    transport: Arc<ClientTransport>,
+    proofs: Vec<v1::ProveRequest>,
+) -> BatchFuture<v1::Receipt> {
+    Box::pin(async move {
+        let destination = transport.leader_of(proofs.first().map_or("", |first| &first.collection));
+        let proofs = match <[_; 1]>::try_from(proofs) {
+            Err(proofs) => proofs,
+            Ok([proof]) => {
+                let send = |mut client: GrpcClient| async move { client.prove(proof).await };
+                let receipt = transport.call_once(&destination, send).await;
+                return Ok(vec![Some(receipt.map_err(|status| error_of(&status)))]);
+            }
+        };
+        let request = v1::ProveEachRequest { proofs };
+        let send = |mut client: GrpcClient| async move { client.prove_each(request).await };
+        let results = transport.call_once(&destination, send).await?.results.into_iter();
+        Ok(results.map(|result| result.found.map(Ok)).collect())
+    })
+}
+
+/// The queues for requests of one kind.
+#[derive(Debug)]
+struct GroupBatchers<Q, A> {
+    /// For collections whose group is unknown. These are all collections unless the cluster has several groups.
+    ungrouped: Arc<RequestBatcher<Q, A>>,
+    /// A queue that is removed from here still sends its requests, because its sender owns it too.
+    groups: Mutex<HashMap<u32, Arc<RequestBatcher<Q, A>>>>,
+}
+
+impl<Q: Message + Clone + 'static, A: Send + 'static> GroupBatchers<Q, A> {
+    fn new(send_batch: fn(Arc<ClientTransport>, Vec<Q>) -> BatchFuture<A>) -> Self {
+        GroupBatchers { ungrouped: RequestBatcher::new(send_batch), groups: Mutex::default() }
+    }
+
+    /// [`RequestBatcher::submit`] with the queue of `group`.
+    async fn submit(
+        &self,
+        transport: &Arc<ClientTransport>,
+        group: Option<u32>,
+        request: &Q,
+        deadline: Instant,
+    ) -> Result<Option<A>> {
+        let group_batcher = group.map(|group| self.for_group(group));
+        group_batcher.as_ref().unwrap_or(&self.ungrouped).submit(transport, request, deadline).await
+    }
+
+    fn for_group(&self, group: u32) -> Arc<RequestBatcher<Q, A>> {
+        let mut groups = self.groups.lock();
+        if let Some(batcher) = groups.get(&group) {
+            return batcher.clone();
+        }
+        let batcher = RequestBatcher::new(self.ungrouped.send_batch);
+        insert_bounded(&mut groups, GROUPS_MAX, group, batcher.clone());
+        batcher
+    }
+}
+
+/// Requests of one kind that wait for the next call.
+#[derive(Debug)]
+struct RequestBatcher<Q, A> {
+    /// Callers add requests, and the newest sender takes them. The lock is never held during a
+    /// call.
+    queue: Mutex<RequestQueue<Q, A>>,
+    /// Sends requests in one call.
+    send_batch: fn(Arc<ClientTransport>, Vec<Q>) -> BatchFuture<A>,
+    /// Whether the server is of an earlier version, which does not know shared calls.
+    is_unsupported: AtomicBool,
+}
+
+/// The waiting requests and their senders, guarded by `RequestBatcher::queue`.
+#[derive(Debug)]
+struct RequestQueue<Q, A> {
+    /// The requests that were not sent yet, oldest first. Each has the channel for its response.
+    waiting: VecDeque<(Q, ReplySender<A>)>,
+    /// Number of requests that have left the queue.
+    sent_count: u64,
+    /// Number of senders so far. Only the last one takes requests from the queue.
+    last_sender: u64,
+    /// Whether the last sender is running.
+    is_sending: bool,
+}
+
+/// Passes the response to a caller. If it is dropped instead, the caller makes the call itself.
+type ReplySender<A> = oneshot::Sender<Result<A>>;
+
+impl<Q: Message + Clone + 'static, A: Send + 'static> RequestBatcher<Q, A> {
+    fn new(send_batch: fn(Arc<ClientTransport>, Vec<Q>) -> BatchFuture<A>) -> Arc<Self> {
+        let queue = RequestQueue {
+            waiting: VecDeque::new(),
+            sent_count: 0,
+            last_sender: 0,
+            is_sending: false,
+        };
+        Arc::new(RequestBatcher {
+            queue: Mutex::new(queue),
+            send_batch,
+            is_unsupported: AtomicBool::new(false),
+        })
+    }
+
+    /// Sends `request` in a shared call and waits for the response. Returns `None` if the caller has to make the
+    /// call itself.
+    async fn submit(
+        self: &Arc<Self>,
+        transport: &Arc<ClientTransport>,
+        request: &Q,
+        deadline: Instant,
+    ) -> Result<Option<A>> {
+        transport.check_open()?;
+        if transport.driver.is_sequential()
+            || self.is_unsupported.load(Ordering::Relaxed)
+            || request.encoded_len() > REQUEST_BYTES_MAX
+        {
+            return Ok(None);
+        }
+        let (reply, mut response) = oneshot::channel();
+        let (number, mut sender) = self.enqueue(transport, (request.clone(), reply));
+        let mut is_queued = true;
+        loop {
+            let wake_at = if is_queued { Instant::now() + BATCH_WAIT_MAX } else { deadline };
+            match timeout_at(deadline.min(wake_at), &mut response).await {
+                Ok(Ok(Err(error))) if is_transient(&error) => {
+                    sleep(RETRY_DELAY_MIN).await;
+                    return Ok(None);
+                }
+                Ok(Ok(response)) => return response.map(Some),
+                Ok(Err(_)) => return Ok(None),
+                Err(_) if Instant::now() >= deadline => return Err(transport.timeout_error()),
+                Err(_) => is_queued = self.bypass_slow_sender(transport, number, &mut sender),
+            }
+        }
+    }
+
+    /// Adds a request to the queue. Returns its number, and that of the sender that will take it.
+    fn enqueue(
+        self: &Arc<Self>,
+        transport: &Arc<ClientTransport>,
+        waiting: (Q, ReplySender<A>),
+    ) -> (u64, u64) {
+        let mut queue = self.queue.lock();
+        queue.waiting.push_back(waiting);
+        if !queue.is_sending {
+            self.spawn_sender(transport, &mut queue);
+        }
+        (queue.sent_count + queue.waiting.len() as u64, queue.last_sender)
+    }
+
+    /// Starts another sender if the request `number` still waits for `sender`, whose call is slow. Returns
+    /// whether the request is in the queue.
+    fn bypass_slow_sender(
+        self: &Arc<Self>,
+        transport: &Arc<ClientTransport>,
+        number: u64,
+        sender: &mut u64,
+    ) -> bool {
+        let mut queue = self.queue.lock();
+        let is_queued = number > queue.sent_count;
+        if is_queued && queue.last_sender == *sender {
+            self.spawn_sender(transport, &mut queue);
+        }
+        *sender = queue.last_sender;
+        is_queued
+    }
+
+    fn spawn_sender(
+        self: &Arc<Self>,
+        transport: &Arc<ClientTransport>,
+        queue: &mut RequestQueue<Q, A>,
+    ) {
+        queue.last_sender += 1;
+        queue.is_sending = true;
+        transport.spawn_detached(self.clone().run_sender(transport.clone(), queue.last_sender));
+    }
+
+    /// Sends requests until the queue is empty, or until another sender has started.
+    async fn run_sender(self: Arc<Self>, transport: Arc<ClientTransport>, sender: u64) {
+        let mut last_batch_len = 0;
+        loop {
+            if last_batch_len > 1 {
+                // Callers without a thread continue on this one.
+                yield_now().await;
+            }
+            self.await_more_requests(last_batch_len);
+            let Some((requests, replies)) = self.take_batch(sender) else { return };
+            last_batch_len = requests.len();
+            let batch_call = (self.send_batch)(transport.clone(), requests);
+            match timeout(transport.timeout(), batch_call).await {
+                Ok(Ok(responses)) => {
+                    let pairs = replies.into_iter().zip(responses);
+                    for (reply, response) in
+                        pairs.filter_map(|(destination, it)| Some((destination, it?)))
+                    {
+                        // The caller may have stopped waiting.
+                        let _ = reply.send(response);
+                    }
+                }
+                Ok(Err(status)) if is_unknown_method(&status) => {
+                    self.is_unsupported.store(true, Ordering::Relaxed);
+                }
+                // Each caller makes the call itself and gets its own error.
+                Ok(Err(_)) | Err(_) => {}
+            }
+        }
+    }
+
+    /// Lets other threads run while they add requests to the queue, until as many wait as the last call had. The
+    /// callers of that call have just been answered. Without this pause, they would miss the next call, and every
+    /// other call would have a single request.
+    fn await_more_requests(&self, last_batch_len: usize) {
+        if last_batch_len > 1 {
+            let started = Instant::now();
+            let now_us = || started.elapsed().as_micros() as u64;
+            batch_delay::wait_for_batch(last_batch_len, 1, now_us, || {
+                self.queue.lock().waiting.len()
+            });
+        }
+    }
+
+    /// Takes the requests of the next call from the queue. Returns `None` if `sender` has to end.
+    fn take_batch(&self, sender: u64) -> Option<(Vec<Q>, Vec<ReplySender<A>>)> {
+        let mut queue = self.queue.lock();
+        if queue.last_sender != sender {
+            return None;
+        }
+        let count = queue.waiting.len().min(REQUESTS_MAX);
+        queue.sent_count += count as u64;
+        queue.is_sending = count > 0;
+        (count > 0).then(|| queue.waiting.drain(..count).unzip())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::security::Security;
+
+    /// A request whose call lasts until [`END_OF_SLOW_CALL`] is notified.
+    const SLOW: u64 = 7;
+    static END_OF_SLOW_CALL: tokio::sync::Notify = tokio::sync::Notify::const_new();
+
+    /// Answers each request with the number of requests in its call.
+    fn count_all(_: Arc<ClientTransport>, requests: Vec<v1::CountResponse>) -> BatchFuture<usize> {
+        Box::pin(async move {
+            if requests.iter().any(|request| request.count == SLOW) {
+                END_OF_SLOW_CALL.notified().await;
+            }
+            // The round trip, during which further requests arrive.
+            tokio::time::sleep(Duration::from_millis(2)).await;
+            let count = requests.len();
+            Ok(requests.iter().map(|_| Some(Ok(count))).collect())
+        })
+    }
+
+    type CountingBatcher = Arc<RequestBatcher<v1::CountResponse, usize>>;
+
+    /// The transport is never used, so it opens no connection.
+    fn counting() -> (Arc<ClientTransport>, CountingBatcher) {
+        let timeout = Duration::from_secs(60);
+        let security = Security::default();
+        let transport = ClientTransport::new("http://127.0.0.1:1", timeout, None, &security);
+        (Arc::new(transport.unwrap()), RequestBatcher::new(count_all))
+    }
+
+    fn submit_count(counting: &(Arc<ClientTransport>, CountingBatcher), count: u64) -> usize {
+        let (transport, batcher) = counting;
+        let request = v1::CountResponse { count, left_out: Vec::new() };
+        let batcher = batcher.clone();
+        let task_transport = transport.clone();
+        let submitted = async move {
+            batcher.submit(&task_transport, &request, task_transport.deadline()).await
+        };
+        transport.block_on(submitted).unwrap().unwrap()
+    }
+
+    #[test]
+    fn a_lone_request_is_sent_alone_and_those_that_arrive_meanwhile_together() {
+        let counting = counting();
+        assert_eq!(submit_count(&counting, 1), 1);
+        let largest_batch = std::thread::scope(|scope| {
+            let work = || (0..20).map(|_| submit_count(&counting, 1)).max();
+            let threads: Vec<_> = (0..8).map(|_| scope.spawn(work)).collect();
+            threads.into_iter().filter_map(|thread| thread.join().unwrap()).max()
+        });
+        assert!(largest_batch > Some(1), "{largest_batch:?}");
+    }
+
+    #[test]
+    fn each_group_has_one_queue_of_its_own() {
+        let batcher = GroupBatchers::new(count_all);
+        assert!(Arc::ptr_eq(&batcher.for_group(1), &batcher.for_group(1)));
+        assert!(!Arc::ptr_eq(&batcher.for_group(1), &batcher.for_group(2)));
+    }
+
+    #[test]
+    fn others_do_not_wait_for_a_slow_call() {
+        let counting = counting();
+        std::thread::scope(|scope| {
+            let slow = scope.spawn(|| submit_count(&counting, SLOW));
+            while counting.1.queue.lock().sent_count == 0 {
+                std::thread::yield_now();
+            }
+            for _ in 0..10 {
+                submit_count(&counting, 1);
+            }
+            assert!(!slow.is_finished());
+            END_OF_SLOW_CALL.notify_one();
+        });
+    }
+}

@@ -1,0 +1,154 @@
+//! Waits for operations of a client. Usually the thread blocks. A call that can wait without a thread
+//! (`host/suspension.rs`) gives it back: the operation continues on the runtime of the client, and the call runs again
+//! when it has ended. A call that is alone first runs the runtime itself (`transport/driver.rs`).
+
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::client::enclosing_transactions::propagate;
+use crate::client::transport::driver::SpawnedCall;
+use crate::client::transport::{BoxedFuture, ClientTransport, run_boxed};
+use crate::error::{Code, Error, Result};
+use crate::host::suspension::{self, BlockingLimit, ResumableCall};
+
+/// How long a caller runs the runtime if its thread may block.
+const DRIVE_TIME_BLOCKING: Duration = Duration::from_secs(1);
+/// The same with [`BlockingLimit::Long`]. Most writes are synced within this time.
+const DRIVE_TIME_LONG: Duration = Duration::from_millis(10);
+/// The same with [`BlockingLimit::Short`].
+const DRIVE_TIME_SHORT: Duration = Duration::from_millis(1);
+
+impl ClientTransport {
+    /// Runs an operation and returns its result. In a call that waits without a thread, an error means that the call has
+    /// to run again. `operation` must then be the first one of the call: the call would repeat those before it.
+    pub fn run_operation<T, F>(
+        self: &Arc<Self>,
+        operation: impl FnOnce(Arc<ClientTransport>) -> F,
+    ) -> Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        let begin = || propagate(operation(self.clone()));
+        let Some(call) = suspension::repeatable(suspension::current_call) else {
+            return run_boxed(begin(), |mut future| {
+                if !self.driver.drive(&mut future, DRIVE_TIME_BLOCKING) {
+                    self.block_on_boxed(future);
+                }
+            });
+        };
+        let in_flight = match suspension::repeatable(suspension::take_stashed) {
+            Some(in_flight) => in_flight,
+            None => InFlightOperation::begin(self, &call, begin()),
+        };
+        if let Some(result) = in_flight.take() {
+            drop(in_flight);
+            if call.blocking_limit() == BlockingLimit::None {
+                self.driver.park_if_idle();
+            }
+            return result;
+        }
+        if call.is_cancelled() {
+            // Dropping the operation cancels it.
+            return Err(Error::new(
+                Code::Timeout,
+                "the call was cancelled; a write may have happened",
+            ));
+        }
+        let suspended = call.suspend(None);
+        suspension::repeatable(|| suspension::stash(in_flight));
+        Err(suspended)
+    }
+}
+
+/// An operation on the runtime of its client. Dropping this cancels it.
+struct InFlightOperation<T> {
+    /// The operation stores its result here, and the call takes it. `None` until then.
+    result: Arc<Mutex<Option<Result<T>>>>,
+    /// `None` if it has ended immediately.
+    _task: Option<SpawnedCall>,
+}
+
+impl<T: Send + 'static> InFlightOperation<T> {
+    /// Begins an operation that wakes `call` at its end.
+    fn begin(
+        transport: &ClientTransport,
+        call: &Arc<ResumableCall>,
+        operation: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Self {
+        let result = Arc::new(Mutex::new(None));
+        let guard = CompletionGuard { result: result.clone(), call: Arc::downgrade(call) };
+        let operation = Box::pin(async move {
+            let result = operation.await;
+            *guard.result.lock() = Some(result);
+        });
+        InFlightOperation { result, _task: transport.start(operation, call.blocking_limit()) }
+    }
+
+    fn take(&self) -> Option<Result<T>> {
+        self.result.lock().take()
+    }
+}
+
+/// Wakes the call at the end of its operation, also after a panic.
+struct CompletionGuard<T> {
+    /// Shared with `InFlightOperation`. If the operation has stored nothing, `drop` stores an error.
+    result: Arc<Mutex<Option<Result<T>>>>,
+    /// The call that waits for the result, unless it was dropped.
+    call: Weak<ResumableCall>,
+}
+
+impl<T> Drop for CompletionGuard<T> {
+    fn drop(&mut self) {
+        self.result.lock().get_or_insert_with(|| {
+            let detail = "a bug in BlockDB ended the call; see the panic message on stderr";
+            Err(Error::new(Code::Internal, detail))
+        });
+        if let Some(call) = self.call.upgrade() {
+            call.wake();
+        }
+    }
+}
+
+impl ClientTransport {
+    /// Runs a boxed future on the runtime. Its first step is taken on this thread. Returns `None` if it has ended.
+    fn start(
+        &self,
+        mut future: BoxedFuture<()>,
+        wait_budget: BlockingLimit,
+    ) -> Option<SpawnedCall> {
+        let time = match wait_budget {
+            BlockingLimit::None => return self.driver.send(future),
+            BlockingLimit::Short => DRIVE_TIME_SHORT,
+            BlockingLimit::Long => DRIVE_TIME_LONG,
+        };
+        if self.driver.drive(&mut future, time) { None } else { self.driver.spawn_call(future) }
+    }
+}
+
+/// Wakes a call that waits without a thread.
+struct CallWaker(Weak<ResumableCall>);
+
+impl std::task::Wake for CallWaker {
+    fn wake(self: Arc<Self>) {
+        if let Some(call) = self.0.upgrade() {
+            call.wake();
+        }
+    }
+}
+
+/// Returns a waker for `call`.
+pub fn waker(call: &Arc<ResumableCall>) -> Waker {
+    Arc::new(CallWaker(Arc::downgrade(call))).into()
+}
+
+/// Takes one step of a future and returns its output, if it has ended.
+pub fn poll_once<T>(future: &mut BoxedFuture<T>, waker: &Waker) -> Option<T> {
+    match future.as_mut().poll(&mut Context::from_waker(waker)) {
+        Poll::Ready(output) => Some(output),
+        Poll::Pending => None,
+    }
+}

@@ -1,0 +1,294 @@
+//! Puts together the responses that a server sends in several parts. No part is larger than gRPC clients accept
+//! by default, unless it has a single, large item. A server of an earlier version sends the whole response in one
+//! message.
+
+use std::sync::Arc;
+
+use blockdb_proto::v1;
+use tokio::time::Instant;
+use tonic::{Response, Status, Streaming};
+
+use crate::api::find::Page;
+use crate::api::info::CollectionInfo;
+use crate::api::record::Record;
+use crate::client::routes::CallDestination;
+use crate::client::status::is_unknown_method;
+use crate::client::transport::{ClientTransport, GrpcClient, RetryPolicy, calling};
+use crate::client::{enclosing_transactions, wire};
+use crate::error::{Code, Error, Result};
+use crate::limits::PAGE_BYTES_MAX;
+use crate::query::QueryWarnings;
+
+/// How often a list is read from its beginning if another log replaces that of the collection meanwhile.
+const ATTEMPTS_MAX: usize = 3;
+
+/// Makes the calls of one list.
+struct PartReader {
+    transport: Arc<ClientTransport>,
+    /// How often the list was read from its beginning.
+    attempts: usize,
+}
+
+impl PartReader {
+    fn new(transport: Arc<ClientTransport>) -> Self {
+        PartReader { transport, attempts: 0 }
+    }
+
+    /// Makes a call that only reads the collection `name`. Each has the timeout of a call.
+    async fn read<T, F>(
+        &self,
+        name: &str,
+        send: impl Fn(GrpcClient) -> F + Send + Sync,
+    ) -> Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<Response<T>, Status>> + Send + 'static,
+    {
+        let deadline = Instant::now() + self.transport.timeout();
+        self.transport
+            .call(deadline, RetryPolicy::Idempotent, &self.transport.reader_of(name), send)
+            .await
+    }
+
+    /// Whether to read the list again from its beginning, because the server has refused its cursor. This happens if the
+    /// collection is dropped and created again between two parts.
+    fn should_restart<T>(&mut self, read: &Result<T>) -> bool {
+        self.attempts += 1;
+        let is_refused = read.as_ref().is_err_and(|it| it.code() == Code::PreconditionFailed);
+        is_refused && self.attempts < ATTEMPTS_MAX
+    }
+}
+
+/// Returns the newest revisions of `keys`, all from one state of the collection.
+pub async fn get_many(
+    transport: Arc<ClientTransport>,
+    name: String,
+    keys: Vec<String>,
+) -> Result<Vec<Option<Record>>> {
+    let mut reader = PartReader::new(transport);
+    loop {
+        let found = get_all(&reader, &name, &keys).await;
+        if !reader.should_restart(&found) {
+            return found;
+        }
+    }
+}
+
+async fn get_all(reader: &PartReader, name: &str, keys: &[String]) -> Result<Vec<Option<Record>>> {
+    let mut found = Vec::with_capacity(keys.len());
+    let mut cursor: Option<String> = None;
+    let mut keys_max = keys.len();
+    loop {
+        let request = v1::GetManyRequest {
+            collection: name.to_owned(),
+            keys: keys[found.len()..].iter().take(keys_max).cloned().collect(),
+            in_parts: true,
+            cursor: cursor.clone(),
+        };
+        let part = reader.read(name, calling!(get_many, request)).await?;
+        let count = part.found.len();
+        for entry in part.found {
+            found.push(entry.record.map(wire::read_record).transpose()?);
+        }
+        if found.len() == keys.len() {
+            return Ok(found);
+        }
+        cursor = part.next_cursor.or(cursor);
+        if count == 0 || found.len() > keys.len() || cursor.is_none() {
+            let found = found.len();
+            let keys = keys.len();
+            let detail = format!("the server returned {found} results for {keys} keys");
+            return Err(Error::new(Code::Internal, detail));
+        }
+        // The next part will have about as many records, so its request does not need all remaining keys.
+        keys_max = 2 * count;
+    }
+}
+
+/// Returns all revisions of `key`, the oldest first.
+pub async fn history(
+    transport: Arc<ClientTransport>,
+    name: String,
+    key: String,
+) -> Result<Vec<Record>> {
+    let mut reader = PartReader::new(transport);
+    loop {
+        let revisions = all_revisions(&reader, &name, &key).await;
+        if !reader.should_restart(&revisions) {
+            return revisions;
+        }
+    }
+}
+
+async fn all_revisions(reader: &PartReader, name: &str, key: &str) -> Result<Vec<Record>> {
+    let mut records = Vec::new();
+    let mut cursor = None;
+    loop {
+        let collection = name.to_owned();
+        let key = key.to_owned();
+        let request = v1::HistoryRequest { collection, key, in_parts: true, cursor };
+        let part = reader.read(name, calling!(history, request)).await?;
+        for record in part.records {
+            records.push(wire::read_record(record)?);
+        }
+        if part.next_cursor.is_none() {
+            return Ok(records);
+        }
+        cursor = part.next_cursor;
+    }
+}
+
+/// Returns a page of a query. It has at least as many records as that of an embedded database, which can need
+/// several messages.
+pub async fn page(
+    transport: Arc<ClientTransport>,
+    (query, warnings): (v1::FindRequest, Option<QueryWarnings>),
+    limit: u64,
+    mut cursor: Option<String>,
+) -> Result<Page> {
+    let reader = PartReader::new(transport);
+    let mut records = Vec::new();
+    let mut bytes = 0;
+    loop {
+        let remaining = limit - records.len() as u64;
+        let request = v1::FindPageRequest { query: Some(query.clone()), limit: remaining, cursor };
+        let part = reader.read(&query.collection, calling!(find_page, request)).await?;
+        wire::check_skipped(query.skip, part.has_skipped)?;
+        let count = part.records.len() as u64;
+        wire::read_warnings(part.left_out, warnings.as_ref());
+        for record in part.records {
+            let record = wire::read_record(record)?;
+            bytes += record.document.len_bytes();
+            records.push(record);
+        }
+        let is_full = count == 0 || count >= remaining || bytes >= PAGE_BYTES_MAX;
+        if is_full || part.next_cursor.is_none() {
+            return Ok(Page { records, next_cursor: part.next_cursor });
+        }
+        cursor = part.next_cursor;
+    }
+}
+
+/// Describes the collections whose names begin with `prefix`, ordered by name.
+pub async fn collections(
+    transport: Arc<ClientTransport>,
+    prefix: String,
+) -> Result<Vec<CollectionInfo>> {
+    let mut infos = Vec::new();
+    let mut cursor = None;
+    loop {
+        let request = v1::ListCollectionsRequest { prefix: prefix.clone(), in_parts: true, cursor };
+        let deadline = Instant::now() + transport.timeout();
+        let list = calling!(list_collections, request);
+        let part = transport
+            .call(deadline, RetryPolicy::Idempotent, &CallDestination::CURRENT, list)
+            .await?;
+        for json in &part.json {
+            infos.push(wire::read_told(json)?);
+        }
+        if part.next_cursor.is_none() {
+            return Ok(infos);
+        }
+        cursor = part.next_cursor;
+    }
+}
+
+/// `in_parts!(transport, method_in_parts, method, request, join)` makes a call whose response comes in several
+/// messages, which `join` puts together. A server of an earlier version only knows `method`, which returns a single
+/// message.
+macro_rules! in_parts {
+    ($transport:expr, $method_in_parts:ident, $method:ident, $request:expr, $join:expr) => {{
+        let (transport, request) = ($transport, $request);
+        let deadline = Instant::now() + transport.timeout();
+        let asked = request.clone();
+        let whole = transport.call(
+            deadline,
+            RetryPolicy::Idempotent,
+            &CallDestination::CURRENT,
+            move |mut client: GrpcClient| {
+                let request = enclosing_transactions::request(asked.clone());
+                async move { join_parts(client.$method_in_parts(request).await, $join).await }
+            },
+        );
+        match whole.await? {
+            Some(whole) => Ok(whole),
+            None => {
+                transport
+                    .call(
+                        deadline,
+                        RetryPolicy::Idempotent,
+                        &CallDestination::CURRENT,
+                        calling!($method, request),
+                    )
+                    .await
+            }
+        }
+    }};
+}
+
+/// Executes a list of operations.
+pub async fn transact(
+    transport: Arc<ClientTransport>,
+    request: v1::TransactRequest,
+) -> Result<v1::TransactResponse> {
+    let join = |combined: &mut v1::TransactResponse, part: v1::TransactResponse| {
+        combined.results.extend(part.results);
+    };
+    in_parts!(transport, transact_in_parts, transact, request, join)
+}
+
+/// Commits a transaction.
+pub async fn commit(
+    transport: Arc<ClientTransport>,
+    request: v1::CommitRequest,
+) -> Result<v1::CommitResponse> {
+    let join = |combined: &mut v1::CommitResponse, part: v1::CommitResponse| {
+        combined.records.extend(part.records);
+    };
+    in_parts!(transport, commit_in_parts, commit, request, join)
+}
+
+/// Joins the messages of a response. Returns `None` if the server has not executed the call, because it is of an
+/// earlier version that lacks the method.
+async fn join_parts<T>(
+    response: Result<Response<Streaming<T>>, Status>,
+    join: fn(&mut T, T),
+) -> Result<Response<Option<T>>, Status> {
+    let response = match response {
+        Err(status) if is_unknown_method(&status) => return Ok(Response::new(None)),
+        response => response?,
+    };
+    let (metadata, mut parts, extensions) = response.into_parts();
+    let Some(mut combined) = parts.message().await? else {
+        return Err(Status::unavailable("the server ended its response without a result"));
+    };
+    while let Some(part) = parts.message().await? {
+        join(&mut combined, part);
+    }
+    Ok(Response::from_parts(metadata, Some(combined), extensions))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::client::security::Security;
+
+    #[test]
+    fn a_list_whose_log_is_replaced_is_read_from_its_beginning() {
+        // The transport is never used, so it opens no connection.
+        let timeout = Duration::from_secs(60);
+        let security = Security::default();
+        let transport =
+            ClientTransport::new("http://127.0.0.1:1", timeout, None, &security).unwrap();
+        let transport = Arc::new(transport);
+        let refused: Result<()> = Err(Error::new(Code::PreconditionFailed, "no"));
+        let mut reader = PartReader::new(transport.clone());
+        let again = [(); 3].map(|()| reader.should_restart(&refused));
+        assert_eq!(again, [true, true, false]);
+        assert!(!PartReader::new(transport.clone()).should_restart(&Ok(())));
+        let other: Result<()> = Err(Error::new(Code::NotFound, "no"));
+        assert!(!PartReader::new(transport).should_restart(&other));
+    }
+}

@@ -1,0 +1,338 @@
+//! The ids of a client's writes. The client numbers its writes, and each one in progress has its own request slot,
+//! which the protocol calls `lane`. So the server recognizes a repeated write, and stores only one response per slot.
+//!
+//! A write counts as cancelled when the client stops waiting for it, also after a timeout. It can still arrive late,
+//! or wait in the server. So each call names such writes, and the server refuses them, at the latest when they hold
+//! their locks. The header has ranges, which only writes in progress divide. So it stays short.
+//!
+//! A new leader or an earlier server does not know these ranges, but refuses a lower number on a slot. Only a `put`
+//! can replace a later write. So the next `put` of a key also takes the slot of one that was cancelled.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use blockdb_proto::v1;
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::api::request::RequestId;
+use crate::client::transport::is_transient;
+use crate::client::wire;
+use crate::error::Result;
+use crate::host::{Random, suspension};
+
+/// How long the server stores the last response of a slot, in seconds. Calls are repeated for a shorter time.
+pub const KEEP_SECONDS: u32 = 3600;
+/// The header with the writes that a client has cancelled: its id, and the bounds of the ranges. Each bound is written
+/// as its distance from the previous one. All are hexadecimal, and separated by dots.
+pub const GIVEN_UP: &str = "blockdb-given-up";
+/// The header with the id of a client and the number of its operation, in the same form. Other writes have both in their request id.
+pub const WRITE: &str = "blockdb-write";
+/// Bounds in a header, which then has about 5 KB. Older ranges are joined, so the writes in progress between them fail.
+const BOUNDS_MAX: usize = 2000;
+/// With more puts than this, the slots of those that were cancelled are forgotten. A client has fewer calls in
+/// progress.
+const PUTS_MAX: usize = 16_384;
+
+/// The id of the client that has a slot. The last four bytes distinguish the slots of one client.
+pub fn client_of(slot: [u8; 16]) -> u128 {
+    u128::from_be_bytes(slot) >> 32
+}
+
+/// Returns the client and the numbers in a header, unless it is malformed.
+pub fn read(header: &str) -> Option<(u128, Vec<u64>)> {
+    let (client, distances) = header.split_once('.')?;
+    let mut last = 0_u64;
+    let numbers = distances.split('.').take(BOUNDS_MAX).map(|distance| {
+        last = last.checked_add(u64::from_str_radix(distance, 16).ok()?)?;
+        Some(last)
+    });
+    Some((u128::from_str_radix(client, 16).ok()?, numbers.collect::<Option<_>>()?))
+}
+
+/// The writes whose end a client has not seen, and its slots.
+#[derive(Debug, Default)]
+pub struct WriteTracker(Mutex<TrackerState>);
+
+/// The state of `WriteTracker`. Its one mutex assigns the number and the slot of a write together.
+#[derive(Debug, Default)]
+struct TrackerState {
+    /// The random id of the client, which is part of the id of each slot.
+    client_id: u128,
+    /// The number of the newest write. All slots share this counter.
+    last_number: u64,
+    /// Whether each write was cancelled. A cancelled call sets its flag at once, before its caller can make the next
+    /// call.
+    unresolved: BTreeMap<u64, Arc<AtomicBool>>,
+    /// The numbers of the puts that the server may still execute, by the hash of their key and their slot.
+    puts: BTreeMap<(u64, u32), u64>,
+    /// The slots whose last write has ended, and which can be reused.
+    free_slots: Vec<u32>,
+    /// The number of the newest slot.
+    last_slot: u32,
+}
+
+impl WriteTracker {
+    /// Draws the id of the client, so that no other client has its slots.
+    pub fn draw_client(&self, random: &dyn Random) {
+        self.0.lock().client_id = client_of(random.array());
+    }
+
+    /// Numbers a write. It is cancelled when `is_cancelled` is set, or when it is dropped before
+    /// [`InFlightWrite::end`].
+    pub fn begin(self: &Arc<Self>, is_cancelled: Arc<AtomicBool>) -> InFlightWrite {
+        self.begin_with_key(None, is_cancelled)
+    }
+
+    fn begin_with_key(
+        self: &Arc<Self>,
+        key_hash: Option<u64>,
+        is_cancelled: Arc<AtomicBool>,
+    ) -> InFlightWrite {
+        let TrackerState { client_id, last_number, unresolved, puts, free_slots, last_slot } =
+            &mut *self.0.lock();
+        let is_awaited =
+            |put: &u64| unresolved.get(put).is_some_and(|it| !it.load(Ordering::Acquire));
+        let mut puts_of_key =
+            key_hash.iter().flat_map(|key_hash| puts.range((*key_hash, 0)..=(*key_hash, u32::MAX)));
+        let inherited_slot = puts_of_key.find(|(_, put)| !is_awaited(put)).map(|(at, _)| at.1);
+        let slot = inherited_slot.or_else(|| free_slots.pop()).unwrap_or_else(|| {
+            *last_slot = last_slot.wrapping_add(1);
+            *last_slot
+        });
+        if puts.len() >= PUTS_MAX {
+            puts.retain(|_, put| is_awaited(put));
+        }
+        *last_number += 1;
+        unresolved.insert(*last_number, is_cancelled);
+        puts.extend(key_hash.map(|key_hash| ((key_hash, slot), *last_number)));
+        let tracker = self.clone();
+        let keeps_slot = inherited_slot.is_some();
+        InFlightWrite {
+            tracker,
+            client_id: *client_id,
+            slot,
+            number: *last_number,
+            key_hash,
+            keeps_slot,
+        }
+    }
+
+    /// Runs `send` with the caller's request id, or else with a new one. After a temporary error, the write counts as
+    /// cancelled. The first poll must run on the caller's thread, because it takes the cancellation flag of the call.
+    /// `put` has the collection and the key of a put.
+    pub async fn request<T, F: Future<Output = Result<T>>>(
+        self: &Arc<Self>,
+        caller_id: Option<RequestId>,
+        put: Option<(&str, &str)>,
+        send: impl FnOnce(v1::RequestId) -> F,
+    ) -> Result<T> {
+        if let Some(id) = caller_id {
+            return send(wire::request(&id)).await;
+        }
+        let key =
+            put.map(|(name, key)| xxh3_64_with_seed(key.as_bytes(), xxh3_64(name.as_bytes())));
+        let mut write = self.begin_with_key(key, suspension::stop_flag());
+        let slot = ((write.client_id << 32) | u128::from(write.slot)).to_be_bytes();
+        let result = send(wire::request(&RequestId::new(slot, write.number, KEEP_SECONDS))).await;
+        // The server does not store errors, so a put that has failed does not exclude the earlier one.
+        write.keeps_slot &= result.is_err();
+        if !result.as_ref().is_err_and(is_transient) {
+            write.end();
+        }
+        result
+    }
+
+    /// The value of the header [`GIVEN_UP`], or `None` if no write was cancelled. It includes all that earlier values
+    /// have named.
+    pub fn header(&self) -> Option<String> {
+        let mut state = self.0.lock();
+        let mut bounds = Vec::new();
+        let mut start = 0;
+        let mut merged = Vec::new();
+        for (number, is_cancelled) in &state.unresolved {
+            match (is_cancelled.load(Ordering::Acquire), &mut bounds[..]) {
+                (false, _) => start = number + 1,
+                (true, [.., from, end]) if *from == start => {
+                    merged.push(std::mem::replace(end, number + 1) - 1);
+                }
+                (true, _) => bounds.extend([start, number + 1]),
+            }
+        }
+        // The last write of a range is enough to find the range again.
+        merged.iter().for_each(|number| drop(state.unresolved.remove(number)));
+        if bounds.len() > BOUNDS_MAX {
+            bounds.splice(..=bounds.len() - BOUNDS_MAX, [0]);
+            state.unresolved = state.unresolved.split_off(&(bounds[1] - 1));
+        }
+        let first = format!("{:x}.{:x}", state.client_id, *bounds.first()?);
+        Some(bounds.windows(2).fold(first, |text, it| text + &format!(".{:x}", it[1] - it[0])))
+    }
+}
+
+/// A write in progress.
+#[derive(Debug)]
+pub struct InFlightWrite {
+    tracker: Arc<WriteTracker>,
+    pub(super) client_id: u128,
+    slot: u32,
+    pub(super) number: u64,
+    /// The hash of its key, if it is a put.
+    key_hash: Option<u64>,
+    /// Whether an earlier put on its slot can still take effect.
+    keeps_slot: bool,
+}
+
+impl InFlightWrite {
+    /// Notes that the server has ended the write. Until then, a later write on its slot would have to wait for it. A
+    /// write that was cancelled before stays cancelled.
+    pub fn end(self) {
+        let mut state = self.tracker.0.lock();
+        let put = self.key_hash.map(|key| (key, self.slot));
+        // A later put may have the slot by now.
+        if !self.keeps_slot && put.is_none_or(|put| state.puts.get(&put) == Some(&self.number)) {
+            put.and_then(|put| state.puts.remove(&put));
+            state.free_slots.push(self.slot);
+        }
+        if state.unresolved.get(&self.number).is_some_and(|flag| !flag.load(Ordering::Acquire)) {
+            state.unresolved.remove(&self.number);
+        }
+    }
+}
+
+impl Drop for InFlightWrite {
+    fn drop(&mut self) {
+        let mut state = self.tracker.0.lock();
+        state
+            .unresolved
+            .entry(self.number)
+            .and_modify(|flag| *flag = Arc::new(AtomicBool::new(true)));
+    }
+}
+
+// Programs for version 0.1 use these names.
+#[doc(hidden)]
+pub use self::{InFlightWrite as Sent, WriteTracker as Writes};
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::ready;
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+    use crate::error::{Code, Error};
+    use crate::host::Host;
+
+    /// Makes a request whose result is already known. Returns its id.
+    fn request(tracker: &Arc<WriteTracker>, result: Result<()>) -> v1::RequestId {
+        put(tracker, None, result)
+    }
+
+    fn put(tracker: &Arc<WriteTracker>, key: Option<&str>, result: Result<()>) -> v1::RequestId {
+        let used = Cell::new(None);
+        let mut request = pin!(tracker.request(None, key.map(|key| ("notes", key)), |id| {
+            used.set(Some(id));
+            ready(result)
+        }));
+        let ended = request.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        assert!(ended.is_ready());
+        used.take().unwrap()
+    }
+
+    #[test]
+    fn concurrent_writes_use_different_slots() {
+        let tracker = Arc::<WriteTracker>::default();
+        tracker.draw_client(&*Host::real().random);
+        let outer = tracker.begin(Arc::default());
+        let inner = tracker.begin(Arc::default());
+        assert_ne!(outer.slot, inner.slot);
+        let first = request(&tracker, Ok(()));
+        let second = request(&tracker, Ok(()));
+        assert_eq!(client_of(first.lane[..].try_into().unwrap()), outer.client_id);
+        assert_eq!((first.lane, first.number + 1), (second.lane, second.number));
+    }
+
+    #[test]
+    fn a_write_without_a_final_result_is_cancelled_and_keeps_its_slot() {
+        let tracker = Arc::<WriteTracker>::default();
+        let first = request(&tracker, Ok(()));
+        for (code, is_final) in [(Code::DuplicateKey, true), (Code::Timeout, false)] {
+            assert_eq!(request(&tracker, Err(Error::new(code, "no"))).lane, first.lane);
+            assert_eq!(request(&tracker, Ok(())).lane == first.lane, is_final, "{code:?}");
+            assert_eq!(tracker.header().is_none(), is_final, "{code:?}");
+        }
+    }
+
+    #[test]
+    fn the_next_put_of_a_key_takes_the_slot_of_a_cancelled_one() {
+        let tracker = Arc::<WriteTracker>::default();
+        let slot = |key, code: Option<Code>| {
+            put(&tracker, Some(key), code.map_or(Ok(()), |it| Err(Error::new(it, "no")))).lane
+        };
+        let first = slot("a", Some(Code::Timeout));
+        assert_ne!(slot("b", None), first);
+        assert_eq!(slot("a", Some(Code::SchemaViolation)), first);
+        assert_ne!(slot("b", None), first);
+        assert_eq!(slot("a", None), first);
+        assert_eq!(slot("b", None), first, "the lane is free again");
+
+        let is_cancelled = Arc::<AtomicBool>::default();
+        let begin = |flag| tracker.begin_with_key(Some(1), flag);
+        let earlier = begin(is_cancelled.clone());
+        let concurrent = begin(Arc::default());
+        assert_ne!(earlier.slot, concurrent.slot);
+        is_cancelled.store(true, Ordering::Release);
+        let later = begin(Arc::default());
+        assert_eq!(later.slot, earlier.slot);
+        earlier.end();
+        assert_ne!(tracker.begin(Arc::default()).slot, later.slot);
+    }
+
+    fn bounds(tracker: &WriteTracker) -> Vec<u64> {
+        tracker.header().map_or(Vec::new(), |header| read(&header).unwrap().1)
+    }
+
+    #[test]
+    fn only_a_write_in_progress_divides_the_ranges() {
+        let tracker = Arc::<WriteTracker>::default();
+        let is_cancelled = Arc::<AtomicBool>::default();
+        let begin = || tracker.begin(Arc::default());
+        begin().end();
+        assert_eq!(tracker.header(), None);
+        (0..10_000).for_each(|_| drop(begin()));
+        let awaited = begin();
+        let cancelled = tracker.begin(is_cancelled.clone());
+        let last = begin();
+        assert_eq!(bounds(&tracker), [0, awaited.number]);
+
+        is_cancelled.store(true, Ordering::Release);
+        assert_eq!(bounds(&tracker), [0, awaited.number, cancelled.number, last.number]);
+        awaited.end();
+        cancelled.end();
+        assert_eq!(bounds(&tracker), [0, last.number]);
+        assert_eq!(tracker.0.lock().unresolved.len(), 2);
+    }
+
+    #[test]
+    fn a_full_header_still_names_all_cancelled_writes() {
+        let tracker = Arc::<WriteTracker>::default();
+        let mut all = Vec::from_iter((0..2 * BOUNDS_MAX).map(|_| tracker.begin(Arc::default())));
+        all.retain(|write| write.number % 2 == 1);
+        let full = bounds(&tracker);
+        assert_eq!((full.len(), full[0], full[1]), (BOUNDS_MAX, 0, BOUNDS_MAX as u64 + 3));
+        assert_eq!(full.last(), Some(&(2 * BOUNDS_MAX as u64 + 1)));
+        assert!(tracker.header().unwrap().len() < 5000);
+        assert_eq!(bounds(&tracker), full);
+    }
+
+    #[test]
+    fn a_malformed_header_names_nothing() {
+        assert_eq!(read("a.1.10"), Some((10, vec![1, 17])));
+        for header in ["", "a", "a.", "x.1", "a.1.x", "a.ffffffffffffffff.1"] {
+            assert_eq!(read(header), None, "{header}");
+        }
+    }
+}

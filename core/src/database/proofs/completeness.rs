@@ -1,0 +1,421 @@
+//! Completeness proofs of queries, which are called *answers*. This file chooses the map commitment, its map and the
+//! checkpoint, and returns the answer page by page. Each page is checked as a client does before it is returned. A map
+//! commitment is the leaf with the roots of the maps. Formats and messages call it a *statement*.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+use super::{LeafInclusion, Prover, parse_caller_checkpoint, signing_disabled_error};
+use crate::collection::Descriptor;
+use crate::disk::fields::Field;
+use crate::error::{Code, Error, Result};
+use crate::limits::{FRESH_US, PAGE_RECORDS_MAX};
+use crate::maps::{MapProver, mismatched_types_line, prove_leaves};
+use crate::proof::answer::followed::Coverage;
+use crate::proof::answer::{
+    Bound, Checker, Definition, Form, Head, LogFacts, ProvenQuery, ValueKinds, date_line, period,
+};
+use crate::proof::{Checkpoint, LeafKind, Note, NoteSignature, root_at};
+use crate::shard::derived::maps::commitment::MapCommitmentWriter;
+use crate::shard::environment::Durability;
+use crate::shard::maps::LiveCommitment;
+use crate::shard::state::CollectionView;
+use crate::shard::two_phase::ReadScope;
+
+/// How often a first page is begun again after an erasure or a damaged run.
+const ATTEMPTS_MAX: usize = 8;
+/// Limit of the headers after the statement's end that a head shows.
+const HEADERS_MAX: usize = 16;
+
+/// The request for a chunk of an answer.
+#[derive(Clone, Debug)]
+pub struct AnswerRequest<'a> {
+    /// The query whose result is proven.
+    pub query: ProvenQuery,
+    /// The field that totals must sum up.
+    pub sum_field: Option<&'a str>,
+    /// A checkpoint of the caller, from which the answer gets a consistency proof.
+    pub since: Option<&'a str>,
+    /// Whether to use an existing commitment, even if it lacks the newest records.
+    pub uses_last_commitment: bool,
+    /// The cursor of the previous chunk.
+    pub cursor: Option<&'a str>,
+}
+
+/// The bytes of a chunk, and the cursor of the next one.
+type AnswerChunk = (Vec<u8>, Option<String>);
+
+impl Prover<'_> {
+    /// Returns the head and the first page of an answer, or the page at a cursor.
+    pub fn prove_find(&self, name: &str, request: &AnswerRequest<'_>) -> Result<AnswerChunk> {
+        self.handle.check_open()?;
+        let mut attempts = 0;
+        loop {
+            let view = self.shard.prepared_barrier().resolved_view(name, ReadScope::Collection)?;
+            request.check(&view.descriptor)?;
+            let result = match request.cursor {
+                Some(cursor) => self.next_chunk(&view, request, cursor),
+                None => self.first_chunk(&view, request),
+            };
+            let Err(error) = result else { return result };
+            let env = &self.shard.env;
+            if error.code() == Code::Corrupt {
+                env.pool.damages().report(&error);
+            }
+            attempts += 1;
+            if error.code() != Code::Erased && !view.collection.discard_run(env, &error)? {
+                return Err(error);
+            }
+            if request.cursor.is_some() || attempts == ATTEMPTS_MAX {
+                return Err(expired_commitment_error().note(error.detail()));
+            }
+        }
+    }
+
+    fn first_chunk(
+        &self,
+        view: &CollectionView,
+        request: &AnswerRequest<'_>,
+    ) -> Result<AnswerChunk> {
+        let caller_checkpoint = request.since.map(parse_caller_checkpoint).transpose()?;
+        if let Some(seq) = request.query.as_of_seq.filter(|seq| *seq >= view.end_seq) {
+            return Err(Error::invalid(format!(
+                "as_of_seq is {seq}, but the log ends with leaf {}",
+                view.end_seq - 1
+            )));
+        }
+        let since_us = match request.query.as_of_seq {
+            Some(_) => i64::MIN,
+            None => self.shard.env.commit_clock.now_us() - FRESH_US,
+        };
+        let commitment = match request.uses_last_commitment {
+            true => self.last_commitment(view)?,
+            false => self.fresh_commitment(view, since_us)?,
+        };
+        // An earlier statement keeps the meaning that it had.
+        let soft_delete_field =
+            commitment.facts.as_ref().and_then(|(_, facts)| facts.ended_field.as_deref());
+        request.refuse_soft_deleted(&view.descriptor.name, soft_delete_field)?;
+        let (view, note) = self.checkpoint_covering(view, commitment.seq)?;
+        let inclusion =
+            LeafInclusion::new(view.clone(), view.collection.read(commitment.seq)?, note)?;
+        let note = self.with_log_history(self.prefer_cosigned(inclusion)?)?.checkpoint;
+        let mut head = build_head(&view, &commitment, request, note.tree_head.size)?;
+        head.checkpoint.clone_from(&note.text);
+        let collection = &view.collection;
+        let map = head.map as usize;
+        let types = mismatched_types_line(
+            &request.query,
+            &commitment.statement.maps[map],
+            &commitment.runs[map],
+        )?;
+        let mut lines = Vec::from_iter(types);
+        if let Some((seq, _)) = &commitment.facts {
+            let (leaves, path) = prove_leaves(
+                &collection.ledger,
+                [collection.read(*seq)?].iter(),
+                note.tree_head.size,
+            )?;
+            lines.push(LogFacts::line(&leaves, &path));
+        }
+        if let Some(seq) = request.query.as_of_seq {
+            lines.push(as_of_date_line(&view, seq, note.tree_head.size)?);
+        }
+        if !lines.is_empty() {
+            let mut signed = Note::parse(&note.text)?;
+            lines.into_iter().try_for_each(|line| signed.put(line))?;
+            head.checkpoint = signed.to_string();
+        }
+        head.since = caller_checkpoint
+            .map(|caller_checkpoint| {
+                self.consistency_since(&view, &note.tree_head, &caller_checkpoint)
+            })
+            .transpose()?;
+        let (page, cursor) =
+            self.prove_page(&view, &commitment, &head, (note.tree_head.size, None))?;
+        Ok(([head.encode(), page].concat(), cursor))
+    }
+
+    fn next_chunk(
+        &self,
+        view: &CollectionView,
+        request: &AnswerRequest<'_>,
+        cursor: &str,
+    ) -> Result<AnswerChunk> {
+        let bytes = URL_SAFE_NO_PAD.decode(cursor).unwrap_or_default();
+        let decoded: Option<(u64, u64, Vec<u8>, u64)> = Field::take(&mut &bytes[..]);
+        let (commitment_seq, size, bytes, seq) =
+            decoded.ok_or_else(|| Error::invalid("invalid cursor; use a next_cursor as it is"))?;
+        let commitment =
+            view.collection.map_commitments()?.into_iter().find(|it| it.seq == commitment_seq);
+        let commitment = commitment
+            .filter(|it| it.seq < size && size <= view.collection.ledger.tiles().size())
+            .ok_or_else(expired_commitment_error)?;
+        self.prove_page(
+            view,
+            &commitment,
+            &build_head(view, &commitment, request, size)?,
+            (size, Some(Bound { bytes, seq })),
+        )
+    }
+
+    /// A commitment that is complete for `view`. One from before `since_us` is used only if no new one can be made.
+    /// The answer shows its time.
+    fn fresh_commitment(
+        &self,
+        view: &CollectionView,
+        mut since_us: i64,
+    ) -> Result<Arc<LiveCommitment>> {
+        let coverage = self.handle.coverage(&view.descriptor.name)?;
+        let current = view.current_commitment()?;
+        // The follower of a quiet table advances without a new leaf.
+        if let Some(current) = &current
+            && current.facts.as_ref().and_then(|(_, facts)| facts.coverage.as_ref())
+                != coverage.as_ref()
+        {
+            since_us = since_us.max(current.time_us + 1);
+        }
+        match current {
+            Some(current) if current.time_us >= since_us => Ok(current),
+            current => self
+                .new_commitment(view, since_us, coverage.as_ref())
+                .or_else(|error| current.filter(|_| cannot_refresh(&error)).ok_or(error)),
+        }
+    }
+
+    fn new_commitment(
+        &self,
+        view: &CollectionView,
+        since_us: i64,
+        coverage: Option<&Coverage>,
+    ) -> Result<Arc<LiveCommitment>> {
+        if self.shard.env.read_only {
+            let detail = "the newest records are in no statement, and a database that was opened read-only cannot make one; \
+                          open it for writing, or ask for the last statement with `last`";
+            return Err(Error::new(Code::ReadOnly, detail));
+        }
+        if self.shard.env.durability == Durability::None {
+            return Err(signing_disabled_error());
+        }
+        MapCommitmentWriter::new(self.shard, view).get_or_commit(since_us, coverage)
+    }
+
+    /// The newest commitment that witnesses have cosigned, or else the newest one.
+    fn last_commitment(&self, view: &CollectionView) -> Result<Arc<LiveCommitment>> {
+        let size =
+            self.last_witnessed(&view.descriptor.name)?.map_or(0, |note| note.tree_head.size);
+        let commitments = view.collection.map_commitments()?;
+        commitments.iter().rfind(|it| it.seq < size).or(commitments.last()).cloned().ok_or_else(|| {
+            let detail =
+                "this node has no statement to prove from: none was made, or an erasure, a crash or a new leader has invalidated it; ask without `last` first";
+            Error::new(Code::PreconditionFailed, detail)
+        })
+    }
+
+    /// The page at `from`, or the first one, for a checkpoint of `size` leaves.
+    fn prove_page(
+        &self,
+        view: &CollectionView,
+        commitment: &LiveCommitment,
+        head: &Head,
+        (tree_size, from): (u64, Option<Bound>),
+    ) -> Result<AnswerChunk> {
+        let collection = &view.collection;
+        let ledger = &view.collection.ledger;
+        commitment.touch(&self.shard.env);
+        let root = root_at(&ledger.tiles(), tree_size)?;
+        let checkpoint =
+            Checkpoint { origin: String::new(), size: tree_size, root, extensions: Vec::new() };
+        let explain_error = |error: Error| match error.code() {
+            Code::IntegrityViolation => Error::new(
+                Code::Corrupt,
+                format!(
+                    "the files of collection {:?} give an invalid completeness proof; run `blockdb verify`: {}",
+                    view.descriptor.name,
+                    error.detail()
+                ),
+            ),
+            // Only the last statement can end before `as_of_seq`.
+            Code::Unverified => Error::new(
+                Code::PreconditionFailed,
+                "the last statement ends before as_of_seq; ask without `last`",
+            ),
+            _ => error,
+        };
+        let mut checker = Checker::new(head, &checkpoint).map_err(explain_error)?;
+        from.map_or(Ok(()), |from| checker.skip_to(from))?;
+        let prover = MapProver {
+            ledger,
+            tree_size,
+            erasures: &collection.erasures_for_table(),
+            runs: &commitment.runs[head.map as usize],
+            query: &head.question,
+            records_max: PAGE_RECORDS_MAX.min(collection.unit_leaves() as usize / 2),
+        };
+        let page = prover.page(checker.rest())?;
+        checker.page(&page).map_err(explain_error)?;
+        let cursor = (!checker.is_complete()).then(|| {
+            let mut bytes = Vec::new();
+            let next = checker.rest().start.clone();
+            (commitment.seq, tree_size, next.bytes, next.seq).put(&mut bytes);
+            URL_SAFE_NO_PAD.encode(bytes)
+        });
+        Ok((page.encode(), cursor))
+    }
+}
+
+/// The line that dates the state after `as_of_seq`: the last block header that no ignored record precedes, or else the
+/// first leaf.
+fn as_of_date_line(view: &CollectionView, as_of_seq: u64, size: u64) -> Result<NoteSignature> {
+    let collection = &view.collection;
+    let mut seq = (as_of_seq + 1).min(size - 1);
+    while seq > 0 && collection.read_leaf(seq)?.kind != LeafKind::BlockHeader {
+        seq -= 1;
+    }
+    let (mut leaves, path) =
+        prove_leaves(&collection.ledger, [collection.read(seq)?].iter(), size)?;
+    leaves[0].opening = None;
+    Ok(date_line(&leaves, &path))
+}
+
+/// The head for a checkpoint of `size` leaves, without its note.
+fn build_head(
+    view: &CollectionView,
+    commitment: &LiveCommitment,
+    request: &AnswerRequest<'_>,
+    size: u64,
+) -> Result<Head> {
+    let collection = &view.collection;
+    let end = commitment.statement.end;
+    let maps = commitment.statement.maps.iter().map(|map| (&map.definition, &map.kinds[..]));
+    let map = request.choose_map(maps)?.ok_or_else(|| {
+        Error::new(
+            Code::PreconditionFailed,
+            "the last statement has no map for this filter; ask without `last`",
+        )
+    })?;
+    let mut leaves = vec![collection.read(end - 1)?];
+    for seq in (end..size).take(HEADERS_MAX) {
+        if seq != commitment.seq && collection.read_leaf(seq)?.kind != LeafKind::BlockHeader {
+            break;
+        }
+        leaves.push(collection.read(seq)?);
+    }
+    if leaves.iter().all(|leaf| leaf.seq != commitment.seq) {
+        leaves.push(collection.read(commitment.seq)?);
+    }
+    let (leaves, path) = prove_leaves(&collection.ledger, leaves.iter(), size)?;
+    Ok(Head {
+        question: request.query.clone(),
+        map: map as u64,
+        checkpoint: String::new(),
+        leaves,
+        path,
+        since: None,
+    })
+}
+
+impl AnswerRequest<'_> {
+    /// The position of the map that can prove the query. A map that fits but cannot prove it gives the reason as an
+    /// error.
+    fn choose_map<'m>(
+        &self,
+        maps: impl Iterator<Item = (&'m Definition, &'m [ValueKinds])>,
+    ) -> Result<Option<usize>> {
+        let wants_totals = self.query.form == Form::Totals;
+        let candidates = maps.enumerate().filter(|(_, (map, _))| {
+            self.query.fits(map) && (self.sum_field.is_none() || self.sum_field == map.sum())
+        });
+        let best = candidates
+            .min_by_key(|(_, (map, _))| (wants_totals && map.sum().is_none(), map.fields().len()));
+        best.map(|(index, (map, kinds))| self.query.window(map, kinds).map(|_| index)).transpose()
+    }
+
+    /// Refuses a query whose result would count the records that `soft_delete_field` marks.
+    fn refuse_soft_deleted(&self, name: &str, soft_delete_field: Option<&str>) -> Result<()> {
+        let Some(field) = soft_delete_field.filter(|it| self.query.counts_ended(it)) else {
+            return Ok(());
+        };
+        let advice = match self.query.filter.to_object().contains("$key") {
+            true => {
+                "no index has the key, so ask for one key, or for the evidence file of a period"
+                    .to_owned()
+            }
+            false => format!(
+                "make an index provable whose first field is {field}, and add {{{field:?}: null}} to the filter"
+            ),
+        };
+        Err(Error::invalid(format!(
+            "queries of collection {name:?} leave out soft-deleted records, but maps have them; {advice}"
+        )))
+    }
+
+    /// Refuses a query that no map of the collection can prove, before a commitment is made for it.
+    fn check(&self, descriptor: &Descriptor) -> Result<()> {
+        let name = &descriptor.name;
+        let filter = self.query.filter.try_to_object()?;
+        self.query.check()?;
+        if self.sum_field.is_some() && self.query.form != Form::Totals {
+            return Err(Error::invalid("a sum is a part of totals; ask for these"));
+        }
+        if filter.contains("$time") {
+            let advice = match period::times_of(&self.query.filter) {
+                Some(_) => "`blockdb evidence` of this version proves a period without one",
+                None => "an evidence file proves a period that has no other condition",
+            };
+            let detail = format!("no map has the commit time, but {advice}");
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+        if !descriptor.settings.provable {
+            let detail = format!(
+                "collection {name:?} has no maps, so its completeness proofs are off; configure it with provable=true"
+            );
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+        self.refuse_soft_deleted(name, descriptor.settings.ended_field.as_deref())?;
+        let maps = descriptor.map_definitions()?;
+        if self.choose_map(maps.iter().map(|map| (map, &[][..])))?.is_some() {
+            return Ok(());
+        }
+        if let Some((operator, _)) =
+            filter.iter().find(|(name, _)| ["$and", "$or", "$nor", "$not"].contains(name))
+        {
+            return Err(Error::invalid(format!(
+                "a filter with {operator} cannot be proven; use equalities, and at most one range"
+            )));
+        }
+        let describe_map = |map: &Definition| {
+            let fields = if map.is_of_keys() {
+                "$key".to_owned()
+            } else {
+                map.fields().collect::<Vec<_>>().join(",")
+            };
+            map.sum().map_or(fields.clone(), |sum| format!("{fields} with the sum of {sum}"))
+        };
+        let requirement = match (self.sum_field, self.query.form) {
+            (Some(sum), _) => format!(" and has the sum of {sum}"),
+            (None, Form::Totals) => " (totals need an index)".to_owned(),
+            (None, _) => String::new(),
+        };
+        let detail = format!(
+            "collection {name:?} has no provable index that begins with the fields of the filter{requirement}; its maps are: {}",
+            maps.iter().map(describe_map).collect::<Vec<_>>().join("; ")
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+}
+
+/// Whether this error only prevents a leaf with the present time, so that a proof up to an earlier time is still
+/// possible.
+pub(super) fn cannot_refresh(error: &Error) -> bool {
+    use Code::{NotLeader, RateLimited, ReadOnly, StorageFull, Unsupported};
+    [ReadOnly, NotLeader, RateLimited, StorageFull, Unsupported].contains(&error.code())
+}
+
+fn expired_commitment_error() -> Error {
+    let detail = "the statement of this completeness proof cannot be used any more: records were erased, the leader has changed, or its cursor \
+                  was not used for a minute; ask again from the beginning";
+    Error::new(Code::PreconditionFailed, detail)
+}

@@ -1,0 +1,498 @@
+//! The keys of an encrypted folder. The file `encryption` in the folder contains them, encrypted with the master key.
+//!
+//! ```text
+//!   master key ──encrypts──▶ folder keys ──encrypt──▶ one data key per file ──encrypts──▶ its content
+//!   (file, program, …)       (file `encryption`)      (preamble of the file)
+//! ```
+//!
+//! So another master key replaces one small file, in one step, however large the database is. New files then use a new
+//! folder key, and earlier ones are dropped when no file needs them. Without this file, the folder could not be read
+//! any more, so there is a copy of it.
+//!
+//! The file is a text with one fact per line. The last lines are a tag and a checksum. The checksum distinguishes a
+//! damaged file from one that another master key has encrypted.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use super::cipher::{
+    Cipher, DataKey, NONCE_BYTES, SecretKeyBytes, TAG_BYTES, new_nonce, unwrap_key, wrap_key,
+};
+use super::master_key::{LoadedMasterKey, MasterKey, MasterKeyring};
+use crate::disk::replace::replace_file;
+use crate::disk::{FileAccess, Vfs};
+use crate::document::Timestamp;
+use crate::error::{Code, Error, Result};
+use crate::host::Random;
+use crate::text::hex;
+
+/// The name of the file with the keys, and that of its copy.
+pub const KEY_FILES: [&str; 2] = ["encryption", "encryption.copy"];
+const HEADER_LINE: &str = "blockdb/encryption@1";
+const FILE_BYTES_MAX: u64 = 1 << 20;
+/// Length of the last line, `sum` and eight digits.
+const SUM_LINE_BYTES: usize = 13;
+
+/// A key of a folder.
+#[derive(Clone, Debug)]
+struct FolderKey {
+    secret: SecretKeyBytes,
+    key: DataKey,
+}
+
+impl FolderKey {
+    fn new(secret: SecretKeyBytes) -> Self {
+        FolderKey { key: DataKey::new(Cipher::Aes256Gcm, &secret), secret }
+    }
+}
+
+/// The keys of an encrypted folder.
+#[derive(Clone, Debug)]
+pub struct FolderKeys {
+    /// A random id, which the header of each encrypted file contains.
+    pub id: [u8; 16],
+    /// Whether the folder can contain files from before it was encrypted.
+    pub has_plain_files: bool,
+    /// The id of the master key.
+    pub master_id: String,
+    /// The ids of earlier master keys, and when they were replaced.
+    former_masters: Vec<(String, String)>,
+    /// The keys by their numbers. New files use the last one.
+    keys: BTreeMap<u32, FolderKey>,
+}
+
+impl FolderKeys {
+    /// New keys.
+    pub fn new(random: &dyn Random, has_plain_files: bool) -> Self {
+        let id = random.array();
+        let keys = BTreeMap::from([(1, FolderKey::new(SecretKeyBytes::random(random)))]);
+        FolderKeys {
+            id,
+            has_plain_files,
+            master_id: String::new(),
+            former_masters: Vec::new(),
+            keys,
+        }
+    }
+
+    /// The key of new files, and its number.
+    pub fn newest(&self) -> (u32, &DataKey) {
+        let (number, newest) = self.keys.last_key_value().expect("there is always a key");
+        (*number, &newest.key)
+    }
+
+    /// The key with this number.
+    pub fn key(&self, number: u32) -> Option<&DataKey> {
+        self.keys.get(&number).map(|found| &found.key)
+    }
+
+    /// Whether the folder can contain files that are not encrypted with the newest key.
+    pub fn has_outdated_files(&self) -> bool {
+        self.has_plain_files || self.has_earlier_keys()
+    }
+
+    /// Whether the folder has had another master key.
+    pub fn has_former_masters(&self) -> bool {
+        !self.former_masters.is_empty()
+    }
+
+    /// Whether there are other keys than the newest one.
+    pub fn has_earlier_keys(&self) -> bool {
+        self.keys.len() > 1
+    }
+
+    /// Removes the keys with lower numbers than `first`, which must be the number of a key.
+    pub fn drop_before(&mut self, first: u32) {
+        let first = first.min(self.newest().0);
+        self.keys.retain(|number, _| *number >= first);
+    }
+
+    /// Adds the keys that an earlier state of these keys has, and that were dropped since.
+    pub fn restore_earlier_keys(&mut self, earlier: &FolderKeys) {
+        for (number, key) in earlier.keys.range(..self.newest().0) {
+            self.keys.entry(*number).or_insert_with(|| key.clone());
+        }
+    }
+
+    /// Adds a key for new files. Notes that the current master key was replaced at this time. The keys then get the
+    /// newest master key when they are stored.
+    pub fn rotate(&mut self, random: &dyn Random, now: Timestamp) {
+        let (newest, _) = self.newest();
+        self.keys.insert(newest + 1, FolderKey::new(SecretKeyBytes::random(random)));
+        self.former_masters.push((std::mem::take(&mut self.master_id), now.to_string()));
+    }
+
+    fn encode(&self, master: &LoadedMasterKey, random: &dyn Random) -> String {
+        let mut text = format!("{HEADER_LINE}\nfolder {}\n", hex(&self.id));
+        if self.has_plain_files {
+            text += "has plain files\n";
+        }
+        for (id, replaced_at) in &self.former_masters {
+            text += &format!("former {id} {replaced_at}\n");
+        }
+        text += &format!("master {}\n", master.id);
+        for (number, key) in &self.keys {
+            let wrapped =
+                wrap_key(&master.key, random, &associated_data(&self.id, *number), &key.secret);
+            text += &format!("key {number} {}\n", STANDARD.encode(wrapped));
+        }
+        let nonce = new_nonce(random);
+        let tag = master.key.encrypt(nonce, text.as_bytes(), &mut []);
+        text += &format!("check {}\n", STANDARD.encode([&nonce[..], &tag].concat()));
+        let sum = crc32c::crc32c(text.as_bytes());
+        text + &format!("sum {sum:08x}\n")
+    }
+
+    /// Reads the keys from their file. Refuses master keys of which none has encrypted them.
+    fn decode(text: &str, path: &Path, masters: &MasterKeyring) -> Result<Self> {
+        let damaged =
+            || Error::corrupt(path, 0, "the file with the keys of the database is damaged");
+        let parsed = ParsedKeyFile::parse(text).ok_or_else(damaged)?;
+        let Some(master_id) = masters.find(&parsed.master_id) else {
+            return Err(wrong_master_error(&parsed, path, &masters.newest().id));
+        };
+        let (nonce, tag) = parsed.nonce_and_tag.split_at(NONCE_BYTES);
+        let nonce = nonce.try_into().expect("the length of a nonce");
+        if !master_id.key.decrypt(nonce, parsed.authenticated_text.as_bytes(), &mut [], tag) {
+            return Err(damaged());
+        }
+        let mut keys = BTreeMap::new();
+        for (number, wrapped) in &parsed.keys {
+            let secret = unwrap_key(&master_id.key, &associated_data(&parsed.id, *number), wrapped);
+            keys.insert(*number, FolderKey::new(secret.ok_or_else(damaged)?));
+        }
+        if keys.is_empty() {
+            return Err(damaged());
+        }
+        let ParsedKeyFile { id, has_plain_files, master_id, former_masters, .. } = parsed;
+        Ok(FolderKeys { id, has_plain_files, master_id, former_masters, keys })
+    }
+
+    /// Refuses a master key that the folder `dir` had before. It may have been replaced because others know it.
+    fn check_not_retired(&self, dir: &Path, newest: &str) -> Result<()> {
+        let Some((_, replaced_at)) = self.former_masters.iter().find(|(id, _)| id == newest) else {
+            return Ok(());
+        };
+        let detail = format!(
+            "the last master key in the source, {newest}, is not new: {} replaced it at {replaced_at}. Move it before the \
+             current key. For a new key, run `blockdb key master >> FILE` and `blockdb key rotate --master`",
+            dir.display()
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+
+    /// Refuses if the folder `dir` does not use the last key of `master`. Its owner would delete the key that it
+    /// needs.
+    pub fn check_uses_newest_master(
+        &self,
+        vfs: &dyn Vfs,
+        dir: &Path,
+        master: &MasterKey,
+    ) -> Result<()> {
+        let masters = master.load(vfs)?;
+        let newest = &masters.newest().id;
+        if *newest == self.master_id {
+            return Ok(());
+        }
+        self.check_not_retired(dir, newest)?;
+        let detail = format!(
+            "the newest master key, {newest}, is not in use: {} still needs {}, so do not delete that key. Run `blockdb key \
+             rotate --master`, and then `blockdb encrypt`",
+            dir.display(),
+            self.master_id
+        );
+        Err(Error::new(Code::PreconditionFailed, detail))
+    }
+
+    /// Stores the keys in the folder `dir`, encrypted with their master key, or with the newest one if they are new or
+    /// rotated. They are replaced in one step.
+    pub fn store(
+        &mut self,
+        vfs: &dyn Vfs,
+        dir: &Path,
+        master: &MasterKey,
+        random: &dyn Random,
+    ) -> Result<()> {
+        let masters = master.load(vfs)?;
+        let master = match &*self.master_id {
+            "" => masters.newest(),
+            current => masters.find(current).ok_or_else(|| {
+                let dir = dir.display();
+                Error::invalid(format!(
+                    "{dir} is encrypted with the master key {current}, which was removed from its source; add it again"
+                ))
+            })?,
+        };
+        if self.master_id.is_empty()
+            && self.former_masters.last().is_some_and(|(id, _)| *id == master.id)
+        {
+            let detail = format!(
+                "{} is already encrypted with the newest master key, {}; add a new one after it, for example with \
+                 `blockdb key master >> FILE`",
+                dir.display(),
+                master.id
+            );
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+        if self.master_id.is_empty() {
+            self.check_not_retired(dir, &master.id)?;
+        }
+        let text = self.encode(master, random);
+        self.master_id.clone_from(&master.id);
+        KEY_FILES.iter().try_for_each(|name| replace_file(vfs, &dir.join(name), text.as_bytes()))
+    }
+}
+
+/// The associated data that binds a wrapped key to its folder and its number.
+fn associated_data(folder: &[u8; 16], number: u32) -> [u8; 20] {
+    let mut bytes = [0; 20];
+    bytes[..16].copy_from_slice(folder);
+    bytes[16..].copy_from_slice(&number.to_le_bytes());
+    bytes
+}
+
+/// The refusal of a master key that does not open the keys in `path`.
+fn wrong_master_error(parsed: &ParsedKeyFile<'_>, path: &Path, given_id: &str) -> Error {
+    let dir = path.parent().unwrap_or(path).display();
+    let current = &parsed.master_id;
+    Error::invalid(match parsed.former_masters.iter().find(|(id, _)| id == given_id) {
+        Some((_, replaced_at)) => format!(
+            "the master key {given_id} of {dir} was replaced at {replaced_at}; open the database with its current \
+             master key, {current}. If the old key is from a recovery folder, renew that folder: copy the server's master.key into it"
+        ),
+        None => format!(
+            "wrong master key: {dir} is encrypted with {current}, and the given key is {given_id}"
+        ),
+    })
+}
+
+/// The fields of a key file. They are not authenticated yet.
+struct ParsedKeyFile<'t> {
+    id: [u8; 16],
+    has_plain_files: bool,
+    former_masters: Vec<(String, String)>,
+    master_id: String,
+    keys: Vec<(u32, [u8; super::cipher::WRAPPED_KEY_BYTES])>,
+    nonce_and_tag: [u8; NONCE_BYTES + TAG_BYTES],
+    /// The text that the tag covers.
+    authenticated_text: &'t str,
+}
+
+impl<'t> ParsedKeyFile<'t> {
+    fn parse(text: &'t str) -> Option<Self> {
+        let (text, sum) = text.split_at_checked(text.len().checked_sub(SUM_LINE_BYTES)?)?;
+        if sum != format!("sum {:08x}\n", crc32c::crc32c(text.as_bytes())) {
+            return None;
+        }
+        let (authenticated_text, nonce_and_tag) = text.strip_suffix('\n')?.rsplit_once('\n')?;
+        let nonce_and_tag =
+            STANDARD.decode(nonce_and_tag.strip_prefix("check ")?).ok()?.try_into().ok()?;
+        let mut parsed = ParsedKeyFile {
+            id: [0; 16],
+            has_plain_files: false,
+            former_masters: Vec::new(),
+            master_id: String::new(),
+            keys: Vec::new(),
+            nonce_and_tag,
+            authenticated_text: &text[..authenticated_text.len() + 1],
+        };
+        let mut lines = authenticated_text.lines();
+        if lines.next()? != HEADER_LINE {
+            return None;
+        }
+        for line in lines {
+            let (keyword, rest) = line.split_once(' ')?;
+            match keyword {
+                "folder" => parsed.id = u128::from_str_radix(rest, 16).ok()?.to_be_bytes(),
+                "has" => parsed.has_plain_files = true,
+                "former" => {
+                    let (id, replaced_at) = rest.split_once(' ')?;
+                    parsed.former_masters.push((id.to_owned(), replaced_at.to_owned()));
+                }
+                "master" => parsed.master_id = rest.to_owned(),
+                "key" => {
+                    let (number, wrapped) = rest.split_once(' ')?;
+                    let wrapped = STANDARD.decode(wrapped).ok()?.try_into().ok()?;
+                    parsed.keys.push((number.parse().ok()?, wrapped));
+                }
+                _ => return None,
+            }
+        }
+        Some(parsed)
+    }
+}
+
+/// The id of the master key in the text of a file of keys. Returns `None` if the text is damaged.
+pub(super) fn parse_master_id(text: &str) -> Option<String> {
+    ParsedKeyFile::parse(text).map(|parsed| parsed.master_id)
+}
+
+/// The text of a file of keys. Returns `None` if the file does not exist.
+pub(super) fn read_key_file(vfs: &dyn Vfs, path: &Path) -> Result<Option<String>> {
+    let read = || {
+        let file = vfs.open(path, FileAccess::Read)?;
+        let mut bytes = vec![0; file.size()?.min(FILE_BYTES_MAX) as usize];
+        file.read_exact_at(&mut bytes, 0)?;
+        Ok::<_, std::io::Error>(bytes)
+    };
+    match read() {
+        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(None)
+        }
+        Err(error) => Err(Error::storage("read", path, error)),
+    }
+}
+
+/// The keys of the folder `dir`. Returns `None` if it is not encrypted. If their file is missing or damaged, its copy
+/// is used. With `repair`, both files are then made equal.
+pub fn load(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    master: &MasterKey,
+    repair: bool,
+) -> Result<Option<FolderKeys>> {
+    let paths = KEY_FILES.map(|name| dir.join(name));
+    let [first, copy] = [read_key_file(vfs, &paths[0])?, read_key_file(vfs, &paths[1])?];
+    if first.is_none() && copy.is_none() {
+        return Ok(None);
+    }
+    let masters = master.load(vfs)?;
+    let mut failure = None;
+    for (text, path) in [&first, &copy].into_iter().zip(&paths) {
+        let Some(text) = text else { continue };
+        match FolderKeys::decode(text, path, &masters) {
+            Err(error) if error.code() == Code::Corrupt => failure = failure.or(Some(error)),
+            Err(error) => return Err(error),
+            Ok(keys) => {
+                for (found, path) in [&first, &copy].into_iter().zip(&paths) {
+                    if repair && found.as_ref() != Some(text) {
+                        replace_file(vfs, path, text.as_bytes())?;
+                    }
+                }
+                return Ok(Some(keys));
+            }
+        }
+    }
+    failure.map_or(Ok(None), Err)
+}
+
+/// The id of the keys in the folder `dir`, which is not verified. Returns `None` if it is not encrypted.
+pub fn read_id(vfs: &dyn Vfs, dir: &Path) -> Result<Option<[u8; 16]>> {
+    Ok(read_id_and_newest(vfs, dir)?.map(|(id, _)| id))
+}
+
+/// The id of the keys in the folder `dir`, and the number of the newest one. They are not verified.
+pub fn read_id_and_newest(vfs: &dyn Vfs, dir: &Path) -> Result<Option<([u8; 16], u32)>> {
+    let text = read_key_file(vfs, &dir.join(KEY_FILES[0]))?;
+    let parsed = text.as_deref().and_then(ParsedKeyFile::parse);
+    Ok(parsed.map(|parsed| {
+        let numbers = parsed.keys.iter().map(|(number, _)| *number);
+        (parsed.id, numbers.max().unwrap_or_default())
+    }))
+}
+
+/// Whether the folder `dir` contains earlier keys that `keys` lacks. This is not verified.
+pub fn has_dropped_keys(vfs: &dyn Vfs, dir: &Path, keys: &FolderKeys) -> Result<bool> {
+    let text = read_key_file(vfs, &dir.join(KEY_FILES[0]))?;
+    let stored =
+        text.as_deref().and_then(ParsedKeyFile::parse).map_or(Vec::new(), |parsed| parsed.keys);
+    Ok(stored.iter().any(|(number, _)| *number < keys.newest().0 && keys.key(*number).is_none()))
+}
+
+/// Whether the folder `dir` contains all of `keys`, encrypted with the same master key. This is not verified.
+pub fn has_keys(vfs: &dyn Vfs, dir: &Path, keys: &FolderKeys) -> Result<bool> {
+    let text = read_key_file(vfs, &dir.join(KEY_FILES[0]))?;
+    let Some(parsed) = text.as_deref().and_then(ParsedKeyFile::parse) else { return Ok(false) };
+    let is_stored = |number: &u32| parsed.keys.iter().any(|(stored, _)| stored == number);
+    Ok(parsed.id == keys.id
+        && parsed.master_id == keys.master_id
+        && keys.keys.keys().all(is_stored))
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+    use crate::disk::simulated::SimDisk;
+    use crate::host::simulated::SimRandom;
+
+    fn master() -> MasterKey {
+        MasterKey::new(&MasterKey::generate())
+    }
+
+    fn store_new_keys(disk: &SimDisk, master: &MasterKey) -> FolderKeys {
+        disk.write_file("db/x", b"");
+        let random = SimRandom::new(1);
+        let mut keys = FolderKeys::new(&random, false);
+        keys.store(disk, "db".as_ref(), master, &random).unwrap();
+        keys
+    }
+
+    #[test]
+    fn only_the_current_master_key_opens_a_folder_and_others_are_refused_with_advice() {
+        let disk = SimDisk::new();
+        let [first, second, other] = [(); 3].map(|()| master());
+        let open = |key: &MasterKey| load(&disk, "db".as_ref(), key, false);
+        assert!(open(&first).unwrap().is_none());
+        let mut keys = store_new_keys(&disk, &first);
+        assert_eq!(open(&first).unwrap().unwrap().id, keys.id);
+        keys.rotate(&SimRandom::new(2), Timestamp::from_micros(0));
+        keys.store(&disk, "db".as_ref(), &second, &SimRandom::new(3)).unwrap();
+        let found = open(&second).unwrap().unwrap();
+        assert_eq!((found.newest().0, found.key(1).is_some()), (2, true));
+        let error = open(&first).unwrap_err();
+        assert!(error.detail().contains("was replaced at 1970-01-01T00:00:00"), "{error}");
+        assert!(error.detail().contains(&found.master_id), "{error}");
+        let error = open(&other).unwrap_err();
+        assert!(error.detail().contains("wrong master key"), "{error}");
+    }
+
+    #[test]
+    fn keys_stay_with_their_master_key_until_they_are_rotated() {
+        let disk = SimDisk::new();
+        let [first, second] = [(); 2].map(|()| MasterKey::generate());
+        let mut keys = store_new_keys(&disk, &MasterKey::new(&first));
+        let both = MasterKey::new(&format!("{} {}", *first, *second));
+        let random = SimRandom::new(2);
+        let before = keys.master_id.clone();
+        keys.store(&disk, "db".as_ref(), &both, &random).unwrap();
+        assert_eq!(keys.master_id, before);
+        let mut again = keys.clone();
+        again.rotate(&random, Timestamp::from_micros(0));
+        let error = again.store(&disk, "db".as_ref(), &MasterKey::new(&first), &random);
+        assert_eq!(error.unwrap_err().code(), Code::PreconditionFailed);
+        keys.rotate(&random, Timestamp::from_micros(0));
+        keys.store(&disk, "db".as_ref(), &both, &random).unwrap();
+        assert_ne!(keys.master_id, before);
+        for (key, opens) in [(&first, false), (&second, true)] {
+            let found = load(&disk, "db".as_ref(), &MasterKey::new(key), false);
+            assert_eq!(found.is_ok(), opens);
+        }
+        let removed = keys.store(&disk, "db".as_ref(), &MasterKey::new(&first), &random);
+        assert!(removed.unwrap_err().detail().contains("removed from its source"));
+    }
+
+    #[test]
+    fn any_changed_byte_of_the_keys_is_detected_and_the_copy_replaces_them() {
+        let disk = SimDisk::new();
+        let master = master();
+        let keys = store_new_keys(&disk, &master);
+        let [path, copy] = KEY_FILES.map(|name| Path::new("db").join(name));
+        let original = disk.read_file(&path);
+        for at in 0..original.len() {
+            disk.flip_bits(&path, at as u64, 1);
+            let found = load(&disk, "db".as_ref(), &master, true).unwrap();
+            assert_eq!(found.unwrap().id, keys.id);
+            assert_eq!(disk.read_file(&path), original);
+        }
+        disk.flip_bits(&path, 0, 1);
+        disk.flip_bits(&copy, 0, 1);
+        let error = load(&disk, "db".as_ref(), &master, true).unwrap_err();
+        assert_eq!(error.code(), Code::Corrupt);
+    }
+}

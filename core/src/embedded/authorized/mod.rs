@@ -1,0 +1,390 @@
+//! The embedded engine with the rights of one authenticated caller. It is an [`Engine`] itself, so all
+//! interfaces and all nested calls, such as operations within a transaction or a list, pass the same checks.
+
+mod feed;
+mod session;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::access::{AccessGuard, AuditTarget, Permission, TenantQuota};
+use crate::api::bulk_input::{BulkInput, BulkRules};
+use crate::api::catalogue::{self, OperationTarget};
+use crate::api::db::Db;
+use crate::api::engine::{
+    ChangeFeed, CollectionInfos, Engine, Events, OnBatchCommitted, Records, Session, Visit,
+};
+use crate::api::find::{Explain, FindQuery, Page};
+use crate::api::guardable::ServerEngine;
+use crate::api::operation::{Execution, OperationResponse};
+use crate::api::operation_list::{OperationList, OperationResults};
+use crate::api::position::{LogBound, Span};
+use crate::api::range::Keyed;
+use crate::api::record::Record;
+use crate::api::request::RequestId;
+use crate::api::results::{BulkCause, BulkError, BulkResult};
+use crate::api::transaction::CommitInfo;
+use crate::api::trust::Trust;
+use crate::backup::BackupReport;
+use crate::database::Database;
+use crate::document::{Document, Object};
+use crate::error::{BulkStop, Code, Error, Result};
+use crate::shard::read::KeyRange;
+use crate::transaction::TransactionOptions;
+
+use feed::AuthorizedFeed;
+use session::AuthorizedSession;
+
+/// Returns what a caller needs for the operation. An unknown name does not compile.
+macro_rules! needs {
+    ($on:ident, $name:literal) => {
+        const { catalogue::needs(OperationTarget::$on, $name) }
+    };
+}
+use needs;
+
+/// The database with the rights of one caller.
+#[derive(Debug)]
+pub struct AuthorizedEngine {
+    engine: Box<dyn ServerEngine>,
+    database: Arc<Database>,
+    guard: Arc<AccessGuard>,
+}
+
+impl Db {
+    /// Returns this embedded database with the rights of `guard`'s caller. Records written through it name
+    /// the caller.
+    #[doc(hidden)]
+    pub fn guarded(&self, guard: &Arc<AccessGuard>) -> Db {
+        let database = self.database().clone();
+        let actor = Some(guard.principal.name.clone());
+        let engine =
+            self.engine.acting_for(actor).expect("only called on the database of a server");
+        let engine = AuthorizedEngine { engine, database, guard: guard.clone() };
+        Db { engine: Arc::new(engine), trust: self.trust.clone() }
+    }
+}
+
+impl AuthorizedEngine {
+    /// Returns the remaining quota of the caller's tenant. Refuses the write if the tenant has reached a limit.
+    fn quota(&self) -> Result<TenantQuota> {
+        match &self.guard.principal.tenant {
+            Some(tenant) => tenant.remaining_quota(&self.database),
+            None => Ok(TenantQuota::UNLIMITED),
+        }
+    }
+}
+
+/// Checks the caller's right to an operation on the collection `$name`, or on its record `$key`.
+macro_rules! check {
+    ($self:ident, $operation:literal, $name:expr) => {
+        $self.guard.check($operation, needs!(Collection, $operation), Some($name))?
+    };
+    ($self:ident, $operation:literal, $name:expr, $key:expr) => {
+        $self.guard.check_key(
+            $operation,
+            needs!(Collection, $operation),
+            Some($name),
+            Some($key),
+        )?
+    };
+}
+
+impl Engine for AuthorizedEngine {
+    fn perform(&self, execution: &dyn Execution) -> Result<()> {
+        let spec = execution.facts();
+        let collection = execution.collection();
+        let object = execution.object();
+        self.guard.check_key(spec.name, spec.needs, collection, object)?;
+        execution.check_limits(&self.database, &self.guard)?;
+        let execute = || self.engine.execute(execution, Some(&self.guard));
+        match (spec.is_audited(), collection) {
+            (false, _) => execute(),
+            (true, Some(name)) => {
+                let part = AuditTarget { index: object, hold: execution.hold() };
+                self.guard.run_audited_on(spec.name, Some(name), part, execute)
+            }
+            (true, None) => self.guard.run_audited(spec.name, object, execute),
+        }
+    }
+
+    fn collections(&self, prefix: &str, last: Option<&str>) -> Result<CollectionInfos> {
+        self.guard.check("collections", needs!(Database, "collections"), None)?;
+        let infos = self.engine.collections(prefix, last)?;
+        let guard = self.guard.clone();
+        Ok(Box::new(infos.filter_map(move |info| match info {
+            Ok(info) if !guard.principal.can_see(&info.name) => None,
+            info => Some(info.map(|mut info| {
+                info.hide(&guard, None);
+                info
+            })),
+        })))
+    }
+
+    fn begin(&self, options: TransactionOptions) -> Result<Box<dyn Session>> {
+        self.guard.check("begin", needs!(Database, "begin"), None)?;
+        let is_read_only = options.read_only;
+        let session = self.engine.begin(options)?;
+        let guard = self.guard.clone();
+        let database = self.database.clone();
+        Ok(Box::new(AuthorizedSession::new(session, guard, database, is_read_only)))
+    }
+
+    fn run(
+        &self,
+        list: &OperationList,
+        options: TransactionOptions,
+        request: Option<&RequestId>,
+    ) -> Result<OperationResults> {
+        self.guard.check("run", needs!(Database, "run"), None)?;
+        let mut records = 0;
+        let mut bytes = 0;
+        for (operation, name, document) in list.operations() {
+            let needs = match operation {
+                "get" => needs!(Transaction, "get"),
+                "put" => needs!(Transaction, "put"),
+                _ => needs!(Transaction, "insert"),
+            };
+            self.guard.check(operation, needs, Some(name))?;
+            if let Some(document) = document {
+                records += 1;
+                bytes += document.len_bytes() as u64;
+            }
+        }
+        if records > 0 {
+            self.quota()?.check(records, bytes)?;
+        }
+        self.engine.run(list, options, request).map_err(|error| {
+            let names = list.operations().map(|(_, name, _)| name);
+            names.fold(error, |error, name| self.guard.redact_error(name, error))
+        })
+    }
+
+    fn outcome(&self, request: &RequestId) -> Result<Option<CommitInfo>> {
+        // The server includes the caller in the id of a commit, so this finds only the caller's own commits.
+        self.engine.outcome(request)
+    }
+
+    fn changes_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Events> {
+        self.guard.check("changes", needs!(Database, "changes"), None)?;
+        let principal = self.guard.current_principal()?;
+        let narrowed = principal.narrow_prefix(Permission::Follow, prefix);
+        self.guard.audit_prefix_read("changes", &narrowed)?;
+        let events = self.engine.changes_of(&narrowed, cursor)?;
+        Ok(Box::new(events.filter(move |event| match event {
+            Ok(event) => principal.may(Permission::Follow, &event.record.collection),
+            Err(_) => true,
+        })))
+    }
+
+    fn watch_of(&self, prefix: &str, cursor: Option<&str>) -> Result<Box<dyn ChangeFeed>> {
+        self.guard.check("watch", needs!(Database, "watch"), None)?;
+        let narrowed = self.guard.current_principal()?.narrow_prefix(Permission::Follow, prefix);
+        self.guard.audit_prefix_read("watch", &narrowed)?;
+        let feed = self.engine.watch_of(&narrowed, cursor)?;
+        Ok(Box::new(AuthorizedFeed {
+            feed,
+            guard: self.guard.clone(),
+            database: self.database.clone(),
+        }))
+    }
+
+    fn backup(&self, dir: &Path) -> Result<BackupReport> {
+        self.guard.check("backup", needs!(Database, "backup"), None)?;
+        let folder = dir.to_string_lossy();
+        self.guard.run_audited("backup", Some(&folder), || self.engine.backup(dir))
+    }
+
+    fn close(&self) -> Result<()> {
+        let detail = "a client cannot close the database of a server";
+        Err(Error::new(Code::PermissionDenied, detail))
+    }
+
+    fn insert(&self, name: &str, item: Keyed, request: Option<&RequestId>) -> Result<Record> {
+        check!(self, "insert", name);
+        self.quota()?.check(1, item.document.len_bytes() as u64)?;
+        self.engine
+            .insert(name, item, request)
+            .map_err(|error| self.guard.redact_error(name, error))
+    }
+
+    fn put(
+        &self,
+        name: &str,
+        key: &str,
+        document: Document,
+        expect: Option<u64>,
+        request: Option<&RequestId>,
+    ) -> Result<Record> {
+        check!(self, "put", name);
+        self.quota()?.check(1, document.len_bytes() as u64)?;
+        self.engine
+            .put(name, key, document, expect, request)
+            .map_err(|error| self.guard.redact_error(name, error))
+    }
+
+    fn insert_by_rules(
+        &self,
+        name: &str,
+        items: &mut dyn Iterator<Item = BulkInput>,
+        mut options: BulkRules,
+        on_commit: OnBatchCommitted<'_>,
+    ) -> Result<BulkResult> {
+        check!(self, "insert_many", name);
+        // End the input when the quota is used up, or when the caller loses the permission.
+        let quota = self.quota()?;
+        let batch = options.batch.max(1) as u64;
+        let mut records = 0;
+        let mut bytes = 0;
+        let mut stop_error = None;
+        let mut allowed = std::iter::from_fn(|| {
+            let BulkInput::Item(item) = items.next()? else { return Some(BulkInput::Pause) };
+            let length = item.document.len_bytes() as u64;
+            if records >= quota.records || bytes + length > quota.bytes {
+                stop_error =
+                    Some(Error::new(Code::StorageFull, "the tenant has reached its limit"));
+                return None;
+            }
+            // An import can last for hours, so the token is checked again for each batch. It may have been
+            // revoked.
+            if records % batch == 0 {
+                let needs = needs!(Collection, "insert_many");
+                let checked = self.guard.check("insert_many", needs, Some(name));
+                stop_error = checked.and_then(|()| self.quota()).err();
+            }
+            records += 1;
+            bytes += length;
+            stop_error.is_none().then_some(BulkInput::Item(item))
+        });
+        // A caller who may not read must not learn whether a stored document equals its guess.
+        options.skipping.identical &= self.guard.may_see_documents(name);
+        let hide_identical = |result: &mut BulkResult| {
+            if !self.guard.may_see_documents(name) {
+                result.change_cause(BulkCause::IDENTICAL, Code::DuplicateKey.as_str(), u64::MAX);
+            }
+        };
+        let mut on_commit = |done: u64, result: &BulkResult| {
+            let mut result = result.clone();
+            hide_identical(&mut result);
+            on_commit(done, &result);
+        };
+        let result = self.engine.insert_by_rules(name, &mut allowed, options, &mut on_commit);
+        let mut result = result.map_err(|error| self.guard.redact_error(name, error))?;
+        hide_identical(&mut result);
+        for error in &mut result.errors {
+            *error = BulkError::new(error.index, &self.guard.redact_error(name, error.to_error()));
+        }
+        match stop_error {
+            None => Ok(result),
+            Some(error) => {
+                Err(error.ending_bulk(BulkStop { item: None, inserted: result.inserted }))
+            }
+        }
+    }
+
+    fn get(&self, name: &str, key: &str, revision: Option<u64>) -> Result<Option<Record>> {
+        check!(self, "get", name, key);
+        self.engine.get(name, key, revision)
+    }
+
+    fn get_as_of(&self, name: &str, key: &str, as_of: LogBound) -> Result<Option<Record>> {
+        check!(self, "get", name, key);
+        self.engine.get_as_of(name, key, as_of)
+    }
+
+    fn get_many(&self, name: &str, keys: &[&str]) -> Result<Vec<Option<Record>>> {
+        check!(self, "get_many", name);
+        self.engine.get_many(name, keys)
+    }
+
+    fn history(&self, name: &str, key: &str) -> Result<Vec<Record>> {
+        check!(self, "history", name, key);
+        self.engine.history(name, key)
+    }
+
+    fn scan(
+        &self,
+        name: &str,
+        range: &KeyRange,
+        limit: Option<u64>,
+        as_of: LogBound,
+    ) -> Result<Records> {
+        check!(self, "scan", name);
+        self.engine.scan(name, range, limit, as_of)
+    }
+
+    fn scan_each(
+        &self,
+        name: &str,
+        range: &KeyRange,
+        limit: Option<u64>,
+        as_of: LogBound,
+        visit: Visit<'_>,
+    ) -> Result<()> {
+        check!(self, "scan", name);
+        self.engine.scan_each(name, range, limit, as_of, visit)
+    }
+
+    fn find(&self, name: &str, query: &FindQuery) -> Result<Records> {
+        check!(self, "find", name);
+        self.engine.find(name, query)
+    }
+
+    fn page(
+        &self,
+        name: &str,
+        query: &FindQuery,
+        limit: u64,
+        cursor: Option<&str>,
+    ) -> Result<Page> {
+        check!(self, "page", name);
+        self.engine.page(name, query, limit, cursor)
+    }
+
+    fn explain(&self, name: &str, query: &FindQuery) -> Result<Explain> {
+        check!(self, "explain", name);
+        self.engine.explain(name, query)
+    }
+
+    fn count(&self, name: &str, query: Option<&FindQuery>) -> Result<u64> {
+        check!(self, "count", name);
+        self.engine.count(name, query)
+    }
+
+    fn changes(&self, name: &str, span: Span) -> Result<Records> {
+        check!(self, "changes", name);
+        self.engine.changes(name, span)
+    }
+
+    fn watch(
+        &self,
+        name: &str,
+        after: LogBound,
+        filter: Option<&Object>,
+    ) -> Result<Box<dyn ChangeFeed>> {
+        check!(self, "watch", name);
+        let feed = self.engine.watch(name, after, filter)?;
+        Ok(Box::new(AuthorizedFeed {
+            feed,
+            guard: self.guard.clone(),
+            database: self.database.clone(),
+        }))
+    }
+
+    fn get_verified(&self, name: &str, key: &str, trust: &Trust) -> Result<Record> {
+        check!(self, "get_verified", name, key);
+        self.engine.get_verified(name, key, trust)
+    }
+
+    fn scan_verified(
+        &self,
+        name: &str,
+        after: Option<u64>,
+        until: Option<u64>,
+        trust: &Arc<Trust>,
+    ) -> Result<Records> {
+        check!(self, "scan_verified", name);
+        self.guard.check_listing("scan_verified", name)?;
+        self.engine.scan_verified(name, after, until, trust)
+    }
+}

@@ -1,0 +1,363 @@
+//! Feeds of committed changes, over one collection or several.
+//!
+//! ```text
+//!   snapshot ──▶ per collection: leaves from the feed's position to the snapshot's end
+//!                         └──▶ merged by (commit time, collection, seq) ──▶ events
+//!       ▲                                                                     │ no more
+//!       └──────────────────── wait until a newer one is published ◀───────────┘
+//! ```
+//!
+//! In a shard, commit times increase with each group of entries, and a group is published atomically. So
+//! later events are always ordered after all events of a snapshot. All readers see the same order, and a
+//! cursor is one position in it. Events are not buffered for slow readers, who read them from the ledger.
+//!
+//! A database opened read-only publishes nothing, because another process writes. The feed reopens its folder
+//! every half second instead.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::api::engine::{ChangeFeed, Events};
+use crate::api::feed_position::FeedPosition;
+use crate::api::position::{Event, LogBound};
+use crate::api::record::Record;
+use crate::api::watch::Stopper;
+use crate::collection::CollectionId;
+use crate::collection::name::is_reserved;
+use crate::database::Database;
+use crate::document::Object;
+use crate::embedded::collection::{ChangeIter, CollectionRef};
+use crate::embedded::positions::{check_same_log, checked_seq_after, resolve_cursor};
+use crate::error::{Code, Error, Result};
+use crate::host::suspension::{self, repeatable};
+use crate::query::Filter;
+use crate::shard::state::{CollectionView, ShardState};
+
+/// Interval at which a feed reopens a folder that another process writes, in microseconds.
+const REOPEN_INTERVAL_US: u64 = 500_000;
+
+/// Returns the live collections whose names begin with `prefix` and come after `last`, ordered by name.
+/// Reserved collections are included only if `prefix` is reserved too.
+pub fn collections_with_prefix<'a>(
+    state: &'a ShardState,
+    prefix: &'a str,
+    last: Option<&'a str>,
+) -> impl Iterator<Item = &'a CollectionView> {
+    let start = match last {
+        Some(last) if last >= prefix => Bound::Excluded(last),
+        _ => Bound::Included(prefix),
+    };
+    let range: (Bound<&str>, Bound<&str>) = (start, Bound::Unbounded);
+    let names = state.names.range::<_, str>(range);
+    let names = names.take_while(move |(name, _)| name.starts_with(prefix));
+    let names = names.filter(move |(name, _)| !is_reserved(name) || is_reserved(prefix));
+    names.filter_map(|(_, id)| state.collections.get(id))
+}
+
+/// Returns all changes up to the present, from the beginning or after `cursor`.
+pub fn changes_by_prefix(
+    database: &Arc<Database>,
+    prefix: &str,
+    cursor: Option<&str>,
+) -> Result<Events> {
+    let mut feed = EmbeddedFeed::new(database, FeedScope::Prefix(prefix.to_owned()), None);
+    feed.start(cursor.map_or(FeedStart::Beginning, FeedStart::After))?;
+    feed.load_batch()?;
+    Ok(Box::new(feed.batch))
+}
+
+/// Follows changes without an end, after `cursor` or from the next commit.
+pub fn watch_prefix(
+    database: &Arc<Database>,
+    prefix: &str,
+    cursor: Option<&str>,
+) -> Result<Box<dyn ChangeFeed>> {
+    let mut feed = EmbeddedFeed::new(database, FeedScope::Prefix(prefix.to_owned()), None);
+    feed.start(cursor.map_or(FeedStart::Now, FeedStart::After))?;
+    Ok(Box::new(feed))
+}
+
+/// Follows the changes of one collection that match `filter`, after a position or from the next commit.
+pub fn watch(
+    target: CollectionRef<'_>,
+    after: LogBound,
+    filter: Option<&Object>,
+) -> Result<Box<dyn ChangeFeed>> {
+    let filter = filter.map(Filter::parse).transpose()?;
+    let view = target.view()?;
+    let time = view.descriptor.settings.event_time()?;
+    let filter = filter.map(|filter| filter.with_event_time(time.as_ref()));
+    let scope = FeedScope::Collection { id: view.collection.id, name: target.name.to_owned() };
+    let mut feed = EmbeddedFeed::new(target.database, scope, filter);
+    let from_seq = checked_seq_after(target.database, &view, after, view.end_seq)?;
+    feed.positions.insert(view.collection.id, from_seq);
+    Ok(Box::new(feed))
+}
+
+/// Returns the changes in `state` after `position` of the collections whose names begin with `prefix`, in feed order.
+#[cfg(all(feature = "cluster", feature = "client"))]
+pub fn events_after(
+    state: &ShardState,
+    prefix: &str,
+    position: FeedPosition,
+) -> Result<impl Iterator<Item = Result<(FeedPosition, Record)>> + use<>> {
+    let mut streams = Vec::new();
+    for view in collections_with_prefix(state, prefix, None) {
+        // Most collections have no new records, which needs no search.
+        let end = view.collection.ledger.position();
+        if end.end_seq < view.end_seq || end.last_time_us >= position.time_us {
+            streams.push((view.collection.id, ChangeIter::new(view, position.next_seq_in(view)?)));
+        }
+    }
+    let mut batch = MergedChanges::new(streams)?;
+    Ok(std::iter::from_fn(move || batch.pop()))
+}
+
+impl FeedPosition {
+    /// Returns the first sequence number of a collection after this position.
+    fn next_seq_in(&self, view: &CollectionView) -> Result<u64> {
+        match self.id.cmp(&view.collection.id) {
+            std::cmp::Ordering::Equal => Ok(self.seq.saturating_add(1)),
+            std::cmp::Ordering::Less => view.seq_at_time(self.time_us),
+            std::cmp::Ordering::Greater => view.seq_at_time(self.time_us.saturating_add(1)),
+        }
+    }
+}
+
+/// The start of a feed.
+enum FeedStart<'a> {
+    Beginning,
+    /// After the event of this cursor, or after a time.
+    After(&'a str),
+    Now,
+}
+
+/// The collections that a feed follows.
+enum FeedScope {
+    /// All collections whose names begin with this prefix, including those created later.
+    Prefix(String),
+    /// One collection, until it is dropped.
+    Collection { id: CollectionId, name: String },
+}
+
+/// A feed with its current position.
+struct EmbeddedFeed {
+    /// The caller's database.
+    database: Arc<Database>,
+    /// The database that the feed reads. Usually it is the caller's database. If that is read-only, it shows
+    /// a single state of the folder, so the feed opens the folder again and reads the newer state.
+    source: Arc<Database>,
+    /// The time by which `source` was open, in monotonic microseconds.
+    opened_us: u64,
+    scope: FeedScope,
+    filter: Option<Filter>,
+    /// The next sequence number of each collection. A collection without an entry was created later, and is
+    /// read from its beginning.
+    positions: HashMap<CollectionId, u64>,
+    batch: MergedChanges,
+    /// Where `batch` ends in each collection. `positions` moves there only after the whole batch was read, so that
+    /// the call after a failed read begins at the first event that was not returned.
+    batch_ends: Vec<(CollectionId, u64)>,
+    stopper: Stopper,
+}
+
+impl EmbeddedFeed {
+    fn new(database: &Arc<Database>, scope: FeedScope, filter: Option<Filter>) -> Self {
+        let env = database.shard.env.clone();
+        EmbeddedFeed {
+            database: database.clone(),
+            source: database.clone(),
+            opened_us: env.host.clock.monotonic_us(),
+            scope,
+            filter,
+            positions: HashMap::new(),
+            batch: MergedChanges::default(),
+            batch_ends: Vec::new(),
+            stopper: Stopper::new(move || env.publish_signal.notify()),
+        }
+    }
+
+    fn start(&mut self, start: FeedStart<'_>) -> Result<()> {
+        self.database.check_open()?;
+        let state = self.source.shard.snapshot();
+        let position = match start {
+            FeedStart::After(cursor) => Some(resolve_cursor(&self.source, &state, cursor)?),
+            FeedStart::Beginning | FeedStart::Now => None,
+        };
+        let positions = self.views(&state)?.into_iter().map(|view| {
+            let next_seq = match (&position, &start) {
+                (Some(position), _) => position.next_seq_in(view)?,
+                (None, FeedStart::Now) => view.end_seq,
+                (None, _) => 0,
+            };
+            Ok((view.collection.id, next_seq))
+        });
+        self.positions = positions.collect::<Result<_>>()?;
+        Ok(())
+    }
+
+    fn views<'a>(&'a self, state: &'a ShardState) -> Result<Vec<&'a CollectionView>> {
+        match &self.scope {
+            FeedScope::Prefix(_) if state.groups().is_some() => {
+                let detail =
+                    "the cluster has several groups now; continue the feed after its last event";
+                Err(Error::new(Code::NotLeader, detail))
+            }
+            FeedScope::Prefix(prefix) => Ok(collections_with_prefix(state, prefix, None).collect()),
+            FeedScope::Collection { id, name } => match state.live(*id) {
+                Some(view) => Ok(vec![view]),
+                None => Err(state.missing_error(name)),
+            },
+        }
+    }
+
+    /// Prepares a batch of the changes since the last call. Returns false if no log has grown.
+    fn load_batch(&mut self) -> Result<bool> {
+        self.database.check_open()?;
+        let state = self.source.shard.snapshot();
+        let mut streams = Vec::new();
+        let mut ends = Vec::new();
+        for view in self.views(&state)? {
+            let next_seq = self.positions.get(&view.collection.id).copied().unwrap_or(0);
+            if next_seq < view.end_seq {
+                streams.push((view.collection.id, ChangeIter::new(view, next_seq)));
+                ends.push((view.collection.id, view.end_seq));
+            }
+        }
+        self.batch = MergedChanges::new(streams)?;
+        self.batch_ends = ends;
+        Ok(!self.batch_ends.is_empty())
+    }
+
+    /// Returns the next event of the batch that passes the filter, and moves the feed behind it.
+    fn next_in_batch(&mut self) -> Result<Option<Event>> {
+        while let Some((position, record)) = self.batch.pop().transpose()? {
+            let is_match = self.matches_filter(&record)?;
+            self.positions.insert(position.id, position.seq + 1);
+            if is_match {
+                return Ok(Some(Event { record, cursor: position.encode() }));
+            }
+        }
+        self.positions.extend(self.batch_ends.drain(..));
+        Ok(None)
+    }
+
+    /// Reopens a folder that was opened read-only, and continues in the same logs.
+    fn reopen(&mut self) -> Result<()> {
+        let newer = self.database.reopen()?;
+        let before = self.source.shard.snapshot();
+        let now = newer.shard.snapshot();
+        self.positions.keys().try_for_each(|id| check_same_log(&before, &now, *id))?;
+        self.source = newer;
+        Ok(())
+    }
+
+    /// When to reopen the folder, in monotonic microseconds. `None` if the database was opened for writing,
+    /// since it is then always up to date.
+    fn reopen_at_us(&self) -> Option<u64> {
+        self.database.shard.env.read_only.then(|| self.opened_us.saturating_add(REOPEN_INTERVAL_US))
+    }
+
+    fn matches_filter(&self, record: &Record) -> Result<bool> {
+        let Some(filter) = &self.filter else { return Ok(true) };
+        filter.check(&record.encoded())
+    }
+
+    fn wait_for_event(&mut self, timeout: Duration) -> Result<Option<Event>> {
+        let env = &self.database.shard.env.clone();
+        let clock = &*env.host.clock;
+        let timeout_us = u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX);
+        let deadline_us = match suspension::take_stashed() {
+            Some(FeedDeadline(deadline_us)) => deadline_us,
+            None => clock.monotonic_us().saturating_add(timeout_us),
+        };
+        while !self.stopper.is_stopped() && !suspension::is_cancelled() {
+            let event = self.next_in_batch().inspect_err(|_| {
+                self.batch = MergedChanges::default();
+                self.batch_ends.clear();
+            })?;
+            if event.is_some() {
+                return Ok(event);
+            }
+            let seen = env.publish_signal.count();
+            if self.load_batch()? {
+                continue;
+            }
+            let now_us = clock.monotonic_us();
+            let reopen_at_us = self.reopen_at_us().unwrap_or(u64::MAX);
+            if reopen_at_us <= now_us {
+                self.reopen()?;
+                self.opened_us = clock.monotonic_us();
+                continue;
+            }
+            let remaining_us = deadline_us.min(reopen_at_us).saturating_sub(now_us);
+            if deadline_us <= now_us {
+                return Ok(None);
+            }
+            if !self.stopper.is_stopped() {
+                let waited =
+                    env.publish_signal.wait_or_suspend(seen, Duration::from_micros(remaining_us));
+                waited.inspect_err(|_| suspension::stash(FeedDeadline(deadline_us)))?;
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The deadline of a wait for new events, in monotonic microseconds. A suspended call keeps it between its runs.
+struct FeedDeadline(u64);
+
+impl ChangeFeed for EmbeddedFeed {
+    fn next(&mut self, timeout: Duration) -> Result<Option<Event>> {
+        repeatable(|| self.wait_for_event(timeout))
+    }
+
+    fn stopper(&self) -> Stopper {
+        self.stopper.clone()
+    }
+}
+
+/// The changes of several collections in one snapshot, merged in feed order.
+#[derive(Default)]
+struct MergedChanges {
+    /// The next record of each stream, with the index of this stream.
+    heads: BTreeMap<FeedPosition, (Record, usize)>,
+    streams: Vec<(CollectionId, ChangeIter)>,
+}
+
+impl MergedChanges {
+    fn new(streams: Vec<(CollectionId, ChangeIter)>) -> Result<MergedChanges> {
+        let mut batch = MergedChanges { heads: BTreeMap::new(), streams };
+        (0..batch.streams.len()).try_for_each(|index| batch.advance(index))?;
+        Ok(batch)
+    }
+
+    fn advance(&mut self, index: usize) -> Result<()> {
+        let (id, changes) = &mut self.streams[index];
+        if let Some(record) = changes.next().transpose()? {
+            let position =
+                FeedPosition { time_us: record.timestamp.micros(), id: *id, seq: record.seq };
+            self.heads.insert(position, (record, index));
+        }
+        Ok(())
+    }
+
+    fn pop(&mut self) -> Option<Result<(FeedPosition, Record)>> {
+        let (position, (record, index)) = self.heads.pop_first()?;
+        if let Err(error) = self.advance(index) {
+            self.heads.clear();
+            return Some(Err(error));
+        }
+        Some(Ok((position, record)))
+    }
+}
+
+impl Iterator for MergedChanges {
+    type Item = Result<Event>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(self.pop()?.map(|(position, record)| Event { record, cursor: position.encode() }))
+    }
+}

@@ -1,0 +1,54 @@
+//! Rebuilds the result of a repeated request from the ledger. Only the positions of the request's records are
+//! stored with its id. This is sufficient, because records never change.
+
+use crate::api::record::{Record, format_transaction_id};
+use crate::api::request::RequestId;
+use crate::api::transaction::{CommitInfo, WrittenInfo};
+use crate::collection::CollectionId;
+use crate::database::Database;
+use crate::document::Timestamp;
+use crate::error::{Code, Error, Result};
+use crate::shard::entry::idempotency::{IdempotencyKey, RequestResult};
+
+/// Returns the request's id with a hash of `content`. If `content` is empty, the id keeps its hash.
+pub fn idempotency_key(id: &RequestId, content: &[&[u8]]) -> IdempotencyKey {
+    let id = if content.is_empty() { *id } else { id.with_content_hash(content) };
+    let RequestId { lane: request_slot, number, keep_seconds: ttl_seconds, digest, .. } = id;
+    IdempotencyKey { request_slot, number, digest, ttl_seconds }
+}
+
+/// Returns the only record that a request wrote.
+pub fn stored_record(database: &Database, stored: &RequestResult) -> Result<Record> {
+    let first = stored.parts.first().ok_or_else(collection_dropped)?;
+    read_record(database, first.0, first.1)
+}
+
+/// Returns the result of a request's commit. Its records are grouped by collection.
+pub fn stored_commit(database: &Database, stored: &RequestResult) -> Result<CommitInfo> {
+    let positions = stored.parts.iter().flat_map(|(id, first_seq, count)| {
+        (*first_seq..first_seq + u64::from(*count)).map(|seq| (*id, seq))
+    });
+    let records = positions.map(|(id, seq)| {
+        let Record { collection, key, seq, revision, .. } = read_record(database, id, seq)?;
+        Ok(WrittenInfo { collection, key, seq, revision })
+    });
+    Ok(CommitInfo {
+        transaction: stored.txn.map(|txn| format_transaction_id(&txn)).unwrap_or_default(),
+        timestamp: Some(Timestamp::from_micros(stored.time_us).to_string()),
+        records: records.collect::<Result<_>>()?,
+    })
+}
+
+fn read_record(database: &Database, id: CollectionId, seq: u64) -> Result<Record> {
+    let state = database.shard.snapshot();
+    // The results of requests move with their collection, so its next group can answer.
+    let view =
+        state.live(id).ok_or_else(|| state.moved_error(id).unwrap_or_else(collection_dropped))?;
+    let record = Record::from_leaf(&view.descriptor.name, view.collection.read(seq)?)?;
+    record.ok_or_else(collection_dropped)
+}
+
+fn collection_dropped() -> Error {
+    let detail = "the request was executed before, but its collection has been dropped since";
+    Error::new(Code::NotFound, detail)
+}

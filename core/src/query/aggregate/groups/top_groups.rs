@@ -1,0 +1,138 @@
+//! Computes the results of groups, and keeps those that can be within the limit of the aggregation.
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+
+use super::table::GroupTable;
+use crate::document::Value;
+use crate::error::Result;
+use crate::query::aggregate::period::PeriodStart;
+use crate::query::aggregate::sort::{GroupSortField, ResultColumn};
+use crate::query::aggregate::{Aggregation, min_max};
+use crate::query::order;
+
+/// The results of one group, with its key for the requested sort.
+#[derive(Clone)]
+pub(super) struct ResultRow {
+    sort_key: Vec<u8>,
+    pub key: Box<[u8]>,
+    pub count: u64,
+    pub values: Vec<Value>,
+}
+
+impl ResultRow {
+    pub fn compare(&self, other: &ResultRow) -> Ordering {
+        (&self.sort_key, &self.key).cmp(&(&other.sort_key, &other.key))
+    }
+
+    /// The estimated memory.
+    pub fn bytes(&self) -> u64 {
+        let inline_bytes = size_of::<ResultRow>() + size_of_val(&*self.values);
+        let value_bytes: usize = self.values.iter().map(min_max::heap_bytes).sum();
+        (inline_bytes + self.sort_key.len() + self.key.len() + value_bytes) as u64
+    }
+}
+
+/// Unsorted rows. They include all groups so far that are within the limit.
+pub(super) struct TopGroups<'a> {
+    aggregation: &'a Aggregation,
+    pub rows: Vec<ResultRow>,
+    /// The positions of the minima and maxima that have compared texts by their characters.
+    pub suspect_measures: BTreeSet<usize>,
+    limit: usize,
+    /// A row that is beyond the limit. Rows after it are not computed.
+    cutoff: Option<ResultRow>,
+    /// A buffer for the sort key of the row that is being computed.
+    sort_key: Vec<u8>,
+}
+
+impl<'a> TopGroups<'a> {
+    pub fn new(aggregation: &'a Aggregation) -> Self {
+        let limit = aggregation.limit.and_then(|limit| usize::try_from(limit).ok());
+        TopGroups {
+            aggregation,
+            rows: Vec::new(),
+            suspect_measures: BTreeSet::new(),
+            limit: limit.unwrap_or(usize::MAX),
+            cutoff: None,
+            sort_key: Vec::new(),
+        }
+    }
+
+    /// An empty ranking for further groups, which is merged into this one.
+    pub fn fork(&self) -> Self {
+        TopGroups { cutoff: self.cutoff.clone(), ..TopGroups::new(self.aggregation) }
+    }
+
+    pub fn merge(&mut self, mut other: Self) {
+        self.rows.append(&mut other.rows);
+        self.suspect_measures.append(&mut other.suspect_measures);
+        self.truncate_to_limit();
+    }
+
+    /// Adds all groups of a table.
+    pub fn add(&mut self, table: &GroupTable) -> Result<()> {
+        // One function after the other, so that an error does not depend on the order of the groups in the table.
+        for (measure_index, measure) in self.aggregation.measures.iter().enumerate() {
+            for at in 0..table.counts.len() {
+                if table.accumulators[measure_index].has_suspect_order(at, measure)? {
+                    self.suspect_measures.insert(measure_index);
+                }
+            }
+        }
+        for at in 0..table.counts.len() {
+            let Some(row) = self.compute_row(table, at)? else { continue };
+            self.rows.push(row);
+            if self.rows.len() / 2 > self.limit {
+                self.truncate_to_limit();
+            }
+        }
+        Ok(())
+    }
+
+    fn truncate_to_limit(&mut self) {
+        if self.limit < self.rows.len() {
+            self.rows.select_nth_unstable_by(self.limit, ResultRow::compare);
+            self.rows.truncate(self.limit + 1);
+            self.cutoff = self.rows.pop();
+        }
+    }
+
+    /// Computes the sort key and the results of the group `at`. Returns `None` if it is known to be beyond the
+    /// limit.
+    fn compute_row(&mut self, table: &GroupTable, at: usize) -> Result<Option<ResultRow>> {
+        let measures = &self.aggregation.measures;
+        let key = table.keys.list.get(at);
+        let count = table.counts[at];
+        let result = |measure_index: usize| {
+            table.accumulators[measure_index].finish(at, &measures[measure_index])
+        };
+        let mut by = Vec::<Value>::new();
+        let mut start = None::<PeriodStart>;
+        self.sort_key.clear();
+        for GroupSortField { column, descending } in &self.aggregation.order.fields {
+            // Most groups are dropped before their key and their other results are needed.
+            if by.is_empty() && matches!(column, ResultColumn::GroupField(_) | ResultColumn::Time) {
+                (by, start) = self.aggregation.decode_key(key)?;
+            }
+            let value = match column {
+                ResultColumn::GroupField(at) => std::mem::take(&mut by[*at]),
+                ResultColumn::Time => start.map(|start| start.seconds).into(),
+                ResultColumn::Count => count.try_into()?,
+                ResultColumn::Measure(measure_index) => {
+                    measures[*measure_index].sort_value(&result(*measure_index)?)
+                }
+            };
+            order::encode(&value, *descending, &mut self.sort_key);
+            if self.cutoff.as_ref().is_some_and(|row| self.sort_key > row.sort_key) {
+                return Ok(None);
+            }
+        }
+        if self.cutoff.as_ref().is_some_and(|row| self.sort_key == row.sort_key && *key > *row.key)
+        {
+            return Ok(None);
+        }
+        let values = (0..measures.len()).map(result).collect::<Result<_>>()?;
+        Ok(Some(ResultRow { sort_key: self.sort_key.clone(), key: key.into(), count, values }))
+    }
+}

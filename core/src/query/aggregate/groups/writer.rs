@@ -1,0 +1,206 @@
+//! Adds the records of one worker to the shared groups. It first aggregates them in a small private table, so that
+//! it locks the partitions once for many records. `columns.rs` adds rows of columns.
+
+use super::accumulators::Accumulators;
+use super::partitioned_batch::PartitionedBatch;
+use super::partitions::{BatchBuffers, DistinctCollector, GroupBatch, GroupSlot};
+use super::table::GroupTable;
+use super::{
+    Aggregator, encode_distinct_elements, encode_period, single_value, unusable_value_error,
+};
+use crate::error::Result;
+use crate::query::aggregate::partition_range::partition_of;
+use crate::query::aggregate::{AggregateFunction, Aggregation, Measure};
+use crate::query::byte_set::ByteList;
+use crate::query::order;
+use crate::query::source::RecordSource;
+
+/// The memory of the records that a worker has not passed on. They stay in the processor's cache.
+const PENDING_BYTES_MAX: u64 = 256 << 10;
+
+/// Adds records or rows of columns to groups. After the last one, call [`GroupWriter::flush`].
+pub struct GroupWriter<'g> {
+    pub(super) groups: &'g Aggregator<'g>,
+    pending: PendingGroups,
+    /// The key of the record that is being added.
+    key: Vec<u8>,
+    /// The keys of the next batch.
+    pub(super) keys: PartitionedBatch,
+    buffers: BatchBuffers,
+    groups_bytes: u64,
+}
+
+/// The records that the groups do not have yet.
+struct PendingGroups {
+    table: GroupTable,
+    /// For each function, the values that it has to count if they are new.
+    values: Vec<DistinctValues>,
+    values_bytes: u64,
+}
+
+/// Encoded values, and the position of the group of each.
+#[derive(Default)]
+struct DistinctValues {
+    encoded: ByteList,
+    groups: Vec<u32>,
+}
+
+impl Aggregator<'_> {
+    /// Creates a writer for the current pass. Each worker needs its own.
+    pub fn writer(&self) -> GroupWriter<'_> {
+        GroupWriter {
+            groups: self,
+            pending: PendingGroups::new(self.aggregation),
+            key: Vec::new(),
+            keys: PartitionedBatch::default(),
+            buffers: BatchBuffers::default(),
+            groups_bytes: self.bytes(),
+        }
+    }
+}
+
+impl GroupWriter<'_> {
+    /// The estimated memory of all groups, when this worker last added to them.
+    pub fn groups_bytes(&self) -> u64 {
+        self.groups_bytes
+    }
+
+    /// Adds `record_count` records with the same values. Returns `too_large` if the groups need too many passes.
+    pub fn add(&mut self, source: &impl RecordSource, record_count: u64) -> Result<()> {
+        let aggregation = self.groups.aggregation;
+        let Some(unnest_index) = aggregation.unnest_index else {
+            return self.add_to_group(source, record_count, &[]);
+        };
+        for element in
+            encode_distinct_elements(&source.values(&aggregation.group_by[unnest_index])?)
+        {
+            self.add_to_group(source, record_count, &element)?;
+        }
+        Ok(())
+    }
+
+    /// Passes the collected records on to the groups.
+    pub fn flush(&mut self) -> Result<()> {
+        if self.pending.table.counts.is_empty() {
+            return Ok(());
+        }
+        let empty = PendingGroups::new(self.groups.aggregation);
+        let pending = std::mem::replace(&mut self.pending, empty);
+        for (at, key) in pending.table.keys.list.iter().enumerate() {
+            self.keys.strings.bytes.extend_from_slice(key);
+            self.keys.finish_string(at, |key| Some(partition_of(key)));
+        }
+        self.add_batch(&pending)
+    }
+
+    /// Adds `batch` to the groups that have `self.keys`, and clears these.
+    pub(super) fn add_batch(&mut self, batch: &impl GroupBatch) -> Result<()> {
+        let partitions = self.groups.partitions.read();
+        partitions.add(self.groups.aggregation, &self.keys, batch, &mut self.buffers)?;
+        drop(partitions);
+        self.keys.clear();
+        self.groups.enforce_memory_limit()?;
+        self.groups_bytes = self.groups.bytes();
+        Ok(())
+    }
+
+    /// Adds records to one group. `element` is its encoded value for `$each`. The values of groups that belong to
+    /// other passes are read too. So the first record with an unusable value gives the error, whenever the memory
+    /// fills up.
+    fn add_to_group(
+        &mut self,
+        source: &impl RecordSource,
+        record_count: u64,
+        element: &[u8],
+    ) -> Result<()> {
+        self.encode_key(source, element)?;
+        let PendingGroups { table, values, values_bytes } = &mut self.pending;
+        let at = table.find_or_insert(&self.key);
+        table.counts[at] += record_count;
+        for (measure_index, measure) in self.groups.aggregation.measures.iter().enumerate() {
+            if measure.function != AggregateFunction::Distinct {
+                table.accumulator_bytes +=
+                    table.accumulators[measure_index].add(at, measure, source, record_count)?;
+                continue;
+            }
+            let DistinctValues { encoded, groups } = &mut values[measure_index];
+            for value in source.values(&measure.target)?.values().iter().filter(|it| !it.is_null())
+            {
+                order::encode(value, false, &mut encoded.bytes);
+                encoded.finish_string_if(|_| true);
+                *values_bytes += (encoded.get(groups.len()).len() + 2 * size_of::<u32>()) as u64;
+                groups.push(at as u32);
+            }
+        }
+        if table.bytes() + *values_bytes > PENDING_BYTES_MAX { self.flush() } else { Ok(()) }
+    }
+
+    /// Writes the key of the record's group: the encodings of its values, then its period.
+    fn encode_key(&mut self, source: &impl RecordSource, element: &[u8]) -> Result<()> {
+        let aggregation = self.groups.aggregation;
+        let key = &mut self.key;
+        key.clear();
+        for (at, target) in aggregation.group_by.iter().enumerate() {
+            if aggregation.unnest_index == Some(at) {
+                key.extend_from_slice(element);
+            } else {
+                order::encode(&source.values(target)?.into_value(), false, key);
+            }
+        }
+        let Some(time_grouping) = &aggregation.time_grouping else { return Ok(()) };
+        let value = single_value(source, &time_grouping.target, "time")?;
+        let start = time_grouping.calendar.start_of(&value);
+        if start.is_none() && time_grouping.calendar.belongs_to_null_group(&value) {
+            encode_period(None, key);
+            return Ok(());
+        }
+        let start = start.ok_or_else(|| {
+            let operation = format!("grouping by the time in {}", time_grouping.target.as_str());
+            let expected = "timestamps, texts such as 2026-01-31T12:00:00Z, or seconds or milliseconds since 1970";
+            unusable_value_error(&operation, expected, &value, source)
+        })?;
+        encode_period(Some(start), key);
+        Ok(())
+    }
+}
+
+impl PendingGroups {
+    fn new(aggregation: &Aggregation) -> Self {
+        let values = aggregation.measures.iter().map(|_| DistinctValues::default()).collect();
+        PendingGroups { table: GroupTable::new(aggregation), values, values_bytes: 0 }
+    }
+}
+
+/// The batch has all keys of the table in their order, and the tag of a key is its position.
+impl GroupBatch for PendingGroups {
+    fn count(&self, tag: usize) -> u64 {
+        self.table.counts[tag]
+    }
+
+    fn add_to(
+        &self,
+        measure_index: usize,
+        measure: &Measure,
+        accumulators: &mut Accumulators,
+        slots: &[GroupSlot],
+    ) -> Result<u64> {
+        let pending = &self.table.accumulators[measure_index];
+        Ok(slots.iter().map(|it| accumulators.merge(it.group(), measure, pending, it.tag())).sum())
+    }
+
+    fn add_distinct_values(
+        &self,
+        measure_index: usize,
+        _: &PartitionedBatch,
+        pairs: &mut DistinctCollector<'_>,
+    ) -> Result<()> {
+        let DistinctValues { encoded, groups } = &self.values[measure_index];
+        for (value, key) in encoded.iter().zip(groups) {
+            pairs.add(*key as usize, |out| {
+                out.extend_from_slice(value);
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+}

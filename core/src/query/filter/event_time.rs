@@ -1,0 +1,86 @@
+//! Conditions on the event time of a collection. They compare instants, in each notation that the collection
+//! parses.
+
+use std::sync::Arc;
+
+use super::{CompareOp, Filter, FilterNode, ValueTest};
+use crate::document::Value;
+use crate::query::{EventTime, Target};
+
+/// An `$in` with at most this many times becomes one condition for each. A longer list keeps its usual meaning,
+/// unless it has dates without a time.
+const EXPANDED_OPERANDS_MAX: usize = 100;
+
+impl Filter {
+    /// The filter with the meaning that it has in a collection with this event time.
+    pub fn with_event_time(self, time: Option<&Arc<EventTime>>) -> Self {
+        match time {
+            Some(time) => Filter(apply_event_time(self.0, time)),
+            None => self,
+        }
+    }
+}
+
+fn apply_event_time(node: FilterNode, time: &Arc<EventTime>) -> FilterNode {
+    let convert_all =
+        |nodes: Vec<FilterNode>| nodes.into_iter().map(|node| apply_event_time(node, time));
+    match node {
+        FilterNode::And(nodes) => FilterNode::and(convert_all(nodes)),
+        FilterNode::Or(nodes) => FilterNode::or(convert_all(nodes)),
+        FilterNode::Not(node) => apply_event_time(*node, time).negate(),
+        FilterNode::Condition(target, test) if time.is_named_by(&target) => {
+            time_condition(&target, &test, time).unwrap_or(FilterNode::Condition(target, test))
+        }
+        node => node,
+    }
+}
+
+/// `None` if the operands are not times.
+fn time_condition(target: &Target, test: &ValueTest, time: &Arc<EventTime>) -> Option<FilterNode> {
+    let compare_time = |op, nanos| {
+        FilterNode::Condition(
+            Target::Field(time.field().clone()),
+            ValueTest::Moment(op, nanos, time.clone()),
+        )
+    };
+    let span = |operand: &Value| time.span(operand);
+    if let ValueTest::Compare(op, operand) = test {
+        return Some(compare_time(*op, op.span_bound(span(operand)?)));
+    }
+    let spans: Vec<_> = test.equality_operands().iter().filter_map(span).collect();
+    let has_days = spans.iter().any(|(first, last)| first < last);
+    if !has_days && !(1..=EXPANDED_OPERANDS_MAX).contains(&spans.len()) {
+        return None;
+    }
+    let others = test.equality_operands().iter().filter(|it| span(it).is_none()).cloned();
+    let inside = |(first, last)| {
+        FilterNode::and([
+            compare_time(CompareOp::AtLeast, first),
+            compare_time(CompareOp::AtMost, last),
+        ])
+    };
+    let others = FilterNode::any_of(target.clone(), others.collect());
+    Some(FilterNode::or(spans.into_iter().map(inside).chain([others])))
+}
+
+impl ValueTest {
+    /// A text that is meant as a time, but that `time` cannot read.
+    pub(in super::super) fn unparsable_operand(&self, time: &EventTime) -> Option<&Value> {
+        let (operands, is_range) = match self {
+            ValueTest::Compare(_, operand) => (std::slice::from_ref(operand), true),
+            _ => (self.equality_operands(), false),
+        };
+        let looks_like_time =
+            |text: &str| text.starts_with(|it: char| is_range || it.is_ascii_digit());
+        operands
+            .iter()
+            .find(|it| it.as_str().is_some_and(looks_like_time) && time.span(it).is_none())
+    }
+}
+
+impl CompareOp {
+    /// The end of an operand that decides. So `$lte` includes the whole of a day, and `$gt` excludes it.
+    pub(super) fn span_bound(self, (first, last): (i128, i128)) -> i128 {
+        if matches!(self, CompareOp::AtLeast | CompareOp::Below) { first } else { last }
+    }
+}

@@ -1,0 +1,44 @@
+//! The keys that earlier versions gave a document. Their paths did not reach names with dots, and before that they did
+//! not reach the objects of arrays either. Their tables stay until the database is opened for writing, and the records
+//! that they accepted must remain valid.
+
+use super::{IndexField, IndexFields, Target};
+use crate::document::{Object, Value};
+use crate::error::Result;
+
+impl IndexFields {
+    /// Whether `document` has values under names with dots, or words, that earlier versions did not index.
+    pub fn differs_from_legacy(&self, document: &Object) -> bool {
+        if let Some(words) = &self.words {
+            return words.keys(document) != words.legacy_keys(document);
+        }
+        let differs = |(current, legacy): (&IndexField, &IndexField)| {
+            current.values_in(document, &Value::Null) != legacy.values_in(document, &Value::Null)
+        };
+        self.value_fields.iter().zip(&self.to_legacy().value_fields).any(differs)
+    }
+
+    /// The keys that any earlier version gave the document. Those versions had no index with `$actor`.
+    pub fn legacy_keys(&self, document: &Object) -> Result<Vec<Vec<u8>>> {
+        if let Some(words) = &self.words {
+            return Ok(words.legacy_keys(document));
+        }
+        let legacy = self.to_legacy();
+        let (mut direct, has_elements) = legacy.direct_keys(document, &Value::Null)?;
+        if has_elements {
+            direct.keys.extend(legacy.element_keys(document, &Value::Null).keys);
+        }
+        Ok(direct.keys)
+    }
+
+    pub(super) fn to_legacy(&self) -> IndexFields {
+        let legacy = |field: &IndexField| match field.target.field() {
+            Some(path) => IndexField {
+                target: Target::Field(path.as_in_earlier_versions()),
+                descending: field.descending,
+            },
+            None => field.clone(),
+        };
+        IndexFields { value_fields: self.value_fields.iter().map(legacy).collect(), words: None }
+    }
+}

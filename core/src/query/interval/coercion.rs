@@ -1,0 +1,188 @@
+//! The ranges of an index that can contain values which match only after a conversion to another type
+//! (`filter/coercion.rs`). Their entries are not in the order of the converted values, so each one must be checked.
+
+use super::{Interval, IntervalBound, for_comparison};
+use crate::document::{Timestamp, Value};
+use crate::query::decimal::{Decimal, TEXTS};
+use crate::query::event_time::{DAY_NANOS, split_local};
+use crate::query::filter::type_mismatch::{
+    TypeMismatch, bool_spellings, parse_bool, starts_like_number,
+};
+use crate::query::filter::{CompareOp, ValueTest, coercion};
+use crate::query::order::{self, tag};
+use crate::query::reading::{EPOCH_SECONDS, EPOCH_UNITS, NANOS_PER_SECOND};
+
+/// The texts between which times in ISO 8601 format are expected.
+const USUAL_YEARS: (&str, &str) = ("1900-", "2100-");
+
+/// Sorted, disjoint intervals whose values may or may not pass the test. A value outside of them passes exactly if
+/// it is in the intervals of [`super::for_test`].
+pub(in super::super) fn recheck_intervals(test: &ValueTest) -> Vec<Interval> {
+    let decimal_texts = || between(&TEXTS.0.into(), &TEXTS.1.into());
+    let mut intervals = Vec::new();
+    match test {
+        ValueTest::Compare(_, Value::Int(_) | Value::Float(_)) => intervals.push(decimal_texts()),
+        ValueTest::Compare(_, Value::Object(_)) => {
+            let numbers = vec![tag::NUMBER];
+            intervals.push(Interval::between(
+                IntervalBound::before(numbers.clone()),
+                IntervalBound::after(numbers),
+            ));
+            intervals.push(decimal_texts());
+        }
+        ValueTest::Moment(_, _, time) if time.has_format() => {
+            intervals.push(type_range(tag::NUMBER, tag::STRING))
+        }
+        ValueTest::Moment(op, nanos, _) => intervals = open_time_intervals(*op, *nanos),
+        ValueTest::Mismatch(TypeMismatch::OutsideTestRanges(tests)) => {
+            intervals = tests.iter().flat_map(unscanned_mismatch_intervals).collect()
+        }
+        ValueTest::Mismatch(TypeMismatch::ForTests(tests))
+            if tests.iter().all(is_range_of_numbers) =>
+        {
+            intervals =
+                vec![type_range(tag::FALSE, tag::TRUE), type_range(tag::STRING, tag::OBJECT)];
+        }
+        ValueTest::Mismatch(_) => intervals.push(type_range(tag::FALSE, tag::OBJECT)),
+        ValueTest::Compare(op, Value::Timestamp(time)) => {
+            intervals = open_time_intervals(*op, time.nanos())
+        }
+        ValueTest::Compare(op, operand @ Value::String(text)) => {
+            if let Some(nanos) = Timestamp::nanos_of_text(text) {
+                intervals = open_time_intervals(*op, nanos);
+                // Texts without an offset are compared by their bytes.
+                intervals.push(for_comparison(*op, operand));
+            }
+        }
+        _ => {
+            let operands = test.equality_operands();
+            let mut times = operands.iter().filter_map(Value::as_timestamp).map(Timestamp::nanos);
+            if let Some(first) = times.next() {
+                intervals = time_intervals(Some(first), Some(times.next_back().unwrap_or(first)));
+            }
+            if operands.iter().any(|operand| coercion::decimal_tag_value(operand).is_some()) {
+                intervals.push(decimal_texts());
+            }
+        }
+    }
+    merge_overlapping(intervals)
+}
+
+fn is_range_of_numbers(test: &ValueTest) -> bool {
+    matches!(test, ValueTest::Compare(_, Value::Int(_) | Value::Float(_) | Value::Object(_)))
+}
+
+/// The values of the types from `first` to `last`.
+fn type_range(first: u8, last: u8) -> Interval {
+    Interval::between(IntervalBound::before(vec![first]), IntervalBound::after(vec![last]))
+}
+
+/// The intervals that a query with this test does not scan, but that can have values which the test cannot compare.
+/// They have no entries if all values of the field have a suitable type.
+fn unscanned_mismatch_intervals(test: &ValueTest) -> Vec<Interval> {
+    let texts_outside = |(from, to): (&str, &str)| {
+        let all = type_range(tag::STRING, tag::STRING);
+        let inside = between(&from.into(), &to.into());
+        // The empty text is a missing value.
+        [between(&"\0".into(), &from.into()), Interval::between(inside.upper, all.upper)]
+    };
+    let mut intervals =
+        vec![type_range(tag::FALSE, tag::TRUE), type_range(tag::BINARY, tag::BINARY)];
+    let numbers = type_range(tag::NUMBER, tag::NUMBER);
+    let timestamps = type_range(tag::TIMESTAMP, tag::TIMESTAMP);
+    let mut invalid_times = intervals.clone();
+    invalid_times.push(between(&f64::MIN.into(), &EPOCH_SECONDS.start.into()));
+    invalid_times.extend(texts_outside(USUAL_YEARS));
+    match test {
+        ValueTest::Moment(_, _, time) if time.has_format() => {}
+        ValueTest::Moment(..) | ValueTest::Compare(_, Value::Timestamp(_)) => return invalid_times,
+        ValueTest::Compare(_, Value::String(text)) if Timestamp::nanos_of_text(text).is_some() => {
+            return invalid_times;
+        }
+        _ if is_range_of_numbers(test) => {
+            intervals.extend(texts_outside(TEXTS).into_iter().chain([timestamps]))
+        }
+        ValueTest::Compare(_, Value::String(text)) if split_local(text).is_some() => {
+            intervals.extend(texts_outside(USUAL_YEARS).into_iter().chain([numbers, timestamps]));
+            // A date alone, or a time with another separator, sorts differently among the texts of this day.
+            intervals.push(between(&text[..10].into(), &format!("{}U", &text[..10]).into()));
+        }
+        ValueTest::Compare(_, Value::String(text)) if starts_like_number(text) => {
+            return vec![type_range(tag::FALSE, tag::OBJECT)];
+        }
+        ValueTest::Compare(_, Value::Bool(_) | Value::Binary(_)) => {
+            return vec![type_range(tag::NUMBER, tag::STRING)];
+        }
+        ValueTest::Equals(_) | ValueTest::In(_) => {
+            let other_type = |operand: &Value| match operand {
+                Value::Int(int) => super::point(&int.to_string().into()),
+                Value::Float(_) => Some(between(&TEXTS.0.into(), &TEXTS.1.into())),
+                Value::String(text) if split_local(text).is_some() => Some(timestamps.clone()),
+                Value::String(text) => {
+                    super::point(&parse_bool(text).or_else(|| Decimal::parse(text)?.exact())?)
+                }
+                _ => None,
+            };
+            let has_time = test.equality_operands().iter().any(|it| it.as_timestamp().is_some());
+            let bool_texts =
+                test.equality_operands().iter().filter_map(Value::as_bool).flat_map(bool_spellings);
+            let others = test.equality_operands().iter().filter_map(other_type);
+            let others = others.chain(bool_texts.filter_map(|text| super::point(&text)));
+            return others.chain(invalid_times.into_iter().filter(|_| has_time)).collect();
+        }
+        _ => intervals.extend([numbers, timestamps]),
+    }
+    intervals
+}
+
+/// Sorts intervals, and merges those that overlap.
+pub(in super::super) fn merge_overlapping(mut intervals: Vec<Interval>) -> Vec<Interval> {
+    intervals.sort_by_cached_key(|interval| interval.lower.to_key(&[]));
+    let mut out: Vec<Interval> = Vec::with_capacity(intervals.len());
+    for interval in intervals {
+        match out.last_mut() {
+            Some(last) if interval.lower.cmp(&last.upper).is_lt() => {
+                if interval.upper.cmp(&last.upper).is_gt() {
+                    *last = Interval::between(last.lower.clone(), interval.upper);
+                }
+            }
+            _ => out.push(interval),
+        }
+    }
+    out
+}
+
+fn open_time_intervals(op: CompareOp, nanos: i128) -> Vec<Interval> {
+    match op {
+        CompareOp::Above | CompareOp::AtLeast => time_intervals(Some(nanos), None),
+        CompareOp::Below | CompareOp::AtMost => time_intervals(None, Some(nanos)),
+    }
+}
+
+/// The numbers and texts that can stand for a moment from `first` to `last`, in nanoseconds since 1970.
+fn time_intervals(first: Option<i128>, last: Option<i128>) -> Vec<Interval> {
+    // Margins of a second cover the rounding of floats.
+    let second = |nanos: i128| nanos.div_euclid(NANOS_PER_SECOND) as f64;
+    let low = first.map_or(f64::MIN, second).max(EPOCH_SECONDS.start as f64) - 1.0;
+    let high = last.map_or(f64::MAX, second).min(EPOCH_SECONDS.end as f64) + 2.0;
+    let units = EPOCH_UNITS.iter().filter(|_| low < high).map(|unit| *unit as f64);
+    let numbers = units.map(|unit| between(&(low * unit).into(), &(high * unit).into()));
+    // A text begins with its local date, which differs from that in UTC by at most a day.
+    let date = |nanos: Option<i128>, days: i128| {
+        let time = Timestamp::from_nanos(nanos? + days * DAY_NANOS)?;
+        Some(Value::from(&time.to_string()[.."YYYY-MM-DD".len()]))
+    };
+    let from = date(first, -1).unwrap_or_else(|| TEXTS.0.into());
+    let to = date(last, 2).unwrap_or_else(|| TEXTS.1.into());
+    numbers.chain([between(&from, &to)]).collect()
+}
+
+/// The values from `from`, which is included, to `to`, which is not.
+fn between(from: &Value, to: &Value) -> Interval {
+    let boundary = |value: &Value| {
+        let mut bytes = Vec::new();
+        order::encode(value, false, &mut bytes);
+        IntervalBound::before(bytes)
+    };
+    Interval::between(boundary(from), boundary(to))
+}

@@ -1,0 +1,260 @@
+//! The values that a query could not compare, sort or add: their warnings, and the filters that count
+//! them.
+//!
+//! A query only notices whether it has met such a value, which costs little. If it has, each [`WarningProbe`] is counted
+//! by a query of its own (`shard/read/find/warnings.rs`). So the number does not depend on indexes and columns.
+
+mod advice;
+pub(crate) mod misspelled_fields;
+
+use std::sync::Arc;
+
+pub(super) use self::advice::short_json;
+use super::decimal::Decimal;
+use super::filter::type_mismatch::{self, TypeMismatch};
+use super::filter::{FilterNode, ValueTest};
+use super::{
+    EventTime, FieldPath, Filter, IndexFields, RecordSource, Sort, Target, Warning, event_time,
+};
+use crate::document::Value;
+use crate::error::Result;
+use crate::limits::{MISMATCH_FIELDS_MAX, SORT_FIELDS_MAX};
+
+/// A follow-up query that counts the skipped values of one field, and from which a warning is made.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct WarningProbe {
+    /// The field as the query names it.
+    pub path: FieldPath,
+    /// The class of stored values that the query cannot use.
+    mismatch: TypeMismatch,
+    /// The records to count.
+    pub filter: Filter,
+    /// Whether the field is sorted in descending order. The advice in the warning keeps this direction.
+    is_descending: bool,
+    /// Whether the query has met no value of the field. If its name is wrong, the warning counts exactly 0 records.
+    pub is_field_absent: bool,
+}
+
+impl WarningProbe {
+    fn new(path: &FieldPath, mismatch: TypeMismatch, scope: FilterNode) -> Self {
+        let filter = Filter(FilterNode::and([mismatch.clone().condition_on(path), scope]));
+        WarningProbe {
+            path: path.clone(),
+            mismatch,
+            filter,
+            is_descending: false,
+            is_field_absent: false,
+        }
+    }
+
+    /// The values for which `target` is null, if it is a conversion such as `$number(size)`.
+    pub fn for_conversion(target: &Target, scope: &Filter) -> Option<Self> {
+        let path = target.field()?;
+        let filter =
+            Filter(FilterNode::and([type_mismatch::failed_conversion(path)?, scope.0.clone()]));
+        Some(WarningProbe {
+            filter,
+            ..WarningProbe::new(path, TypeMismatch::Any, FilterNode::all())
+        })
+    }
+
+    /// A field that may be misspelt.
+    pub fn for_absent_field(path: &FieldPath) -> Self {
+        let stored_path = type_mismatch::unconverted_path(path).unwrap_or_else(|| path.clone());
+        WarningProbe {
+            is_field_absent: true,
+            ..WarningProbe::new(&stored_path, TypeMismatch::Any, FilterNode::all())
+        }
+    }
+
+    /// The fields that may be misspelt, if the result of `filter` is empty.
+    pub fn for_empty_result(filter: &Filter, is_empty: bool) -> Vec<Self> {
+        let required_fields = if is_empty {
+            misspelled_fields::required_fields(&filter.0)
+        } else {
+            Default::default()
+        };
+        required_fields
+            .into_iter()
+            .take(MISMATCH_FIELDS_MAX)
+            .map(WarningProbe::for_absent_field)
+            .collect()
+    }
+
+    /// The values that are not an event time.
+    pub fn for_invalid_times(time: &Arc<EventTime>, scope: &Filter) -> Self {
+        WarningProbe::new(time.field(), TypeMismatch::InvalidTime(time.clone()), scope.0.clone())
+    }
+
+    /// All event times, if `filter` compares them with a text that is not a time.
+    pub fn for_invalid_operand(time: &EventTime, filter: &Filter) -> Option<Self> {
+        let (path, tests) =
+            filter.type_sensitive_tests().into_iter().find(|it| it.0 == *time.field())?;
+        let operand = tests.iter().find_map(|test| test.unparsable_operand(time))?;
+        let all = WarningProbe::new(&path, TypeMismatch::Any, FilterNode::and([]));
+        Some(WarningProbe { mismatch: TypeMismatch::InvalidOperand(operand.clone()), ..all })
+    }
+
+    /// The event times that have no hour.
+    pub fn for_date_only(time: &Arc<EventTime>, scope: &Filter) -> Self {
+        WarningProbe::new(time.field(), TypeMismatch::DateOnly(time.clone()), scope.0.clone())
+    }
+
+    /// The texts that a minimum or a maximum cannot compare by their meaning.
+    pub fn for_min_max(path: &FieldPath, scope: &Filter) -> Self {
+        WarningProbe::new(path, TypeMismatch::OtherTexts, scope.0.clone())
+    }
+
+    /// The fields of the conditions.
+    pub fn for_filter(filter: &Filter) -> Vec<Self> {
+        let undecided = Filter(filter.undecided());
+        let mut probes = Vec::new();
+        for (path, tests) in filter.type_sensitive_tests().into_iter().take(MISMATCH_FIELDS_MAX) {
+            probes.extend(WarningProbe::for_conversion(&Target::Field(path.clone()), &undecided));
+            probes.push(WarningProbe::new(
+                &path,
+                TypeMismatch::ForTests(tests),
+                undecided.0.clone(),
+            ));
+        }
+        probes
+    }
+
+    /// Filters that find type mismatches in the parts of an index that a query with `filter` does not read.
+    pub fn index_filters(filter: &Filter, index: &IndexFields) -> Vec<Filter> {
+        let probe = |(path, tests): (FieldPath, Vec<ValueTest>)| {
+            let earlier = &index.fields()[..index.position(&path)?];
+            let is_earlier = |node: &&FilterNode| match node {
+                FilterNode::Condition(target, _) => {
+                    earlier.iter().any(|field| field.target == *target)
+                }
+                _ => false,
+            };
+            let mismatch_condition = type_mismatch::failed_conversion(&path)
+                .unwrap_or_else(|| TypeMismatch::OutsideTestRanges(tests).condition_on(&path));
+            let others = filter.0.conjuncts().iter().filter(is_earlier).cloned();
+            Some(Filter(FilterNode::and(others.chain([mismatch_condition]))))
+        };
+        filter.type_sensitive_tests().into_iter().filter_map(probe).collect()
+    }
+
+    /// The warning for a query that has met a type mismatch, if none is among the `examined` newest records.
+    pub fn uncounted_warning(&self, examined: u64) -> Warning {
+        let message = format!(
+            "the filter may have left out older records whose values it cannot compare; only the newest {examined} were examined"
+        );
+        Warning::new(Warning::UNFIT_VALUES, self.path.as_str(), message)
+    }
+
+    /// The warning for `count` records, one of which is `example`.
+    pub fn to_warning(
+        &self,
+        count: u64,
+        is_exact: bool,
+        example: &impl RecordSource,
+    ) -> Result<Warning> {
+        let stored_path = type_mismatch::unconverted_path(&self.path)
+            .filter(|_| self.mismatch == TypeMismatch::Any);
+        let value = example.field(stored_path.as_ref().unwrap_or(&self.path))?.into_value();
+        let records = match (is_exact, count) {
+            (true, 1) => "1 record".to_owned(),
+            (true, _) => format!("{count} records"),
+            (false, _) => format!("{count} or more records"),
+        };
+        let message = advice::warning_message(self, &records, &value);
+        Ok(Warning {
+            count,
+            is_exact,
+            ..Warning::new(Warning::UNFIT_VALUES, self.path.as_str(), message)
+        })
+    }
+}
+
+/// Detects sort fields whose texts are amounts or times, but whose characters sort in another order.
+#[derive(Debug, Default)]
+pub(crate) struct SortNotationTracker {
+    /// The first notation of each class of values in each sort field.
+    first_seen: Vec<SeenNotation>,
+    /// The sort fields, by position, and the classes whose values may be sorted wrongly.
+    mixed: Vec<(usize, TypeMismatch)>,
+    /// For each sort field, whether a record had a value.
+    has_value: [bool; SORT_FIELDS_MAX],
+}
+
+/// The notation of the first value of one class in a sort field.
+#[derive(Debug)]
+struct SeenNotation {
+    /// The position of the field in the sort.
+    sort_field: usize,
+    class: TypeMismatch,
+    notation: Option<String>,
+}
+
+impl SortNotationTracker {
+    /// Looks at the sort fields of one record.
+    pub fn add(&mut self, sort: &Sort, source: &impl RecordSource) -> Result<()> {
+        for (sort_field, key) in sort.fields().iter().enumerate() {
+            let path = key.target.field().filter(|_| sort.event_time_for(key).is_none());
+            let Some(path) = path else { continue };
+            let value = source.field(path)?.into_value();
+            self.has_value[sort_field] |= !value.is_null();
+            let Some((class, value_notation)) = classify_notation(&value) else { continue };
+            let first = self
+                .first_seen
+                .iter()
+                .find(|first| first.sort_field == sort_field && first.class == class);
+            let is_mixed = value_notation.is_none()
+                || first.is_some_and(|first| first.notation != value_notation);
+            if is_mixed && !self.mixed.contains(&(sort_field, class.clone())) {
+                self.mixed.push((sort_field, class));
+            } else if first.is_none() {
+                self.first_seen.push(SeenNotation { sort_field, class, notation: value_notation });
+            }
+        }
+        Ok(())
+    }
+
+    /// The probes for the sort fields that can have type mismatches among the matches of `filter`.
+    pub fn probes(&self, sort: &Sort, filter: &Filter) -> Vec<WarningProbe> {
+        let mut probes = Vec::new();
+        for (sort_field, key) in sort.fields().iter().enumerate() {
+            probes.extend(
+                sort.event_time_for(key).map(|time| WarningProbe::for_invalid_times(time, filter)),
+            );
+            probes.extend(WarningProbe::for_conversion(&key.target, filter));
+            let absent = key.target.field().filter(|_| sort.event_time_for(key).is_none());
+            probes.extend(
+                absent.filter(|_| !self.has_value[sort_field]).map(WarningProbe::for_absent_field),
+            );
+            let classes = self.mixed.iter().filter(|(mixed, _)| *mixed == sort_field);
+            probes.extend(classes.filter_map(|(_, class)| {
+                let probe = WarningProbe::new(key.target.field()?, class.clone(), filter.0.clone());
+                Some(WarningProbe { is_descending: key.descending, ..probe })
+            }));
+        }
+        probes
+    }
+}
+
+/// The class of an amount or a time, and a name for its notation. Values in one notation are sorted correctly. It
+/// is `None` if even those are not, or if other lengths are likely.
+fn classify_notation(value: &Value) -> Option<(TypeMismatch, Option<String>)> {
+    let text = match value {
+        Value::Int(_) | Value::Float(_) => {
+            return Some((TypeMismatch::DecimalTexts, Some(String::new())));
+        }
+        Value::Timestamp(_) => return Some((TypeMismatch::TimeTexts, Some(String::new()))),
+        value => value.as_str()?,
+    };
+    if Decimal::parse(text).is_some() {
+        let is_all_digits = text.bytes().all(|byte| byte.is_ascii_digit());
+        return Some((TypeMismatch::DecimalTexts, is_all_digits.then(|| text.len().to_string())));
+    }
+    match event_time::split_local(text) {
+        Some((_, offset)) => {
+            let separator = if text.get(10..11) == Some(" ") { ' ' } else { 'T' };
+            Some((TypeMismatch::TimeTexts, Some(format!("{separator}{offset}"))))
+        }
+        None => event_time::has_year_last(text).then_some((TypeMismatch::TimeTexts, None)),
+    }
+}

@@ -1,0 +1,50 @@
+//! Finds the field that was meant, if a query names one that no record has. Only nearly the same name counts,
+//! because a correct program can wait for a field that no record has yet.
+
+use std::collections::BTreeSet;
+
+use crate::document::Value;
+use crate::query::filter::FilterNode;
+use crate::query::{FieldPath, Target};
+use crate::schema::similar::is_similar_name;
+
+/// The fields of the conditions that fail without their field.
+pub(super) fn required_fields(node: &FilterNode) -> BTreeSet<&FieldPath> {
+    match node {
+        FilterNode::And(nodes) | FilterNode::Or(nodes) => {
+            nodes.iter().flat_map(required_fields).collect()
+        }
+        FilterNode::Condition(Target::Field(path), test) if !test.accepts(&Value::Null) => {
+            [path].into()
+        }
+        FilterNode::Words(Some(path), _) => [path].into(),
+        _ => BTreeSet::new(),
+    }
+}
+
+/// The first path in `value` that is nearly `path`.
+pub(crate) fn find_similar_path(path: &str, value: &Value) -> Option<String> {
+    let items = value.as_array().unwrap_or(std::slice::from_ref(value));
+    let mut fields = items.iter().filter_map(Value::as_object).flat_map(|object| object.iter());
+    fields.find_map(|(name, inner)| match path.split_once('.') {
+        _ if is_similar_name(path, name) => Some(name.to_owned()),
+        Some((head, rest)) if is_similar_name(head, name) => {
+            Some(format!("{name}.{}", find_similar_path(rest, inner)?))
+        }
+        _ => None,
+    })
+}
+
+/// The name that queries use for the record's property `name`, such as `$time` for `timestamp`.
+pub(crate) fn metadata_name(name: &str) -> Option<String> {
+    let target = match name {
+        "key" | "_id" => Target::Key,
+        "seq" => Target::Seq,
+        "timestamp" => Target::Time,
+        "revision" => Target::Revision,
+        "actor" => Target::Actor,
+        "transaction" => Target::Transaction,
+        _ => return None,
+    };
+    Some(target.as_str().to_owned())
+}

@@ -1,0 +1,45 @@
+//! Sends requests with log entries to another node, one after the other.
+
+use std::time::Duration;
+
+use blockdb_proto::cluster as wire;
+use blockdb_proto::cluster::peer_client::PeerClient;
+use tokio::time::timeout;
+use tonic::Status;
+use tonic::transport::Channel;
+
+use super::channels::SharedCertificate;
+use super::streaming_call::{self, exchange};
+
+type AppendCallResult = Result<wire::AppendResponse, Status>;
+
+/// The requests to one node.
+#[derive(Default)]
+pub(super) struct AppendCalls {
+    /// The open call that sends entries.
+    open_call: CachedAppendCall,
+}
+
+type CachedAppendCall = streaming_call::CachedCall<wire::AppendRequest, wire::AppendResponse>;
+
+impl AppendCalls {
+    /// Sends a request and returns the response. The call over `client` uses `certificates`.
+    ///
+    /// After a timeout, or if the caller is cancelled, the call ends. So a response never belongs to an earlier
+    /// request.
+    pub async fn send(
+        &mut self,
+        mut client: PeerClient<Channel>,
+        certificates: SharedCertificate,
+        request: wire::AppendRequest,
+        time_limit: Duration,
+    ) -> AppendCallResult {
+        let start_call = move |requests| async move { client.append_each(requests).await };
+        let call = Box::pin(exchange(self.open_call.take(), certificates, request, start_call));
+        let Ok((open_call, response)) = timeout(time_limit, call).await else {
+            return Err(Status::deadline_exceeded("no response in time"));
+        };
+        self.open_call = open_call;
+        response
+    }
+}

@@ -1,0 +1,87 @@
+//! Passes each message of another node to the replica of the group that it names.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use blockdb_proto::cluster as wire;
+use blockdb_proto::cluster::peer_server::Peer;
+use futures_util::TryStreamExt;
+use parking_lot::RwLock;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::service::{PeerResponseStream, PeerRpcResult, PeerService, no_replica};
+
+/// The services of all replicas on a node. Clones share them.
+#[derive(Clone, Default)]
+pub struct PeerDispatcher(Arc<RwLock<BTreeMap<u32, Arc<PeerService>>>>);
+
+impl PeerDispatcher {
+    /// Adds the service of a replica.
+    pub fn add(&self, service: PeerService) {
+        self.0.write().insert(service.group(), Arc::new(service));
+    }
+
+    /// Removes the service of a group.
+    pub fn remove(&self, group: u32) {
+        self.0.write().remove(&group);
+    }
+
+    fn service_for(&self, target: Option<&wire::Target>) -> Result<Arc<PeerService>, Status> {
+        let group = target.map_or(0, |target| target.group);
+        self.0.read().get(&group).cloned().ok_or_else(|| no_replica(group))
+    }
+}
+
+/// Implements the calls whose request names the group in the given field. The calls under `each` stay open, and
+/// repeat one of the others.
+macro_rules! by_group {
+    (
+        once { $($call:ident($request:ident.$field:ident) -> $answer:ty;)* }
+        each { $($each:ident($asked:ident) -> $stream:ident<$response:ident> by $one:ident;)* }
+    ) => {
+        #[tonic::async_trait]
+        impl Peer for PeerDispatcher {
+            type CopyStream = PeerResponseStream<wire::CopyPiece>;
+            $(type $stream = PeerResponseStream<wire::$response>;)*
+
+            $(async fn $call(&self, request: Request<wire::$request>) -> PeerRpcResult<$answer> {
+                self.service_for(request.get_ref().$field.as_ref())?.$call(request).await
+            })*
+
+            $(async fn $each(&self, requests: Request<Streaming<wire::$asked>>) -> PeerRpcResult<Self::$stream> {
+                let services = self.clone();
+                let responses = requests.into_inner().and_then(move |request| {
+                    // The replica is looked up each time, because it may have been stopped or replaced.
+                    let service = services.service_for(request.target.as_ref());
+                    async move { Ok(service?.$one(Request::new(request)).await?.into_inner()) }
+                });
+                Ok(Response::new(Box::pin(responses)))
+            })*
+
+            async fn join(&self, request: Request<wire::JoinRequest>) -> PeerRpcResult<wire::JoinResponse> {
+                self.service_for(None)?.join(request).await
+            }
+        }
+    };
+}
+
+by_group! {
+    once {
+        append(AppendRequest.target) -> wire::AppendResponse;
+        vote(VoteRequest.target) -> wire::VoteResponse;
+        take_lead(TakeLeadRequest.target) -> wire::Empty;
+        latest(LatestRequest.target) -> wire::LatestResponse;
+        note(NoteRequest.target) -> wire::Empty;
+        end_blocks(EndBlocksRequest.target) -> wire::EndBlocksResponse;
+        sign_logs(SignLogsRequest.target) -> wire::SignLogsResponse;
+        compare(CompareRequest.target) -> wire::CompareResponse;
+        want_lead(WantLeadRequest.target) -> wire::Empty;
+        copy_needed(CopyNeededRequest.target) -> wire::Empty;
+        recall(RecallRequest.from) -> wire::RecallResponse;
+        copy(CopyRequest.target) -> Self::CopyStream;
+    }
+    each {
+        append_each(AppendRequest) -> AppendEachStream<AppendResponse> by append;
+        latest_each(LatestRequest) -> LatestEachStream<LatestResponse> by latest;
+    }
+}

@@ -1,0 +1,199 @@
+//! The RPC `Recall`, with which a node requests what another member knows about it: whether it still belongs to the
+//! cluster, and which votes and entries it must not forget (`membership/rejoin.rs`).
+
+use std::time::Duration;
+
+use blockdb_proto::cluster as wire;
+use blockdb_proto::cluster::recall_response::Standing;
+use tonic::{Code as Answered, Request, Status};
+
+use super::client::PeerConnection;
+use super::convert::{self, Recipient};
+use super::service::{malformed_status, no_replica, outdated_peer_status, unavailable_status};
+use crate::error::{Code, Error, Result};
+use crate::raft::consensus::RaftNode;
+use crate::raft::log::encoding::membership_from_bytes;
+use crate::raft::log::raft_log::RaftLog;
+use crate::raft::membership::quorum_loss::supersedes;
+use crate::raft::membership::rejoin::PeerLogReport;
+use crate::raft::types::{LogId, TypeConfig};
+use crate::shard::environment::feature_level::{FeatureLevel, FeatureLevels};
+use crate::shard::member::{MemberState, ReplicaIdentity};
+use crate::shard::state::directory::node_of;
+
+/// Time limit for a response. Other nodes answer from memory.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns whether `sender` is a member according to `local`, the applied state of this node. `membership_index` is
+/// the index of the newest membership entry that the sender knows.
+fn membership_status(
+    sender: ReplicaIdentity,
+    membership_index: u64,
+    local: &MemberState,
+) -> Result<Standing> {
+    if sender.group != local.identity.group {
+        let is_newer = supersedes(local.identity.group, sender.group);
+        return Ok(if is_newer { Standing::Continued } else { Standing::Unrelated });
+    }
+    let is_member = membership_from_bytes(&local.members.bytes)?.get_node(&sender.node).is_some();
+    // A number is never used again. But this node may not have applied the entry that adds the other one.
+    let is_removed = !is_member && local.members.position.index > membership_index;
+    Ok(if is_removed { Standing::Removed } else { Standing::Member })
+}
+
+/// Answers `request` for the node `node`, which uses `log`. `local` is the applied state of its shard.
+pub(super) fn handle_recall(
+    request: &wire::RecallRequest,
+    node: &RaftNode<TypeConfig>,
+    log: &RaftLog,
+    local: &MemberState,
+    levels: &FeatureLevels,
+) -> Result<wire::RecallResponse, Status> {
+    let sender = request.from.as_ref().ok_or_else(|| Error::invalid("the request names no node"));
+    let sender = sender.map_err(malformed_status)?;
+    if sender.group != log.group() {
+        return Err(no_replica(sender.group));
+    }
+    let sender = convert::decode_target(sender).map_err(malformed_status)?;
+    let members = request.members.map_or(0, |members| members.index);
+    let member_status = membership_status(sender, members, local)
+        .map_err(|error| unavailable_status(error.detail()))?;
+    let mut response =
+        wire::RecallResponse { standing: member_status.into(), ..Default::default() };
+    if member_status == Standing::Member {
+        // Without a response, a node cannot rejoin. So it gets no entries, and does not vote.
+        levels.admit(Some(node_of(sender.node)), request.level).map_err(outdated_peer_status)?;
+        response.level = FeatureLevel::CURRENT.number();
+        let report = PeerLogReport::capture(node, log, sender.node);
+        let id = |id: Option<LogId>| id.as_ref().map(convert::encode_log_id);
+        response.vote = report.vote.as_ref().map(convert::encode_vote);
+        response.last = id(report.last);
+        response.committed = id(report.committed);
+        response.leads = report.is_leader;
+        response.acknowledged = id(report.acknowledged);
+    }
+    Ok(response)
+}
+
+/// Reads what a member knows about this node.
+pub fn decode_log_report(response: &wire::RecallResponse) -> Result<PeerLogReport> {
+    let id = |id: &Option<wire::LogId>| id.as_ref().map(convert::decode_log_id);
+    Ok(PeerLogReport {
+        vote: response.vote.as_ref().map(|vote| convert::decode_vote(Some(vote))).transpose()?,
+        last: id(&response.last),
+        committed: id(&response.committed),
+        is_leader: response.leads,
+        acknowledged: id(&response.acknowledged),
+    })
+}
+
+impl PeerConnection {
+    /// Requests what the peer knows about the node `local`. A peer of an earlier version does not know the request.
+    /// The result then is that this node is a member.
+    pub async fn request_rejoin_info(&self, local: &MemberState) -> Result<wire::RecallResponse> {
+        let unavailable_error = |detail: &str| Error::new(Code::Unavailable, detail);
+        let members = &local.members.position;
+        let mut request = Request::new(wire::RecallRequest {
+            from: Some(convert::target(Recipient { node: local.identity, ..self.recipient() })),
+            members: Some(wire::LogId { term: members.term, index: members.index }),
+            level: FeatureLevel::CURRENT.number(),
+        });
+        request.set_timeout(RESPONSE_TIMEOUT);
+        let mut client = self.client().map_err(|error| unavailable_error(&error.to_string()))?;
+        match client.recall(request).await {
+            Ok(response) => Ok(response.into_inner()),
+            Err(status) if status.code() == Answered::Unimplemented => Ok(Default::default()),
+            Err(status) => Err(unavailable_error(status.message())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use super::*;
+    use crate::raft::Membership;
+    use crate::raft::log::encoding::membership_bytes;
+    use crate::raft::membership::quorum_loss::next_cluster_id;
+    use crate::shard::epoch::WriteEpoch;
+    use crate::shard::member::{EncodedMembership, RaftPosition};
+
+    /// The state of node 1 in a cluster with node 2. Entry 9 has set the members.
+    fn local_state(group: [u8; 16]) -> MemberState {
+        let nodes: BTreeMap<_, _> = [1, 2].map(|node| (node, Default::default())).into();
+        let members = Membership::new(vec![BTreeSet::from([1, 2])], nodes).unwrap();
+        let bytes = membership_bytes(&members).unwrap().into();
+        MemberState {
+            identity: ReplicaIdentity { group, node: 1 },
+            term: 3,
+            epoch: WriteEpoch::default(),
+            members: EncodedMembership { position: RaftPosition { term: 2, index: 9 }, bytes },
+            min_readable_index: 20,
+        }
+    }
+
+    #[test]
+    fn a_node_is_removed_only_if_newer_members_lack_it() {
+        let local = local_state([7; 16]);
+        let member_status = |node, members| {
+            membership_status(ReplicaIdentity { group: [7; 16], node }, members, &local).unwrap()
+        };
+        assert_eq!(member_status(2, 5), Standing::Member);
+        assert_eq!(member_status(3, 5), Standing::Removed);
+        // Node 3 has joined since.
+        assert_eq!(member_status(3, 12), Standing::Member);
+    }
+
+    #[test]
+    fn a_node_of_an_earlier_cluster_learns_that_a_newer_one_continues_its_database() {
+        let earlier = [7; 16];
+        let newer = next_cluster_id(earlier, [1; 10]);
+        let member_status = |group, local_cluster| {
+            membership_status(ReplicaIdentity { group, node: 2 }, 5, &local_state(local_cluster))
+                .unwrap()
+        };
+        assert_eq!(member_status(earlier, newer), Standing::Continued);
+        assert_eq!(member_status(earlier, next_cluster_id(newer, [2; 10])), Standing::Continued);
+        // The newer cluster does not end because of the earlier one, or of another one that continues it too.
+        assert_eq!(member_status(newer, earlier), Standing::Unrelated);
+        assert_eq!(member_status(newer, next_cluster_id(earlier, [3; 10])), Standing::Unrelated);
+        assert_eq!(member_status([8; 16], newer), Standing::Unrelated);
+    }
+
+    #[test]
+    fn the_shown_ids_of_clusters_are_compared_like_the_secret_ones() {
+        let earlier = [7; 16];
+        let newer = next_cluster_id(earlier, [1; 10]);
+        let shown = |group| ReplicaIdentity { group, node: 1 }.display_id();
+        assert!(
+            supersedes(shown(newer), shown(earlier)) && !supersedes(shown(earlier), shown(newer))
+        );
+        assert!(supersedes(shown(next_cluster_id(newer, [2; 10])), shown(earlier)));
+        assert!(!supersedes(shown(next_cluster_id([8; 16], [1; 10])), shown(earlier)));
+        assert_ne!(shown(newer), shown(next_cluster_id(earlier, [2; 10])));
+        // Only the number of the recovery is shown.
+        assert!(shown(earlier)[..4] != earlier[..4] && shown(earlier)[6..] != earlier[6..]);
+    }
+
+    #[test]
+    fn a_response_is_read_as_it_was_written() {
+        let log_id = |term, index| Some(wire::LogId { term, index });
+        let response = wire::RecallResponse {
+            vote: Some(wire::Vote { term: 4, node: 2, committed: true }),
+            last: log_id(4, 9),
+            committed: log_id(4, 8),
+            leads: true,
+            acknowledged: log_id(4, 7),
+            ..Default::default()
+        };
+        let report = decode_log_report(&response).unwrap();
+        let entry = |index| Some(LogId::new_term_index(4, index));
+        assert_eq!(report.vote, Some(crate::raft::Vote::new_committed(4, 2)));
+        assert_eq!(
+            (report.last, report.committed, report.acknowledged),
+            (entry(9), entry(8), entry(7))
+        );
+        assert!(report.is_leader);
+    }
+}

@@ -1,0 +1,8 @@
+//! The files of a node as a whole: copying them to a node that the log cannot bring up to date, and comparing them
+//! between nodes.
+
+pub mod copy_receiver;
+pub mod copy_sender;
+mod derived_files;
+pub mod ledger_comparison;
+pub(super) mod missing_entries;

@@ -1,0 +1,188 @@
+//! State of the worker threads (`database/background.rs`), as callers see it. All callers that wait for workers use
+//! [`ShardEnv::wait_for_workers`].
+//!
+//! A caller never waits forever. It gets an error that names the worker if all workers have ended, if a worker keeps
+//! failing, or if no worker finishes anything for [`WORKER_STALL_MS_MAX`].
+
+use std::time::Duration;
+
+use crate::error::{Code, Error, Result};
+use crate::host::sync::Mutex;
+use crate::host::sync::atomic::{AtomicU64, Ordering};
+use crate::host::{BackgroundMode, supervision};
+use crate::limits::{WORKER_RETRIES_MS_MAX, WORKER_STALL_MS_MAX};
+use crate::shard::environment::ShardEnv;
+
+/// Interval between two checks of the workers. A worker that retries after a full disk sends no notification.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a caller still waits after all workers have ended, because closing the database does their remaining work.
+const SHUTDOWN_GRACE_US: u64 = 1_000_000;
+/// A worker repeats a failed step within this time.
+const RECENT_FAILURE_US: u64 = 1_000_000;
+
+/// State of all worker threads.
+#[derive(Debug, Default)]
+pub struct WorkerHealth {
+    /// Indexed by the number that `register` returns. Each worker updates its own element, and waiting
+    /// callers read all.
+    workers: Mutex<Vec<Worker>>,
+    /// Number of finished pieces of work. Long work is counted in several pieces.
+    progress_count: AtomicU64,
+}
+
+/// The state of one worker, guarded by `WorkerHealth::workers`.
+#[derive(Debug)]
+struct Worker {
+    /// The name of its thread, for errors.
+    name: &'static str,
+    /// True from `register` until `ended`, also while the worker is idle.
+    is_running: bool,
+    /// When the worker began its current work, in monotonic microseconds. `None` if it is idle.
+    busy_since_us: Option<u64>,
+    /// Time and error of its last failure. The worker retries after such a failure.
+    failure: Option<(u64, Error)>,
+}
+
+impl WorkerHealth {
+    /// Registers a worker that is about to start. Returns its number.
+    pub fn register(&self, name: &'static str) -> usize {
+        let mut workers = self.workers.lock();
+        workers.push(Worker { name, is_running: true, busy_since_us: None, failure: None });
+        workers.len() - 1
+    }
+
+    /// Records that a worker starts looking for work.
+    pub fn mark_busy(&self, worker: usize, now_us: u64) {
+        self.workers.lock()[worker].busy_since_us = Some(now_us);
+    }
+
+    /// Records that a worker has finished its current work.
+    pub fn mark_idle(&self, worker: usize) {
+        self.workers.lock()[worker].busy_since_us = None;
+    }
+
+    /// Records a failure after which the worker retries.
+    pub fn record_failure(&self, worker: usize, now_us: u64, error: &Error) {
+        let failure = (now_us, error.again());
+        self.workers.lock()[worker].failure = Some(failure);
+    }
+
+    /// The error of a worker that has met a full disk a moment ago.
+    pub fn recent_disk_full(&self, now_us: u64) -> Option<Error> {
+        let workers = self.workers.lock();
+        let mut failures = workers.iter().filter_map(|worker| worker.failure.as_ref());
+        let found = failures.find(|(at_us, error)| {
+            error.code() == Code::StorageFull && now_us < at_us + RECENT_FAILURE_US
+        });
+        found.map(|(_, error)| error.again())
+    }
+
+    /// Records that the thread of a worker has ended.
+    pub fn mark_stopped(&self, worker: usize) {
+        self.workers.lock()[worker].is_running = false;
+    }
+
+    /// Records a finished piece of work, such as a table, a block, or some thousand index entries.
+    pub fn record_progress(&self) {
+        self.progress_count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Checks the workers for a caller that waits for `awaited`. Nothing was finished since `since_us`.
+    fn check(&self, awaited: &str, since_us: u64, now_us: u64) -> Result<()> {
+        let stalled_us = now_us.saturating_sub(since_us);
+        if stalled_us < SHUTDOWN_GRACE_US {
+            return Ok(());
+        }
+        let workers = self.workers.lock();
+        if !workers.iter().any(|worker| worker.is_running) {
+            let detail = format!("the database was closed while a call waited for {awaited}");
+            return Err(Error::new(Code::Closed, detail));
+        }
+        if stalled_us >= WORKER_RETRIES_MS_MAX * 1000 {
+            for Worker { name, failure, .. } in workers.iter() {
+                let Some((at_us, error)) = failure else { continue };
+                if *at_us >= since_us {
+                    let detail = format!(
+                        "{} (worker {name}, while a call waited for {awaited})",
+                        error.detail()
+                    );
+                    return Err(error.reworded(detail));
+                }
+            }
+        }
+        if stalled_us < WORKER_STALL_MS_MAX * 1000 {
+            return Ok(());
+        }
+        let states: Vec<String> = workers.iter().map(|worker| worker.describe(now_us)).collect();
+        Err(Error::new(
+            Code::Timeout,
+            format!(
+                "no worker finished anything for {} s while a call waited for {awaited}: {}; check \
+                 whether the disk responds",
+                stalled_us / 1_000_000,
+                states.join(", ")
+            ),
+        ))
+    }
+}
+
+impl Worker {
+    fn describe(&self, now_us: u64) -> String {
+        let name = self.name;
+        match self.busy_since_us {
+            _ if !self.is_running => format!("{name} has ended"),
+            None => format!("{name} is idle"),
+            Some(since_us) => {
+                format!(
+                    "{name} has been busy for {} s",
+                    now_us.saturating_sub(since_us) / 1_000_000
+                )
+            }
+        }
+    }
+}
+
+impl ShardEnv {
+    /// Blocks until `poll` returns a value. `poll` is called again after each progress of a worker, and must not wait
+    /// for a worker itself. If the database has no worker threads, `work` is called to do the background work.
+    ///
+    /// `awaited` completes the phrase "a call waited for …" in error messages. Possible errors:
+    /// - the error that has disabled all writes;
+    /// - `closed`;
+    /// - the error of a worker that keeps failing, such as `storage_full`;
+    /// - `timeout`.
+    pub fn wait_for_workers<T>(
+        &self,
+        awaited: &str,
+        mut poll: impl FnMut() -> Result<Option<T>>,
+        mut work: impl FnMut() -> Result<()>,
+    ) -> Result<T> {
+        let finished = || self.workers.progress_count.load(Ordering::Relaxed);
+        let mut seen_finished = finished();
+        let mut since_us = self.host.clock.monotonic_us();
+        loop {
+            self.check_healthy()?;
+            let seen = self.progress_signal.count();
+            if let Some(value) = poll()? {
+                return Ok(value);
+            }
+            if self.host.background == BackgroundMode::Manual {
+                work()?;
+                continue;
+            }
+            self.work_signal.notify();
+            supervision::release_cpu();
+            self.progress_signal.wait(seen, Some(POLL_INTERVAL));
+            let now_us = self.host.clock.monotonic_us();
+            if finished() != seen_finished {
+                seen_finished = finished();
+                since_us = now_us;
+            }
+            self.workers.check(awaited, since_us, now_us)?;
+        }
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests;

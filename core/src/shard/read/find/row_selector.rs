@@ -1,0 +1,237 @@
+//! Finds the rows of one stripe that match a filter, and the leaves for which its columns cannot decide. Stripes do
+//! not depend on each other, so several workers share the selector of a query.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use super::column_plan::{UsableColumns, covered_end, is_excluded, value_range};
+use super::sort::SortCutoff;
+use super::superseded::SupersededSet;
+use crate::error::Result;
+use crate::host::bugs::bug;
+use crate::query::column::{RowIndex, RowSelection, Stripe};
+use crate::query::{Filter, Sort, Target};
+use crate::shard::state::CollectionView;
+
+/// A stripe is scanned if more than one of this many records must be read. Each frame would be decompressed anyway.
+const FULL_SCAN_DIVISOR: usize = 16;
+
+/// The leaves of one stripe that a query reads. If columns cover only some of them, the others are a span of their
+/// own.
+#[derive(Clone)]
+pub(super) struct StripeSpan {
+    pub seqs: Range<u64>,
+    /// Whether a column has these leaves.
+    pub is_covered: bool,
+    /// The first leaf of the stripe.
+    first_seq: u64,
+    /// These leaves, and all that the query reads after them.
+    remaining: Range<u64>,
+}
+
+/// A sort, and the key after which it needs no records.
+pub(super) struct SortBound {
+    pub sort: Sort,
+    pub last_key: Vec<u8>,
+}
+
+/// The result of evaluating the filter on the columns of a span.
+pub(super) struct SpanSelection {
+    /// The fields whose columns were read.
+    pub fields: Vec<Target>,
+    /// Whether one of them may have a value that the filter cannot compare.
+    pub may_mismatch: bool,
+    /// `None` if the leaves must be scanned.
+    pub candidates: Option<SpanCandidates>,
+}
+
+/// The leaves of a span that may match.
+pub(super) struct SpanCandidates {
+    /// The columns, if they have all wanted values of a match.
+    pub stripe: Option<Box<Stripe>>,
+    /// The rows of these matches, without some that a sort does not need.
+    pub matching_rows: Vec<RowIndex>,
+    /// The leaves that must be read, in ascending order.
+    pub undecided_seqs: Vec<u64>,
+}
+
+/// Selects rows for one query.
+pub(super) struct RowSelector {
+    /// The snapshot that the query reads.
+    pub view: CollectionView,
+    /// The filter of the query, which is evaluated on the columns as far as possible.
+    pub filter: Filter,
+    /// The values that the caller needs of a match. `None` if it needs the record.
+    pub values: Option<Vec<Target>>,
+    /// The column files that could serve the query when it began.
+    columns: UsableColumns,
+    /// All leaves that the query reads, over all stripes.
+    seqs: Range<u64>,
+    /// The records that later revisions replace. The first worker that needs them computes them under this lock.
+    superseded: Mutex<Option<Arc<SupersededSet>>>,
+    /// The leaves that were read for lack of a column.
+    uncovered_leaves: AtomicU64,
+}
+
+impl RowSelector {
+    /// For a query that reads the leaves `seqs`. Returns `None` if columns cannot help.
+    pub fn new(
+        view: &CollectionView,
+        seqs: Range<u64>,
+        filter: &Filter,
+        values: Option<&[Target]>,
+    ) -> Result<Option<Self>> {
+        let values =
+            values.filter(|values| !values.contains(&Target::Key) && !filter.needs_record());
+        let columns = UsableColumns::new(view, filter, values.unwrap_or_default())?;
+        Ok(columns.map(|columns| RowSelector {
+            view: view.clone(),
+            filter: filter.clone(),
+            values: values.map(<[Target]>::to_vec),
+            columns,
+            seqs,
+            superseded: Mutex::new(None),
+            uncovered_leaves: AtomicU64::new(0),
+        }))
+    }
+
+    /// The number of fields whose columns the query can use.
+    pub fn field_count(&self) -> usize {
+        self.columns.fields.len()
+    }
+
+    /// Those of them that have a column in the stripe of `span`.
+    pub fn fields_of(&self, span: &StripeSpan) -> impl Iterator<Item = &Target> {
+        self.columns.stripe_files(span.first_seq).into_iter().map(|(target, _)| target)
+    }
+
+    /// Records that so many leaves were read for lack of a column.
+    pub fn add_uncovered(&self, leaves: u64) {
+        self.uncovered_leaves.fetch_add(leaves, Ordering::Relaxed);
+    }
+
+    /// Removes and returns the first span of `unread`, or its last one. `unread` must not be empty.
+    pub fn take_span(&self, unread: &mut Range<u64>, newest_first: bool) -> StripeSpan {
+        let rows = self.columns.stripe_rows;
+        let first_seq = if newest_first { unread.end - 1 } else { unread.start } / rows * rows;
+        let mut seqs = unread.start.max(first_seq)..unread.end.min(first_seq + rows);
+        let covered = covered_end(&self.columns.stripe_files(first_seq)).unwrap_or(first_seq);
+        if seqs.start < covered && covered < seqs.end {
+            seqs = if newest_first { covered..seqs.end } else { seqs.start..covered };
+        }
+        *unread = if newest_first { unread.start..seqs.start } else { seqs.end..unread.end };
+        let remaining =
+            if newest_first { self.seqs.start..seqs.end } else { seqs.start..self.seqs.end };
+        StripeSpan { is_covered: seqs.end <= covered, seqs, first_seq, remaining }
+    }
+
+    /// Whether the known ranges of the columns show that no record of `span` is needed.
+    pub fn can_skip(&self, span: &StripeSpan, bound: Option<&SortBound>) -> bool {
+        let files = self.columns.stripe_files(span.first_seq);
+        let range = |target: &Target, needs_all| value_range(&files, target, needs_all);
+        span.is_covered
+            && (is_excluded(&self.filter, &files)
+                || bound.is_some_and(|bound| bound.sort.excludes_stripe(&bound.last_key, range)))
+    }
+
+    /// Reads the columns of `span`. Returns `None` if their ranges show that no record is needed.
+    pub fn select(
+        &self,
+        span: &StripeSpan,
+        bound: Option<&SortBound>,
+        cutoff: Option<SortCutoff<'_>>,
+    ) -> Result<Option<SpanSelection>> {
+        let mut stripe = Stripe { first_seq: span.first_seq, columns: Vec::new() };
+        let files = self.columns.stripe_files(span.first_seq);
+        // The range of a file is known after it was read once. So the others may not be needed.
+        for (target, file) in files.into_iter().filter(|_| span.is_covered) {
+            if self.can_skip(span, bound) {
+                return Ok(None);
+            }
+            stripe
+                .columns
+                .extend(self.view.collection.column(file)?.map(|it| (target.clone(), it)));
+        }
+        if self.can_skip(span, bound) {
+            return Ok(None);
+        }
+        let fields: Vec<Target> = stripe.columns.iter().map(|(target, _)| target.clone()).collect();
+        if fields.is_empty() {
+            return Ok(Some(SpanSelection { fields, may_mismatch: false, candidates: None }));
+        }
+        let rows = stripe.record_rows(&span.seqs);
+        let may_mismatch =
+            self.view.mismatches.as_ref().is_some_and(|tracker| !tracker.has_mismatch())
+                && self.filter.may_mismatch_stripe(&stripe, &rows)?;
+        let RowSelection { matched: mut matching, undecided } =
+            self.matches(&stripe, span, rows)?;
+        if undecided.len() * FULL_SCAN_DIVISOR > self.columns.stripe_rows as usize {
+            return Ok(Some(SpanSelection { fields, may_mismatch, candidates: None }));
+        }
+        let undecided = undecided.into_iter().map(|row| stripe.seq(row)).collect();
+        let stripe = (!matching.is_empty()).then(|| Box::new(stripe));
+        if let Some((stripe, cutoff)) = stripe.as_ref().zip(cutoff) {
+            cutoff.narrow(stripe, &mut matching)?;
+        }
+        Ok(Some(SpanSelection {
+            fields,
+            may_mismatch,
+            candidates: Some(SpanCandidates {
+                stripe,
+                matching_rows: matching,
+                undecided_seqs: undecided,
+            }),
+        }))
+    }
+
+    /// Those of `rows` that may match.
+    fn matches(
+        &self,
+        stripe: &Stripe,
+        span: &StripeSpan,
+        rows: Vec<RowIndex>,
+    ) -> Result<RowSelection> {
+        let mut selection = self.filter.narrow(stripe, rows)?;
+        let Some(values) = &self.values else {
+            selection.mark_undecided(|_| true);
+            return Ok(selection);
+        };
+        stripe.require_values(values, &mut selection);
+        let erasures = &self.view.collection.erasures;
+        let erased = erasures.load().positions.within(span.seqs.start, span.seqs.end);
+        if !erased.is_empty() && !bug!("column_counts_erased") {
+            selection.matched.retain(|row| !erased.contains(stripe.seq(*row)));
+        }
+        if self.view.hides_old_revisions() && !selection.matched.is_empty() {
+            let superseded = self.superseded_among(&span.remaining)?;
+            if !superseded.is_empty() && !bug!("column_counts_replaced") {
+                selection.matched.retain(|row| !superseded.contains(stripe.seq(*row)));
+            }
+        }
+        Ok(selection)
+    }
+
+    /// The replaced records among at least `seqs`. They are found again only if the worker of a later stripe was
+    /// first.
+    fn superseded_among(&self, seqs: &Range<u64>) -> Result<Arc<SupersededSet>> {
+        let mut cached = self.superseded.lock();
+        if let Some(superseded) = cached.as_ref().filter(|superseded| superseded.covers(seqs)) {
+            return Ok(superseded.clone());
+        }
+        let superseded = SupersededSet::find(&self.view, &self.columns.files, seqs.clone())?;
+        self.add_uncovered(superseded.scanned_leaves);
+        Ok(cached.insert(Arc::new(superseded)).clone())
+    }
+}
+
+impl Drop for RowSelector {
+    fn drop(&mut self) {
+        // A query with a limit ends when its caller stops.
+        self.view
+            .collection
+            .request_columns(&self.columns.targets(), *self.uncovered_leaves.get_mut());
+    }
+}

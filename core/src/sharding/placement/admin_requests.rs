@@ -1,0 +1,284 @@
+//! The requests of operators to add groups and to move collections. The leader of group 0 records each in the
+//! directory, and `allocator.rs` and `collection_mover.rs` carry it out.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::collection_mover::Describe;
+use super::plan::{self, PlacementStep, REPLICAS_PER_NODE_MAX};
+use crate::collection::name::{is_reserved, validate_name};
+use crate::error::{Code, Error, Result};
+use crate::shard::environment::feature_level::FeatureLevel;
+use crate::shard::placement::move_steps::check_indexes;
+use crate::shard::state::directory::{CollectionMove, GroupRecord, MovePhase, Placement};
+use crate::sharding::rpc::router::{GroupRouter, lost_group_advice};
+
+/// The number of replicas of a group, unless the operator names another one.
+pub(in crate::sharding) const REPLICAS_DEFAULT: u32 = 3;
+/// The most replicas of one group.
+const REPLICAS_MAX: u32 = 7;
+/// The shortest and the longest time without a heartbeat until an election, in milliseconds.
+const ELECTION_MS_RANGE: std::ops::RangeInclusive<u32> = 100..=60_000;
+
+/// The groups that an operator adds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewGroups {
+    /// How many.
+    pub count: u32,
+    /// The number of replicas of each. By default 3, or as many as there are nodes.
+    pub replicas: Option<u32>,
+    /// See [`Group::leader_region`].
+    pub leader_region: Option<String>,
+    /// See [`Group::election_ms`].
+    pub election_ms: Option<u32>,
+}
+
+impl GroupRouter {
+    /// Records new groups, and returns their numbers. They can be used as soon as they are bootstrapped.
+    pub fn add_groups(self: &Arc<Self>, request: &NewGroups) -> Result<Vec<u32>> {
+        self.root
+            .shard
+            .env
+            .feature_levels
+            .check_all_support(FeatureLevel::Archives, "a new group")?;
+        let survey = self.survey()?;
+        // If there are groups, all nodes know them.
+        let must_respond =
+            |node: u64| survey.directory.groups.is_empty() || !survey.is_abandoned(node);
+        for (node, report) in survey.reports.iter().filter(|(node, _)| must_respond(**node)) {
+            // An earlier version would show only the collections of group 0.
+            if let Err(error) = report {
+                let detail = format!(
+                    "all nodes must run, with a version that knows groups; node {node}: {}",
+                    error.detail()
+                );
+                return Err(Error::new(Code::PreconditionFailed, detail));
+            }
+        }
+        let mut layout = survey.layout();
+        let replica_count = check_new_groups(request, &layout)?;
+        let first = survey.directory.last_group_number + 1;
+        let group_ids: Vec<u32> = (first..first + request.count).collect();
+        let planned = plan::LayoutGroup {
+            replica_count: replica_count as usize,
+            leader_region: request.leader_region.clone(),
+            ..plan::LayoutGroup::default()
+        };
+        layout.groups.extend(group_ids.iter().map(|group_id| (*group_id, planned.clone())));
+        let mut replicas = BTreeMap::<u32, Vec<u64>>::new();
+        for (group_id, step) in layout.plan(false) {
+            if let PlacementStep::Add(node) = step {
+                replicas.entry(group_id).or_default().push(node);
+            }
+        }
+        for (offset, group_id) in group_ids.iter().enumerate() {
+            let nodes = replicas
+                .get(group_id)
+                .ok_or_else(|| Error::invalid("no node has room for another replica"))?;
+            let mut group = GroupRecord {
+                wanted: replica_count,
+                lead_in: request.leader_region.clone(),
+                election_ms: request.election_ms,
+                ..GroupRecord::default()
+            };
+            // The first replica becomes the leader, so the nodes take turns. This one leads group 0 already.
+            let first = nodes
+                .iter()
+                .position(|node| *node == self.node)
+                .map_or(0, |local_index| local_index + 1);
+            let rotated_nodes = nodes.iter().cycle().skip(first + offset).take(nodes.len());
+            let bootstrap_node =
+                rotated_nodes.min_by_key(|node| survey.wrong_clocks.contains(node));
+            group.add_replica(*bootstrap_node.expect("the plan has given the group a node"));
+            self.replace_group(*group_id, None, group)?;
+        }
+        Ok(group_ids)
+    }
+
+    /// Records that the collection `name` moves to the group `to`. Does nothing if it is there, or on its way.
+    pub fn begin_move(self: &Arc<Self>, name: &str, to: u32) -> Result<()> {
+        // Check that the collection may move, and that the target group exists.
+        validate_name(name)?;
+        if is_reserved(name) {
+            return Err(Error::invalid(format!(
+                "collection {name:?} belongs to the database, and cannot move"
+            )));
+        }
+        if !self.directory().bootstrapped_groups().contains(&to) {
+            return Err(Error::new(
+                Code::NotFound,
+                format!("the cluster has no group {to}; see `blockdb cluster groups`"),
+            ));
+        }
+        // Complete an earlier move that has settled. One that is still running excludes a different
+        // move.
+        let from = self.locate(name)?;
+        let mut current = self.directory().placements.get(name).cloned();
+        if current
+            .as_ref()
+            .is_some_and(|placement| placement.moving.is_some() && placement.is_stable())
+            && from != to
+        {
+            current = self.advance_move(name)?;
+        }
+        match current
+            .as_ref()
+            .filter(|placement| !placement.is_stable())
+            .and_then(|placement| placement.moving)
+        {
+            Some(progress)
+                if progress.to == to
+                    && matches!(progress.phase, MovePhase::Copying | MovePhase::Switching) =>
+            {
+                return Ok(());
+            }
+            Some(progress) => return Err(already_moving_error(name, progress.to)),
+            None => {}
+        }
+        // Check that both groups and the indexes of the collection are ready.
+        let descriptor = match current.as_ref().filter(|_| from != 0) {
+            Some(placement) => self.call(from, &Describe { id: placement.id })?,
+            None => (*self.root.shard.snapshot().by_name(name)?.descriptor).clone(),
+        };
+        if from == to {
+            return Ok(());
+        }
+        let is_recovering =
+            |group: &u32| self.directory().groups.get(group).is_some_and(|it| it.is_recovering());
+        if let Some(group) = [from, to].into_iter().find(is_recovering) {
+            let detail = format!("group {group} is being recovered; try again in a moment");
+            return Err(Error::new(Code::Conflict, detail));
+        }
+        self.find_leader(to).map_err(|error| error.note("the collection stays where it is"))?;
+        check_indexes(&descriptor, &descriptor)
+            .map_err(|error| error.note("move it when the index is ready"))?;
+        // Record the move in the directory, unless the entry has changed meanwhile.
+        let placement = Placement {
+            id: descriptor.id,
+            incarnation: descriptor.log_generation(),
+            has_personal_keys: descriptor.settings.personal_keys,
+            group: from,
+            stamp: 0,
+            moving: Some(CollectionMove { from, to, phase: MovePhase::Copying }),
+            failure: None,
+        };
+        let is_idle = current
+            .as_ref()
+            .is_none_or(|placement| placement.moving.is_none() && placement.group == from);
+        match is_idle && self.replace_placement(name, current.as_ref(), placement)? {
+            true => Ok(()),
+            false => Err(already_moving_error(name, to)),
+        }
+    }
+
+    /// Fails with `collection_not_found` if group 0 lacks the collection `name`, and the directory names no other
+    /// group.
+    pub fn check_exists(&self, name: &str) -> Result<()> {
+        match self.root.shard.current().by_name(name) {
+            Err(error) if error.code() == Code::CollectionNotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Cancels the move of the collection `name`, if its target is still copying it.
+    pub fn cancel_move(&self, name: &str) -> Result<()> {
+        let placement = self.directory().placements.get(name).cloned();
+        let copying = placement.as_ref().and_then(|placement| {
+            Some((placement, placement.moving.filter(|it| it.phase == MovePhase::Copying)?))
+        });
+        let too_late_error = || {
+            Error::new(
+                Code::PreconditionFailed,
+                format!("collection {name:?} is not being copied to another group"),
+            )
+        };
+        let switching = placement.as_ref().filter(|it| it.is_switching()).and_then(|it| it.moving);
+        if let Some(CollectionMove { to, .. }) = switching.filter(|it| it.to != 0) {
+            let reason = format!("only group {to} knows whether it has taken over");
+            return Err(too_late_error().note(format!("{reason}. {}", lost_group_advice(to))));
+        }
+        let (placement, progress) = copying.ok_or_else(too_late_error)?;
+        let progress = Some(CollectionMove { phase: MovePhase::Withdrawing, ..progress });
+        let next = Placement {
+            moving: progress,
+            failure: Some("it was cancelled".to_owned()),
+            ..placement.clone()
+        };
+        if self.replace_placement(name, Some(placement), next)? {
+            Ok(())
+        } else {
+            Err(too_late_error())
+        }
+    }
+
+    /// Moves a new collection to the working group with the fewest collections.
+    pub(in crate::sharding) fn place_new_collection(self: &Arc<Self>, name: &str) -> Result<()> {
+        let survey = self.survey()?;
+        let directory = self.directory();
+        let is_available =
+            |it: &u32| survey.has_quorum(*it) && !directory.groups[it].is_recovering();
+        let available = directory.bootstrapped_groups().into_iter().skip(1).filter(is_available);
+        let mut counts: BTreeMap<u32, usize> = available.map(|group| (group, 0)).collect();
+        for placement in directory.placements.values() {
+            counts
+                .entry(placement.moving.map_or(placement.group, |progress| progress.to))
+                .and_modify(|count| *count += 1);
+        }
+        let Some((to, _)) = counts.into_iter().min_by_key(|(_, count)| *count) else {
+            return Ok(());
+        };
+        self.begin_move(name, to)?;
+        // The caller is about to write. After a failed step the mover continues, and reports what is in the way.
+        while self
+            .advance_move(name)
+            .is_ok_and(|placement| placement.is_some_and(|placement| !placement.is_stable()))
+        {
+        }
+        Ok(())
+    }
+}
+
+fn already_moving_error(name: &str, to: u32) -> Error {
+    Error::new(
+        Code::Conflict,
+        format!("collection {name:?} is moving to group {to}; wait for the end of this move"),
+    )
+}
+
+/// Checks that the nodes can have new groups. Returns the number of replicas of each.
+fn check_new_groups(request: &NewGroups, layout: &plan::ClusterLayout) -> Result<u32> {
+    let nodes: Vec<&plan::LayoutNode> =
+        layout.nodes.values().filter(|node| node.keeps_replicas).collect();
+    let replica_count = request.replicas.unwrap_or(REPLICAS_DEFAULT);
+    let replicas_max = REPLICAS_MAX.min(nodes.len() as u32);
+    if request.replicas.is_some_and(|replicas| !(1..=replicas_max).contains(&replicas)) {
+        return Err(Error::invalid(format!(
+            "a group of this cluster can have 1 to {replicas_max} replicas, not {replica_count}"
+        )));
+    }
+    let used: usize =
+        layout.groups.values().map(|group| group.replica_count.min(nodes.len())).sum();
+    let capacity = (nodes.len() * REPLICAS_PER_NODE_MAX).saturating_sub(used)
+        / (replica_count as usize).min(nodes.len()).max(1);
+    if !(1..=capacity).contains(&(request.count as usize)) {
+        return Err(Error::invalid(format!(
+            "the nodes have room for {capacity} more groups, not {}: each node has at most {REPLICAS_PER_NODE_MAX} replicas",
+            request.count
+        )));
+    }
+    if let Some(region) = request
+        .leader_region
+        .as_ref()
+        .filter(|region| nodes.iter().all(|node| node.region != **region))
+    {
+        return Err(Error::invalid(format!(
+            "no node is in the region {region:?}; start one with `serve --region {region}`"
+        )));
+    }
+    match request.election_ms.filter(|election_ms| !ELECTION_MS_RANGE.contains(election_ms)) {
+        Some(invalid_ms) => Err(Error::invalid(format!(
+            "election_ms must be between 100 and 60000, not {invalid_ms}"
+        ))),
+        None => Ok(replica_count),
+    }
+}

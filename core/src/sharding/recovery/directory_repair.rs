@@ -1,0 +1,213 @@
+//! Corrects a recovered directory by what the further groups have. The node that has continued group 0 may have missed
+//! that groups were added, and that collections were created, moved or dropped. `copy_choice.rs` decides which copies
+//! continue.
+//!
+//! This happens before a waiting group is recovered. So the directory is right when this group follows it
+//! (`reconcile.rs`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::copy_choice::{CollectionCopy, CopyCandidate, CopyChoice, DeletedCopy};
+use super::loss_assessment::RecoveryPlan;
+use crate::collection::CollectionId;
+use crate::database::GROUPS_FOLDER;
+use crate::database::recovery::SHARD_NUMBER;
+use crate::disk::if_exists::list_if_exists;
+use crate::error::{Code, Error, Result};
+use crate::shard::commit::admin_op::AdminOp;
+use crate::shard::placement::move_steps::{MoveSource, MoveToken};
+use crate::shard::restart_point::{ParentDatabase, RestartPoint};
+use crate::shard::state::directory::{DirectoryRecord, GroupRecord, Placement};
+use crate::sharding::placement::admin_requests::REPLICAS_DEFAULT;
+use crate::sharding::placement::collection_mover::Resume;
+use crate::sharding::placement::survey::ClusterSurvey;
+use crate::sharding::rpc::calls::{CallContext, GroupCall, messages};
+use crate::sharding::rpc::router::GroupRouter;
+
+messages! {
+    /// Lists a group as waiting for its recovery, unless the directory has a record of it.
+    struct Enlist { group: u32, }
+    /// Returns the copies that a running group has.
+    struct Copies {}
+    /// Deletes a copy, unless it has more than `records_max` records.
+    struct Abandon { order: MoveToken, records_max: u64, }
+}
+
+impl GroupCall for Enlist {
+    type Reply = ();
+
+    fn handle(&self, context: &CallContext<'_>) -> Result<()> {
+        let op = AdminOp::begin(context.shard())?;
+        let state = context.shard().snapshot();
+        let key = DirectoryRecord::group_key(self.group);
+        if state.collections[&state.system_id].get(key.as_bytes(), None)?.is_some() {
+            return Ok(());
+        }
+        let replica_count = REPLICAS_DEFAULT;
+        let group = GroupRecord {
+            wanted: replica_count,
+            is_founded: true,
+            is_waiting: true,
+            ..GroupRecord::default()
+        };
+        DirectoryRecord::Group(self.group, group).commit(&op)
+    }
+}
+
+impl GroupCall for Copies {
+    type Reply = Vec<CollectionCopy>;
+
+    fn handle(&self, context: &CallContext<'_>) -> Result<Self::Reply> {
+        context.linearizable_read(|| {
+            Ok(CollectionCopy::list(context.shard().env.group, &context.shard().snapshot()))
+        })
+    }
+}
+
+impl GroupCall for Abandon {
+    type Reply = ();
+
+    fn handle(&self, context: &CallContext<'_>) -> Result<()> {
+        MoveSource(context.shard()).abandon(self.order, self.records_max)
+    }
+}
+
+impl GroupRouter {
+    /// Reports the groups of which this node has kept a replica, and which the recovered group 0 lacks. Must succeed
+    /// once after each start.
+    pub fn register_unknown_groups(self: &Arc<Self>) -> Result<()> {
+        let env = &self.root.shard.env;
+        let state = self.root.shard.snapshot();
+        if state.collections[&state.system_id].descriptor.recovered_seq.is_none() {
+            return Ok(());
+        }
+        let vfs = &*env.host.vfs;
+        let directory = self.directory();
+        let folders = list_if_exists(vfs, &env.dir.join(GROUPS_FOLDER))?;
+        let groups = folders.iter().filter_map(|it| it.name.parse::<u32>().ok());
+        for group in groups.filter(|group| !directory.groups.contains_key(group)) {
+            // The folder may have an incomplete copy, or a group of another database.
+            let expected_owner = Some(ParentDatabase { database_id: env.database_id, group });
+            let stored_restart =
+                RestartPoint::load(vfs, &self.root.group_dir(group), SHARD_NUMBER)?;
+            if stored_restart.is_some_and(|(_, restart)| {
+                restart.member.is_some() && restart.parent == expected_owner
+            }) {
+                self.call(0, &Enlist { group })?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl RecoveryPlan {
+    /// Compares the copies `group_copies` of this waiting group, and the placements that name this group, with all
+    /// other copies.
+    pub(super) fn choose_copies(
+        &self,
+        router: &Arc<GroupRouter>,
+        survey: &ClusterSurvey,
+        group_copies: &[CollectionCopy],
+    ) -> Result<Vec<CopyChoice>> {
+        let group = self.group;
+        let directory = &survey.directory;
+        let generation = router.root.generation();
+        let placed_here =
+            directory.placements.iter().filter(|(_, placement)| placement.group == group);
+        let names = group_copies.iter().map(|it| &it.name).chain(placed_here.map(|(name, _)| name));
+        let mut candidates: BTreeMap<String, Vec<CopyCandidate>> =
+            names.map(|name| (name.clone(), Vec::new())).collect();
+        let mut add_and_choose =
+            |copies: Vec<CollectionCopy>, is_group_running: bool| -> Vec<CopyChoice> {
+                for copy in copies {
+                    if let Some(same_name) = candidates.get_mut(&copy.name) {
+                        same_name.push(CopyCandidate::new(copy, is_group_running, generation));
+                    }
+                }
+                let choices = candidates.iter();
+                choices
+                    .map(|(name, all)| CopyChoice::new(name, directory.placements.get(name), all))
+                    .collect()
+            };
+
+        let mut waiting_copies = group_copies.to_vec();
+        let mut running_groups = Vec::new();
+        for other in
+            directory.bootstrapped_groups().into_iter().skip(1).filter(|other| *other != group)
+        {
+            if directory.groups[&other].is_waiting {
+                let plan = Self::query_nodes(router, survey, other)?;
+                waiting_copies
+                    .extend(plan.best_replica().into_iter().flat_map(|(_, it)| it.copies.clone()));
+            } else {
+                running_groups.push(other);
+            }
+        }
+        add_and_choose(waiting_copies, false);
+        let choices = add_and_choose(router.call(0, &Copies {})?, true);
+        // The groups that were just recovered may still be starting, so they are only asked if their copies can
+        // matter.
+        if choices.iter().all(CopyChoice::changes_nothing) {
+            return Ok(choices);
+        }
+        let reason = "its collections must be compared with those of the waiting groups";
+        let copies =
+            router.call_all(&running_groups, &Copies {}).map_err(|error| error.note(reason))?;
+        Ok(add_and_choose(copies.concat(), true))
+    }
+}
+
+impl CopyChoice {
+    /// Carries out this choice. The waiting groups delete their copies when they are recovered. Without `accept_loss`,
+    /// this fails if a copy has got some since the choice. It can be repeated after a crash, with a new choice.
+    pub(super) fn execute(&self, router: &Arc<GroupRouter>, accept_loss: bool) -> Result<()> {
+        let CopyChoice { name, placement: old_placement, .. } = self;
+        let conflict_message =
+            || format!("the group of collection {name:?} has changed meanwhile; try again");
+        let correct_placement = |old_placement: Option<&Placement>, next| {
+            let is_replaced = router.replace_placement(name, old_placement, next)?;
+            is_replaced.then_some(()).ok_or_else(|| Error::new(Code::Conflict, conflict_message()))
+        };
+        // The placement comes first, so that no client finds the name free in between.
+        if let Some(next) = self.next_placement() {
+            correct_placement(old_placement.as_ref(), next)?;
+        }
+        let placement = router.directory().placements.get(name).cloned();
+        let move_request =
+            |id: CollectionId| MoveToken { id, stamp: router.highest_stamp(placement.as_ref()) };
+        for DeletedCopy { candidate, .. } in
+            self.deleted.iter().filter(|it| it.candidate.is_group_running)
+        {
+            let copy = &candidate.copy;
+            let records_max = if accept_loss { u64::MAX } else { copy.records };
+            let result =
+                router.call(copy.group, &Abandon { order: move_request(copy.id), records_max });
+            let has_grown = result.as_ref().is_err_and(|it| it.code() == Code::PreconditionFailed);
+            if let Some(placement) = placement.as_ref().filter(|_| has_grown) {
+                // The operator must be able to export the new records.
+                let earlier =
+                    old_placement.clone().unwrap_or(Placement { group: 0, ..placement.clone() });
+                correct_placement(Some(placement), earlier)?;
+            }
+            result?;
+        }
+        if placement.as_ref().is_some_and(|placement| placement.moving.is_some()) {
+            return Ok(());
+        }
+        // No mover ends a move that the new placement has replaced. Further groups delete their stray copies by
+        // themselves.
+        let unfinished = old_placement.as_ref().filter(|it| it.moving.is_some_and(|it| it.to == 0));
+        let winner: BTreeSet<_> =
+            self.winner.iter().map(|it| (it.copy.group, it.copy.id)).collect();
+        if let Some(arriving) = unfinished.filter(|it| !winner.contains(&(0, it.id))) {
+            router.call(0, &Abandon { order: move_request(arriving.id), records_max: u64::MAX })?;
+        }
+        match self.winner.as_ref().filter(|it| it.is_group_running && it.copy.is_leaving) {
+            Some(winner) => {
+                router.call(winner.copy.group, &Resume { order: move_request(winner.copy.id) })
+            }
+            None => Ok(()),
+        }
+    }
+}

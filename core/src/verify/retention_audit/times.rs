@@ -1,0 +1,105 @@
+//! Checks that the times of a log never decrease. A proof of a period relies on this.
+
+use super::{CollectionWatch, DAY_US, MIN_AGE_TOLERANCE_US, RetentionEvent, is_future, timestamp};
+use crate::proof::LeafKind;
+
+/// The time and the position of a record.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct RecordTime {
+    time_us: i64,
+    seq: u64,
+}
+
+/// The times of a range of leaves.
+#[derive(Default)]
+pub(super) struct TimeCheck {
+    latest_us: Option<i64>,
+    /// The record with the earliest time.
+    earliest: Option<RecordTime>,
+    /// The time of the last record.
+    last_record_us: Option<i64>,
+    /// A record that is dated before an earlier leaf.
+    backdated_seq: Option<u64>,
+}
+
+impl TimeCheck {
+    /// Adds the next leaf.
+    pub fn add(&mut self, kind: LeafKind, seq: u64, time_us: i64) {
+        let earliest = (kind == LeafKind::Record).then_some(RecordTime { time_us, seq });
+        let last_record_us = earliest.map(|it| it.time_us);
+        self.append(TimeCheck {
+            latest_us: Some(time_us),
+            earliest,
+            last_record_us,
+            backdated_seq: None,
+        });
+    }
+
+    /// Adds the next range.
+    pub fn append(&mut self, next: TimeCheck) {
+        self.backdated_seq = self.backdated_seq.or(next.backdated_after(self.latest_us));
+        self.earliest = self.earliest.into_iter().chain(next.earliest).min();
+        self.latest_us = self.latest_us.max(next.latest_us);
+        self.last_record_us = next.last_record_us.or(self.last_record_us);
+    }
+
+    /// A backdated record, if the leaves before this range have reached the time `before_us`.
+    fn backdated_after(&self, before_us: Option<i64>) -> Option<u64> {
+        let earlier = self.earliest.filter(|it| Some(it.time_us) < before_us);
+        earlier.map(|it| it.seq).or(self.backdated_seq)
+    }
+
+    /// Compares the times with the clock, and with the leaves before them, which `watch` remembers.
+    pub fn judge(&self, watch: &mut CollectionWatch, now_us: Option<i64>) -> Vec<RetentionEvent> {
+        let mut events = Vec::new();
+        if let Some(RecordTime { time_us, seq }) = self.earliest
+            && time_us < watch.read_us - MIN_AGE_TOLERANCE_US
+            && watch.written_after.last().is_none_or(|(_, it)| *it < watch.read_us - DAY_US)
+        {
+            watch.written_after.push((watch.next_seq, watch.read_us));
+            let text = format!(
+                "the record with seq {seq} is new, but has the time {}",
+                timestamp(time_us)
+            );
+            events.push(RetentionEvent::Suspicious("time", text));
+        }
+        if let Some((latest_us, now_us)) = self.latest_us.zip(now_us)
+            && is_future(latest_us, now_us)
+        {
+            let text = format!(
+                "it has entries that are dated in the future by this clock, up to {}, so records can have been erased too early",
+                timestamp(latest_us)
+            );
+            events.push(RetentionEvent::Suspicious("time", text));
+        }
+        if let Some(seq) = self.backdated_after(Some(watch.newest_us)) {
+            let text = format!(
+                "the record with seq {seq} is dated before an earlier entry, so a proof of a period can leave it out"
+            );
+            events.push(RetentionEvent::Unchecked("time", text));
+        }
+        watch.newest_us = self.last_record_us.unwrap_or(watch.newest_us);
+        events
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(explored))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backdated_record_is_found_wherever_the_log_is_divided() {
+        for (times, backdated) in [([1, 2, 2, 5], None), ([1, 4, 3, 5], Some(2))] {
+            for split_at in 0..=4 {
+                let [mut first, mut second] = [TimeCheck::default(), TimeCheck::default()];
+                for (seq, time_us) in (0..).zip(times) {
+                    let part = if seq < split_at { &mut first } else { &mut second };
+                    part.add(LeafKind::Record, seq, time_us);
+                }
+                first.append(second);
+                assert_eq!(first.backdated_seq, backdated);
+            }
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! An in-memory file system for the log's tests. It distinguishes durable data, can be copied, and
+//! injects faults.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+
+use parking_lot::Mutex;
+
+use crate::disk::{DirEntry, FileAccess, Vfs, VfsFile, VfsLock};
+
+/// Faults and counters, shared by all files.
+#[derive(Debug, Default)]
+pub struct InjectedFaults {
+    /// The next file sync fails.
+    pub fail_sync: AtomicBool,
+    /// The next folder sync fails.
+    pub fail_sync_dir: AtomicBool,
+    /// The next write fails with an I/O error.
+    pub fail_write: AtomicBool,
+    /// The next cut or extension fails.
+    pub fail_set_len: AtomicBool,
+    /// The next creation of a file fails.
+    pub fail_create: AtomicBool,
+    /// Number of bytes that can still be written before the disk is full.
+    pub write_bytes_left: Mutex<Option<u64>>,
+    /// Number of requested file syncs.
+    pub syncs: AtomicU64,
+}
+
+#[derive(Debug, Default, Clone)]
+struct Content {
+    bytes: Vec<u8>,
+    durable: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct MemoryFile {
+    content: Mutex<Content>,
+    faults: Arc<InjectedFaults>,
+}
+
+type FilesByPath = BTreeMap<PathBuf, Arc<MemoryFile>>;
+
+/// The in-memory file system.
+#[derive(Debug, Default)]
+pub struct MemoryVfs {
+    live: Mutex<FilesByPath>,
+    durable: Mutex<FilesByPath>,
+    pub faults: Arc<InjectedFaults>,
+}
+
+/// The content of every file.
+pub type VfsImage = BTreeMap<PathBuf, Vec<u8>>;
+
+impl MemoryVfs {
+    /// Creates a file system with the durable files of `image`.
+    pub fn from_image(image: &VfsImage) -> Arc<Self> {
+        let vfs = MemoryVfs::default();
+        for (path, bytes) in image {
+            let content = Content { bytes: bytes.clone(), durable: bytes.clone() };
+            let faults = vfs.faults.clone();
+            let file = Arc::new(MemoryFile { content: Mutex::new(content), faults });
+            vfs.live.lock().insert(path.clone(), file.clone());
+            vfs.durable.lock().insert(path.clone(), file);
+        }
+        Arc::new(vfs)
+    }
+
+    /// The current content, which survives the end of the process.
+    pub fn image(&self) -> VfsImage {
+        let live = self.live.lock();
+        live.iter().map(|(path, file)| (path.clone(), file.content.lock().bytes.clone())).collect()
+    }
+
+    /// The content after a power loss that discards all unsynced changes.
+    pub fn durable_image(&self) -> VfsImage {
+        let names = self.durable.lock();
+        let copy = |file: &MemoryFile| file.content.lock().durable.clone();
+        names.iter().map(|(path, file)| (path.clone(), copy(file))).collect()
+    }
+}
+
+fn not_found() -> io::Error {
+    io::ErrorKind::NotFound.into()
+}
+
+fn fail_if_set(flag: &AtomicBool) -> io::Result<()> {
+    if flag.swap(false, SeqCst) { Err(io::Error::other("injected")) } else { Ok(()) }
+}
+
+impl Vfs for MemoryVfs {
+    fn create_dir(&self, _: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn open(&self, path: &Path, _: FileAccess) -> io::Result<Arc<dyn VfsFile>> {
+        Ok(self.live.lock().get(path).ok_or_else(not_found)?.clone())
+    }
+
+    fn create(&self, path: &Path, _: bool) -> io::Result<Arc<dyn VfsFile>> {
+        fail_if_set(&self.faults.fail_create)?;
+        let mut live = self.live.lock();
+        if live.contains_key(path) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        let content = Mutex::default();
+        let file = Arc::new(MemoryFile { content, faults: self.faults.clone() });
+        live.insert(path.to_owned(), file.clone());
+        Ok(file)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        fail_if_set(&self.faults.fail_sync_dir)?;
+        let live = self.live.lock();
+        let mut durable = self.durable.lock();
+        durable.retain(|name, _| name.parent() != Some(path));
+        let children = live.iter().filter(|(name, _)| name.parent() == Some(path));
+        durable.extend(children.map(|(name, file)| (name.clone(), file.clone())));
+        Ok(())
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut live = self.live.lock();
+        let file = live.remove(from).ok_or_else(not_found)?;
+        live.insert(to.to_owned(), file);
+        Ok(())
+    }
+
+    fn unlink(&self, path: &Path) -> io::Result<()> {
+        self.live.lock().remove(path).map(drop).ok_or_else(not_found)
+    }
+
+    fn remove_dir(&self, _: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        let live = self.live.lock();
+        let children = live.keys().filter(|name| name.parent() == Some(path));
+        let name = |path: &PathBuf| path.file_name().unwrap().to_str().unwrap().to_owned();
+        Ok(children.map(|path| DirEntry { name: name(path), is_dir: false }).collect())
+    }
+
+    fn lock(&self, _: &Path, _: &str) -> io::Result<Box<dyn VfsLock>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn is_locked(&self, _: &Path) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    fn free_bytes(&self, _: &Path) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
+}
+
+impl VfsFile for MemoryFile {
+    fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        let content = self.content.lock();
+        let from = content.bytes.len().min(offset as usize);
+        let count = buf.len().min(content.bytes.len() - from);
+        buf[..count].copy_from_slice(&content.bytes[from..from + count]);
+        Ok(count)
+    }
+
+    fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
+        fail_if_set(&self.faults.fail_write)?;
+        let mut free_bytes = self.faults.write_bytes_left.lock();
+        let count = free_bytes.map_or(buf.len(), |remaining| buf.len().min(remaining as usize));
+        if let Some(remaining) = &mut *free_bytes {
+            *remaining -= count as u64;
+        }
+        let mut content = self.content.lock();
+        let bytes = &mut content.bytes;
+        let from = offset as usize;
+        if bytes.len() < from {
+            bytes.resize(from, 0);
+        }
+        // `resize` for all of it would write each byte alone in an unoptimised build.
+        let overwritten = count.min(bytes.len() - from);
+        bytes[from..from + overwritten].copy_from_slice(&buf[..overwritten]);
+        bytes.extend_from_slice(&buf[overwritten..count]);
+        if count < buf.len() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.content.lock().bytes.len() as u64)
+    }
+
+    fn set_len(&self, size: u64) -> io::Result<()> {
+        fail_if_set(&self.faults.fail_set_len)?;
+        self.content.lock().bytes.resize(size as usize, 0);
+        Ok(())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.faults.syncs.fetch_add(1, SeqCst);
+        fail_if_set(&self.faults.fail_sync)?;
+        let mut content = self.content.lock();
+        content.durable = content.bytes.clone();
+        Ok(())
+    }
+}

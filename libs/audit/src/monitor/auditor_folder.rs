@@ -1,0 +1,272 @@
+//! The folder with all that an auditor trusts and has verified. Rounds of the monitor write it, and checks of received
+//! files read it.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+
+use blockdb::api::trust::notes_in_state;
+use blockdb::api::witnessed::Recipient;
+use blockdb::hosting::system::{Host, read_if_exists};
+use blockdb::proof::assessment::{self, HistoryMatch};
+use blockdb::proof::{Checkpoint, KeyKind, LogName, VerifierKey, VerifierKeys};
+use blockdb::{Code, Error, Result};
+
+use super::auditor_settings::{AuditorSettings, DatabaseAddress};
+use super::root_history::RootHistory;
+use super::state::AlarmKind;
+use super::state_store::{self, MonitorStateStore};
+use super::{CHECKPOINTS_FILE, Monitor, MonitorOptions, RoundPurpose};
+
+const EXPORT_ADVICE: &str =
+    "send the output of `blockdb auditor export` with the request for a new file";
+
+/// The folder with the keys, the required witnesses, the verified history, and the accepted restores and drops of one database.
+#[derive(Clone, Debug)]
+pub struct AuditorFolder {
+    pub(super) path: PathBuf,
+    pub(super) settings: AuditorSettings,
+}
+
+impl AuditorFolder {
+    /// Reads the folder without locking it. Returns `None` if [`AuditorFolder::init`] has not made it.
+    pub fn open(path: &Path) -> Result<Option<AuditorFolder>> {
+        Ok(AuditorSettings::read(path)?
+            .map(|settings| AuditorFolder { path: path.to_owned(), settings }))
+    }
+
+    /// Makes the folder, or changes it. `keys` are added to the trusted ones. `witnesses`, if there are any, replace the earlier ones
+    /// and are all required. The verified history stays.
+    pub fn init(
+        path: &Path,
+        keys: Option<&VerifierKeys>,
+        witnesses: &[VerifierKey],
+        address: Option<DatabaseAddress>,
+    ) -> Result<AuditorFolder> {
+        let _locked = MonitorStateStore::open(path, Host::real().clock)?;
+        let mut settings = AuditorSettings::read(path)?.unwrap_or_default();
+        let mut merged = VerifierKeys::parse(
+            &(keys.map(ToString::to_string).unwrap_or_default() + &settings.keys),
+        )?;
+        let checkpoints = merged.checkpoints().to_vec();
+        merged.retain_checkpoints(|_| false);
+
+        if !witnesses.is_empty() {
+            merged.remove_witnesses();
+        }
+
+        // Each line is kept once.
+        let text = merged.to_string();
+        let mut lines: Vec<&str> = Vec::new();
+        for line in text.lines() {
+            if !lines.contains(&line) {
+                lines.push(line);
+            }
+        }
+        let mut trusted = VerifierKeys::parse(&lines.join("\n"))?;
+        if trusted.iter().all(|key| key.kind() != KeyKind::Log) {
+            return Err(Error::invalid(
+                "the keys lack that of the database; give all lines that `blockdb verifier-key` prints",
+            ));
+        }
+        if !witnesses.is_empty() {
+            trusted.add_witnesses(witnesses)?;
+        }
+        for checkpoint in checkpoints {
+            if !trusted.checkpoints().contains(&checkpoint) {
+                trusted.keep(&checkpoint.note)?;
+            }
+        }
+        settings.keys = trusted.to_string();
+        settings.address = address.or(settings.address);
+        settings.store(path)?;
+        Ok(AuditorFolder { path: path.to_owned(), settings })
+    }
+
+    /// Its location.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// How the database is reached. `None` for an auditor who only receives files.
+    pub fn address(&self) -> Option<&DatabaseAddress> {
+        self.settings.address.as_ref()
+    }
+
+    /// The auditor's file: the keys, the witnesses, the accepted logs and the newest verified checkpoints. It has no secret.
+    pub fn trusted_keys(&self) -> Result<VerifierKeys> {
+        let mut keys = self.settings.trusted_keys()?;
+        let path = self.path.join(CHECKPOINTS_FILE);
+        if let Some(bytes) = read_if_exists(&*Host::real().vfs, &path, usize::MAX)? {
+            for note in notes_in_state(&bytes, &path)? {
+                if keys.checkpoints().iter().all(|it| it.note != note) {
+                    keys.keep(&note).map_err(|error| error.within(path.display().to_string()))?;
+                }
+            }
+        }
+        // Without a database, the checked files are all that the auditor knows.
+        if self.address().is_none() {
+            self.add_saved_checkpoints(&mut keys)?;
+        }
+        Ok(keys)
+    }
+
+    /// The options of a monitor that remembers the database at `address` in this folder.
+    pub fn monitor_options(&self, address: &DatabaseAddress) -> Result<MonitorOptions> {
+        let mut options = MonitorOptions::new(&address.database, VerifierKeys::new(), &self.path);
+        options.connect = address.connect_options()?;
+        Ok(options)
+    }
+
+    /// Accepts the restores, drops and broken rules that the last verdict has reported, and closes its alarms. Returns a sentence about
+    /// each. A log that still contradicts itself raises its alarm again.
+    ///
+    /// `new_origin` names a further replacing log, which a refused file has shown. Fails with `precondition_failed` if
+    /// the database was rolled back to an older copy.
+    pub fn accept(&mut self, new_origin: Option<&str>) -> Result<Vec<String>> {
+        let mut memory = MonitorStateStore::open(&self.path, Host::real().clock)?;
+        if let Some(current) = AuditorSettings::read(&self.path)? {
+            self.settings = current;
+        }
+        if memory.state.has_rollback() {
+            let detail = "the last verdict has found an older copy of the database, which cannot be accepted; when the operator has brought the newer data back, run `blockdb verify` first";
+            return Err(Error::new(Code::PreconditionFailed, detail));
+        }
+        let mut reported = std::mem::take(&mut self.settings.reported);
+        if let Some(origin) = new_origin {
+            let mut keys = self.settings.trusted_keys()?;
+            keys.add_rule(&format!("accept {origin}"))?;
+            if keys.logs(origin).is_empty() {
+                return Err(Error::invalid(format!(
+                    "{origin:?} is not a log of your database; copy it from the message of `blockdb check`"
+                )));
+            }
+            reported.replacing.insert(origin.to_owned());
+        }
+        let name = |origin: &str| format!("{:?}", LogName::of(origin).collection());
+        let mut sentences = Vec::new();
+        sentences.extend(reported.replacing.iter().map(|it| {
+            format!("{} continues without all that you have verified, as {it}", name(it))
+        }));
+        sentences.extend(
+            reported.dropped.iter().map(|it| format!("the collection {} is gone", name(it))),
+        );
+        sentences.extend(reported.warnings.iter().cloned());
+        for alarm in
+            memory.state.alarms.iter().filter(|it| it.is_open && it.kind != AlarmKind::Absence)
+        {
+            let log = LogName::of(&alarm.subject);
+            if reported.replacing.iter().all(|it| LogName::of(it).collection() != log.collection())
+            {
+                sentences.push(format!(
+                    "the alarm of {} about {} is closed, and returns if its cause stays",
+                    alarm.raised_at,
+                    name(&alarm.subject)
+                ));
+            }
+        }
+        self.settings.accepted.replacing.extend(reported.replacing);
+        self.settings.accepted.dropped.extend(reported.dropped);
+        self.settings.accepted.warnings.extend(reported.warnings);
+        self.settings.trusted_keys()?;
+        self.settings.store(&self.path)?;
+        memory.state.acknowledge();
+        memory.save()?;
+        Ok(sentences)
+    }
+
+    /// Whether the verified history contains `checkpoint`, in its own log or in the log that has replaced it. `None`
+    /// if this is unknown.
+    pub(super) fn history_contains(&self, checkpoint: &Checkpoint) -> Result<Option<bool>> {
+        if let Some(is_in_history) =
+            RootHistory::open(&self.path, &checkpoint.origin)?.contains(checkpoint)?
+        {
+            return Ok(Some(is_in_history));
+        }
+        let log = LogName::of(&checkpoint.origin);
+        for origin in state_store::read_state(&self.path)?.logs.keys() {
+            let later = LogName::of(origin);
+            if later.name == log.name
+                && later.number > log.number
+                && RootHistory::open(&self.path, origin)?.contains(checkpoint)? == Some(true)
+            {
+                return Ok(Some(true));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether the database proves that `checkpoint` continues the newest one of its log in this folder. Nothing is written.
+    fn is_continued_by(&self, checkpoint: &Checkpoint, address: &DatabaseAddress) -> Result<bool> {
+        let keys = self.trusted_keys()?;
+        let trusted = keys.checkpoint_for(&checkpoint.origin).map(|it| &it.checkpoint);
+        if !trusted.is_some_and(|it| it.origin == checkpoint.origin && it.size <= checkpoint.size) {
+            return Ok(false);
+        }
+        let db = self.monitor_options(address)?.open_database()?;
+        let collection = db.collection(LogName::of(&checkpoint.origin).collection());
+        Recipient { keys: Some(&keys), is_served: false }
+            .connection(&collection, checkpoint)
+            .map(|_| true)
+    }
+
+    /// Runs one round. Returns its worst problem.
+    fn catch_up(&self, address: &DatabaseAddress) -> Result<()> {
+        let mut monitor = Monitor::open(self.monitor_options(address)?, |_, _| {})?;
+        monitor.purpose = RoundPurpose::Check;
+        monitor.run_once(&AtomicBool::new(false))?;
+        monitor.complaint().map_or(Ok(()), Err)
+    }
+}
+
+impl assessment::VerifiedHistory for AuditorFolder {
+    fn recall(&self, checkpoint: &Checkpoint, is_needed: bool) -> Result<HistoryMatch> {
+        let Some(address) = self.address() else {
+            return Ok(match self.trusted_keys()?.checkpoint_for(&checkpoint.origin) {
+                Some(_) => HistoryMatch::Unknown(EXPORT_ADVICE.to_owned()),
+                None => HistoryMatch::First,
+            });
+        };
+        let mut is_in_history = self.history_contains(checkpoint)?;
+        let mut why = "the database does not show this state".to_owned();
+        if is_in_history.is_none() && is_needed {
+            match self.catch_up(address) {
+                Ok(()) => {}
+                Err(error) if error.code() == Code::Locked => {
+                    match self.is_continued_by(checkpoint, address) {
+                        Ok(true) => return Ok(HistoryMatch::Continues),
+                        Ok(false) => why = "your monitor has not reached this state yet".to_owned(),
+                        Err(error) => why = error.detail().to_owned(),
+                    }
+                }
+                Err(error) => {
+                    why = format!("the database could not be verified now ({})", error.detail())
+                }
+            }
+            is_in_history = self.history_contains(checkpoint)?;
+        }
+        Ok(match is_in_history {
+            Some(true) => HistoryMatch::Same,
+            Some(false) => HistoryMatch::Other,
+            None => {
+                HistoryMatch::Unknown(format!("{why}; run `blockdb verify`, or {EXPORT_ADVICE}"))
+            }
+        })
+    }
+
+    fn warnings(&self, origin: &str) -> Result<Vec<String>> {
+        let log = LogName::of(origin);
+        let state = state_store::read_state(&self.path)?;
+        let open_alarms =
+            state.alarms.iter().filter(|it| it.is_open && it.kind != AlarmKind::Absence);
+        let open_alarms =
+            open_alarms.filter(|it| LogName::of(&it.subject).collection() == log.collection());
+        let mut warnings: Vec<_> = open_alarms
+            .map(|it| format!("your folder has an open alarm about this collection: {}", it.detail))
+            .collect();
+        let keys = self.settings.trusted_keys()?;
+        if keys.successor(log).is_some() {
+            warnings.push("this file is from before a restore or a drop that you have accepted, so the database can lack its records today".to_owned());
+        }
+        Ok(warnings)
+    }
+}

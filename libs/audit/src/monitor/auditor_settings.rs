@@ -1,0 +1,122 @@
+//! The file `auditor.json`: what an auditor trusts, where the database is, and what the auditor has accepted. It makes the folder of a
+//! monitor that of an auditor. Only the holder of the folder's lock writes it.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use blockdb::hosting::system::{Host, read_if_exists, replace_file};
+use blockdb::proof::{Acceptance, Assessment, Requirement, VerifierKeys};
+use blockdb::{Code, ConnectOptions, Error, Result};
+use serde::{Deserialize, Serialize};
+
+const SETTINGS_FILE: &str = "auditor.json";
+const VERSION: u32 = 1;
+/// The topics whose warnings are about events in the past. They would stay for ever, so an auditor can accept them.
+const PAST_TOPICS: [&str; 4] = ["checked files", "rules", "restores", "drops"];
+
+/// How an auditor reaches the database.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseAddress {
+    /// The URL of a server, or the absolute path of a folder.
+    pub database: String,
+    /// The absolute path of the file with the token.
+    pub token_file: Option<PathBuf>,
+    /// The absolute path of the file with the certificate authority.
+    pub ca: Option<PathBuf>,
+}
+
+impl DatabaseAddress {
+    /// The token and the certificate authority.
+    pub fn connect_options(&self) -> Result<ConnectOptions> {
+        let existing = |path: &Path| match path.exists() {
+            true => Ok(path.to_string_lossy().into_owned()),
+            false => Err(Error::invalid(format!(
+                "the file {} does not exist; give its location to `blockdb auditor init`",
+                path.display()
+            ))),
+        };
+        let mut options = ConnectOptions::new();
+        if let Some(path) = &self.token_file {
+            options = options.token(&existing(path)?);
+        }
+        if let Some(path) = &self.ca {
+            options = options.ca(&existing(path)?);
+        }
+        Ok(options)
+    }
+}
+
+/// Restores, drops and warnings that only the auditor can accept as legitimate.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryIncidents {
+    /// The origins of logs that do not continue the verified ones of their names.
+    pub replacing: BTreeSet<String>,
+    /// The origins of verified logs whose collections are gone.
+    pub dropped: BTreeSet<String>,
+    /// The sentences of warnings about the past.
+    pub warnings: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditorSettings {
+    version: u32,
+    pub address: Option<DatabaseAddress>,
+    /// In the form of a file of verifier keys.
+    pub keys: String,
+    /// What the last verdict has reported.
+    pub reported: HistoryIncidents,
+    pub accepted: HistoryIncidents,
+    /// Whether the last monitor of this folder had a webhook.
+    pub has_webhook: bool,
+}
+
+impl AuditorSettings {
+    /// Returns `None` if `folder` is not that of an auditor.
+    pub fn read(folder: &Path) -> Result<Option<AuditorSettings>> {
+        let path = folder.join(SETTINGS_FILE);
+        let Some(bytes) = read_if_exists(&*Host::real().vfs, &path, usize::MAX)? else {
+            return Ok(None);
+        };
+        let damaged = |error| {
+            Error::invalid(format!(
+                "{} is damaged: {error}; put your copy of it back, or remove it and run `blockdb auditor init` again",
+                path.display()
+            ))
+        };
+        let json: serde_json::Value = serde_json::from_slice(&bytes).map_err(damaged)?;
+        if json["version"].as_u64() > Some(VERSION.into()) {
+            let detail = format!("{} was written by a newer version of BlockDB", path.display());
+            return Err(Error::new(Code::Unsupported, detail));
+        }
+        serde_json::from_value(json).map(Some).map_err(damaged)
+    }
+
+    pub fn store(&mut self, folder: &Path) -> Result<()> {
+        self.version = VERSION;
+        let json = serde_json::to_vec_pretty(self).map_err(|error| {
+            Error::invalid(format!("the auditor's folder cannot store this: {error}"))
+        })?;
+        replace_file(&*Host::real().vfs, &folder.join(SETTINGS_FILE), &json)
+    }
+
+    /// The trusted keys, with the accepted logs.
+    pub fn trusted_keys(&self) -> Result<VerifierKeys> {
+        let mut keys = VerifierKeys::parse(&self.keys)?;
+        let successors =
+            self.accepted.dropped.iter().map(|it| super::options::successor_origin(it));
+        for origin in self.accepted.replacing.iter().cloned().chain(successors) {
+            keys.accept(Acceptance::of(&origin))?;
+        }
+        Ok(keys)
+    }
+
+    /// Removes the accepted warnings from `verdict`, and notes the others as reported.
+    pub fn remove_accepted_warnings(&mut self, verdict: &mut Assessment) {
+        let is_past = |it: &Requirement| it.is_warning && PAST_TOPICS.contains(&&*it.topic);
+        verdict
+            .requirements
+            .retain(|it| !(is_past(it) && self.accepted.warnings.contains(&it.text)));
+        let unaccepted = verdict.requirements.iter().filter(|it| is_past(it));
+        self.reported.warnings.extend(unaccepted.map(|it| it.text.clone()));
+    }
+}

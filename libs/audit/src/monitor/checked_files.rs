@@ -1,0 +1,86 @@
+//! The checkpoints of the proof files that an auditor has checked, in the subfolder `checked`. Each has a file of its
+//! own, so a check needs no lock.
+
+#![allow(clippy::disallowed_methods, reason = "the folder of an auditor, not of a database")]
+
+use blockdb::hosting::system::{Host, if_exists, replace_file};
+use blockdb::hosting::text::hex;
+use blockdb::proof::{
+    Assessment, KeptCheckpoint, LogName, Standing, VerifiedCheckpoint, VerifierKeys, hash_leaf,
+};
+use blockdb::{Error, Result};
+
+use super::AuditorFolder;
+
+const CHECKED_DIR: &str = "checked";
+const EXTENSION: &str = "checkpoint";
+
+impl AuditorFolder {
+    /// Remembers the signed checkpoint `note` of a proven file.
+    pub fn save_checkpoint(&self, note: &str) -> Result<()> {
+        // These lines carry leaves, such as the reason of an erasure, which must not reach an exported file.
+        let note: String =
+            note.split_inclusive('\n').filter(|line| !is_extension_line(line)).collect();
+        let folder = self.path.join(CHECKED_DIR);
+        let path = folder.join(hex(&hash_leaf(note.as_bytes()))).with_extension(EXTENSION);
+        if path.exists() {
+            return Ok(());
+        }
+        std::fs::create_dir_all(&folder)
+            .map_err(|error| Error::storage("create", &folder, error))?;
+        replace_file(&*Host::real().vfs, &path, note.as_bytes())
+    }
+
+    /// Adds the remembered checkpoints to `keys`, except for those that a revocation has made invalid.
+    pub(super) fn add_saved_checkpoints(&self, keys: &mut VerifierKeys) -> Result<()> {
+        for KeptCheckpoint { checkpoint, note } in self.saved_checkpoints()? {
+            let is_new = keys.checkpoints().iter().all(|it| it.checkpoint != checkpoint);
+            let is_known =
+                self.address().is_none() || self.history_contains(&checkpoint)? == Some(true);
+            if is_new && is_known && VerifiedCheckpoint::verify(&note, keys).is_ok() {
+                keys.keep(&note)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports each checked file whose checkpoint contradicts the verified history of the database.
+    pub(super) fn assess_saved_checkpoints(&self, verdict: &mut Assessment) -> Result<()> {
+        for KeptCheckpoint { checkpoint, .. } in self.saved_checkpoints()? {
+            if self.history_contains(&checkpoint)? == Some(false) {
+                let name = LogName::of(&checkpoint.origin).collection();
+                let text = format!(
+                    "a file of {name:?} that you have checked is of another history than the database (its root is {}); check your files again",
+                    hex(&checkpoint.root)
+                );
+                verdict.mention("checked files", Standing::Failed, text);
+            }
+        }
+        Ok(())
+    }
+
+    fn saved_checkpoints(&self) -> Result<Vec<KeptCheckpoint>> {
+        let folder = self.path.join(CHECKED_DIR);
+        let to_error = |error| Error::storage("read", &folder, error);
+        let mut checkpoints = Vec::new();
+        for entry in if_exists(std::fs::read_dir(&folder)).map_err(to_error)?.into_iter().flatten()
+        {
+            let path = entry.map_err(to_error)?.path();
+            if path.extension().is_some_and(|it| it == EXTENSION) {
+                let parsed =
+                    KeptCheckpoint::parse_all(&std::fs::read_to_string(&path).map_err(to_error)?);
+                checkpoints
+                    .extend(parsed.map_err(|error| error.within(path.display().to_string()))?);
+            }
+        }
+        checkpoints.sort_by(|a, b| a.note.cmp(&b.note));
+        Ok(checkpoints)
+    }
+}
+
+/// Whether a signature line of a note is an extension of BlockDB, named `blockdb/NAME`. The origin of a log has more
+/// parts.
+fn is_extension_line(line: &str) -> bool {
+    let name = line.strip_prefix("\u{2014} blockdb/").and_then(|rest| rest.split(' ').next());
+    name.is_some_and(|name| !name.contains('/'))
+}

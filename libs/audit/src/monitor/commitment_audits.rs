@@ -1,0 +1,242 @@
+//! Handles the audits of map commitments, which messages call statements. An invalid commitment raises an alarm, an
+//! unchecked one is reported, and a valid one is signed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use blockdb::hosting::backups::MapAuditResult;
+use blockdb::hosting::system::{
+    FileAccess, FileReaders, FileReplacement, Host, if_exists, read_if_exists, replace_file,
+};
+use blockdb::proof::answer::AuditedCommitment;
+use blockdb::proof::{Hash, KeyKind, SigningKey};
+use blockdb::{Code, Error, Result};
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use super::{Monitor, MonitorLogLevel, MonitorOptions};
+
+/// The files in the monitor's folder: the secret key, the public key, the signed notes, and the newest valid
+/// commitments.
+const SECRET_KEY_FILE: &str = "auditor.secret";
+const PUBLIC_KEY_FILE: &str = "audits.key";
+const SIGNATURES_FILE: &str = "audits";
+const LAST_AUDITED_FILE: &str = "audited.json";
+/// Scripts can expect the public key under this name too. Auditors also give it to their own file, so it is never replaced.
+const PUBLIC_KEY_ALIAS: &str = "auditor.key";
+
+/// A key has about 400 bytes at most.
+const KEY_BYTES_MAX: usize = 4 << 10;
+
+/// The newest valid commitment of a collection. An idle collection makes no further one. So a monitor that gets a key
+/// later, or has lost its signed notes, must still sign this one.
+#[derive(Serialize, Deserialize)]
+struct LastAudited {
+    seq: u64,
+    leaf_hash: Hash,
+    end: u64,
+    root: Hash,
+    is_signed: bool,
+}
+
+/// Signs the commitments that the monitor has found valid, and stores the signatures in its folder.
+pub struct AuditSigner {
+    key: Option<SigningKey>,
+    folder: PathBuf,
+    last_audited: BTreeMap<String, LastAudited>,
+    /// The collections for which the monitor has already warned that it does not audit their commitments.
+    warned_unaudited: BTreeSet<String>,
+}
+
+impl AuditSigner {
+    /// Reads the key that the options name, or creates it. The caller has the lock of the folder.
+    pub fn open(host: &Host, options: &MonitorOptions) -> Result<AuditSigner> {
+        let folder = options.folder.clone();
+        let path = options.folder.join(LAST_AUDITED_FILE);
+        let stored = read_if_exists(&*host.vfs, &path, usize::MAX)?
+            .map(|bytes| serde_json::from_slice(&bytes));
+        let newest = stored.transpose().map_err(|error| {
+            Error::corrupt(
+                &path,
+                0,
+                format!(
+                    "{error}; delete this file, which only lets a later key sign earlier statements"
+                ),
+            )
+        })?;
+        let mut signer = AuditSigner {
+            key: None,
+            folder,
+            last_audited: newest.unwrap_or_default(),
+            warned_unaudited: BTreeSet::new(),
+        };
+        if let Some(name) = &options.sign_as {
+            if options.copy.is_none() {
+                return Err(Error::invalid(
+                    "a monitor signs only what it has audited, and an audit needs a copy",
+                ));
+            }
+            let key = signer.load_or_create_key(host, name)?;
+            signer.write_public_key(host, &key)?;
+            let has_notes = read_if_exists(&*host.vfs, &signer.folder.join(SIGNATURES_FILE), 1)?
+                .is_some_and(|it| !it.is_empty());
+            let unsigned = signer.last_audited.values().filter(|it| !(it.is_signed && has_notes));
+            let notes = unsigned.map(|&LastAudited { seq, leaf_hash, end, root, .. }| {
+                AuditedCommitment { seq, leaf_hash, end, root, map: None }.sign(&key)
+            });
+            signer.append(host, &notes.collect::<Result<String>>()?)?;
+            signer.last_audited.values_mut().for_each(|it| it.is_signed = true);
+            signer.key = Some(key);
+            signer.store(host)?;
+        }
+        Ok(signer)
+    }
+
+    /// Writes the public key, without replacing a file that has other content.
+    fn write_public_key(&self, host: &Host, key: &SigningKey) -> Result<()> {
+        let line = format!("{}\n", key.verifier());
+        for name in [PUBLIC_KEY_FILE, PUBLIC_KEY_ALIAS] {
+            let path = self.folder.join(name);
+            match read_if_exists(&*host.vfs, &path, KEY_BYTES_MAX)? {
+                None => replace_file(&*host.vfs, &path, line.as_bytes())?,
+                Some(other) if name == PUBLIC_KEY_FILE && other != line.as_bytes() => {
+                    return Err(Error::invalid(format!(
+                        "{} is not the public key of this monitor, and is not overwritten; move it away",
+                        path.display()
+                    )));
+                }
+                Some(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn load_or_create_key(&self, host: &Host, name: &str) -> Result<SigningKey> {
+        let path = self.folder.join(SECRET_KEY_FILE);
+        let Some(bytes) = read_if_exists(&*host.vfs, &path, KEY_BYTES_MAX)?.map(Zeroizing::new)
+        else {
+            let mut seed = Zeroizing::new([0_u8; 32]);
+            host.random.fill_unique(seed.as_mut_slice());
+            let key = SigningKey::from_seed(name, KeyKind::Log, &seed)?;
+            let line = Zeroizing::new([key.to_text().as_bytes(), b"\n"].concat());
+            return FileReplacement::new(&path)
+                .readers(FileReaders::Owner)
+                .write(&*host.vfs, &line)
+                .map(|()| key);
+        };
+        // The error of the parser contains no part of the secret.
+        let key = SigningKey::parse(&String::from_utf8_lossy(&bytes));
+        match key.map_err(|error| Error::corrupt(&path, 0, error.detail().to_owned()))? {
+            key if key.name() == name => Ok(key),
+            key => Err(Error::invalid(format!(
+                "this monitor signs as {:?}; for another name, use a new folder",
+                key.name()
+            ))),
+        }
+    }
+
+    /// Signs the commitments, if the monitor has a key. Stores the last one that was audited for all its maps.
+    fn sign(&mut self, host: &Host, collection: &str, valid: &[AuditedCommitment]) -> Result<()> {
+        if let Some(key) = self.key.as_ref().filter(|_| !valid.is_empty()) {
+            self.append(host, &valid.iter().map(|it| it.sign(key)).collect::<Result<String>>()?)?;
+        }
+        let last_of_all_maps = valid.iter().rfind(|it| it.map.is_none());
+        let Some(&AuditedCommitment { seq, leaf_hash, end, root, .. }) = last_of_all_maps else {
+            return Ok(());
+        };
+        self.last_audited.insert(
+            collection.to_owned(),
+            LastAudited { seq, leaf_hash, end, root, is_signed: self.key.is_some() },
+        );
+        self.store(host)
+    }
+
+    fn store(&self, host: &Host) -> Result<()> {
+        let json =
+            serde_json::to_vec(&self.last_audited).expect("texts and numbers always serialize");
+        replace_file(&*host.vfs, &self.folder.join(LAST_AUDITED_FILE), &json)
+    }
+
+    fn append(&self, host: &Host, text: &str) -> Result<()> {
+        let path = self.folder.join(SIGNATURES_FILE);
+        let append = || {
+            let file = if_exists(host.vfs.open(&path, FileAccess::ReadWrite))?;
+            let file = file.map_or_else(|| host.vfs.create(&path, false), Ok)?;
+            file.write_all_at(text.as_bytes(), file.size()?)?;
+            file.sync_data()
+        };
+        append().map_err(|error| Error::storage("write", &path, error))
+    }
+}
+
+impl Monitor {
+    /// Raises alarms, warns or signs, according to the `findings` about the new commitments of a collection.
+    pub(super) fn handle_audit_findings(
+        &mut self,
+        collection: &str,
+        findings: &[MapAuditResult],
+    ) -> Result<()> {
+        let mut valid = Vec::new();
+        let mut invalid = Vec::new();
+        let mut unchecked = Vec::new();
+        for finding in findings {
+            match finding {
+                MapAuditResult::Valid(audited) => valid.push(*audited),
+                MapAuditResult::Invalid(seq, why) => invalid.push((*seq, why)),
+                MapAuditResult::Unchecked(seq, why) => unchecked.push((*seq, why)),
+            }
+        }
+        let now_us = self.state_store.now_us();
+        let state = &mut self.state_store.state;
+        let describe = |problems: &[(u64, &String)], what: &str| {
+            let (seq, why) = problems.first()?;
+            let more = if problems.len() > 1 {
+                format!(", like {} later ones", problems.len() - 1)
+            } else {
+                String::new()
+            };
+            Some(format!(
+                "the statement at seq {seq} {what}{more}, so its proven results can be incomplete: {why}"
+            ))
+        };
+        let invalid_detail = describe(&invalid, "is false");
+        let unchecked_detail = describe(&unchecked, "was not checked");
+        let error = invalid_detail.map(|detail| Error::new(Code::IntegrityViolation, detail));
+        let new_alarm = error
+            .as_ref()
+            .and_then(|error| state.raise_contradiction(collection, error, &[], now_us));
+        if let Some(detail) = &unchecked_detail {
+            let seqs: Vec<u64> = unchecked.iter().map(|(seq, _)| *seq).collect();
+            state.record_unchecked(collection, &seqs, detail.clone(), now_us);
+        }
+        self.publish_alarms(new_alarm.as_slice())?;
+        // A log that has an open alarm gets no second one.
+        let unannounced =
+            error.filter(|_| new_alarm.is_none()).map(|error| error.detail().to_owned());
+        for detail in unannounced.into_iter().chain(unchecked_detail) {
+            self.report_unproven("completeness", format!("{collection}: {detail}"), true);
+        }
+        self.audit_signer.sign(&self.state_store.host, collection, &valid)?;
+        valid.retain(|it| it.map.is_none());
+        if !valid.is_empty() {
+            self.log(
+                MonitorLogLevel::Info,
+                &format!(
+                    "{collection}: {} new statements are audited, and they are right",
+                    valid.len()
+                ),
+            );
+        }
+        Ok(())
+    }
+
+    /// Warns once that the commitments of a collection are not audited.
+    pub(super) fn warn_unaudited(&mut self, collection: String) {
+        let text = format!(
+            "{collection}: its statements are not audited, so its proven results can be incomplete; an audit needs --copy"
+        );
+        if self.audit_signer.warned_unaudited.insert(collection) {
+            self.report_unproven("completeness", text, false);
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Finds out what an auditor can do about a failure of a round: accept a restore or a drop, or confirm a new key.
+
+use blockdb::proof::{Checkpoint, KeyKind, LogName, VerifiedCheckpoint, VerifierKey, VerifierKeys};
+use blockdb::{Code, Collection, Error, Reason, Result};
+
+use super::{RoundEvent, RoundWorker};
+use crate::monitor::state::ROLLBACK_MESSAGE;
+
+impl RoundWorker<'_> {
+    /// The logs that the auditor has verified, or has a checkpoint of.
+    fn known_logs(&self) -> impl Iterator<Item = &String> {
+        self.task.verified_sizes.keys().chain(&self.required_origins)
+    }
+
+    /// Reports the known logs whose collections the server has not listed.
+    pub(super) fn report_missing(&self) -> Result<()> {
+        for origin in self.known_logs().filter(|it| !self.task.options.ignore.contains(it)) {
+            if !self.listed_ids.contains_key(LogName::of(origin).collection()) {
+                self.emit(RoundEvent::LogMissing { origin: origin.clone() })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports when the required witnesses have signed the newest checkpoint. An older copy of a database has old signatures.
+    pub(super) fn report_witnesses(&self, collection: &Collection) -> Result<()> {
+        let keys = &self.task.options.keys;
+        if keys.witnesses_min() > 0
+            && let Some(note) = collection.last_checkpoint()?
+        {
+            for witness in VerifiedCheckpoint::verify(&note, keys)?.witnesses() {
+                let time_us =
+                    i64::try_from(witness.time_s).ok().and_then(|it| it.checked_mul(1_000_000));
+                time_us
+                    .filter(|it| *it > 0)
+                    .map_or(Ok(()), |time_us| self.emit(RoundEvent::Witnessed { time_us }))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The line of the server's newest key, if the auditor trusts only earlier ones of its list.
+    pub(super) fn newer_key(&self) -> Result<Option<String>> {
+        let server_keys = VerifierKeys::parse(&self.db.verifier_key()?)?;
+        let is_trusted = |key: &VerifierKey| {
+            self.task.options.keys.iter().any(|it| it.public_bytes() == key.public_bytes())
+        };
+        let newest = server_keys.iter().find(|key| key.kind() == KeyKind::Log);
+        Ok(newest
+            .filter(|key| !is_trusted(key) && server_keys.iter().any(is_trusted))
+            .map(ToString::to_string))
+    }
+
+    /// Adds advice to the failure of the collection `name`. Returns `error` unchanged if the cause cannot be
+    /// determined.
+    pub(super) fn explain_failure(&self, name: &str, error: Error) -> Result<Error> {
+        let is_hidden = matches!(error.code(), Code::PermissionDenied | Code::CollectionNotFound);
+        if is_hidden && !self.task.has_auditor_folder && !self.is_monitored(name) {
+            return Ok(error.note(
+                "your file has a checkpoint of it; if your token is not for it, add --ignore",
+            ));
+        }
+        if self.db.is_embedded() && error.code() == Code::NotFound {
+            return Ok(
+                error.note("the operator signs it with `blockdb verifier-key --checkpoints`")
+            );
+        }
+        if !self.task.has_auditor_folder || error.code() != Code::IntegrityViolation {
+            return Ok(error);
+        }
+        if error.reason() == Some(Reason::UnknownSigner)
+            && let Ok(Some(line)) = self.newer_key()
+        {
+            let detail = format!(
+                "it is signed with a new key; if the operator confirms it, run `blockdb auditor init --verifier-key {line}`"
+            );
+            return Ok(Error::new(Code::Unverified, detail));
+        }
+        let Ok(presented) = self.latest_checkpoint(name) else { return Ok(error) };
+        let log = LogName::of(&presented.origin);
+        let is_shorter = self
+            .task
+            .verified_sizes
+            .get(&presented.origin)
+            .is_some_and(|size| presented.size < *size);
+        if is_shorter || self.task.options.ignore.contains(&presented.origin) {
+            return Ok(Error::new(Code::IntegrityViolation, ROLLBACK_MESSAGE));
+        }
+        if error.reason() != Some(Reason::OtherHistory) {
+            return Ok(error);
+        }
+        let same_name_logs =
+            self.known_logs().map(|it| LogName::of(it)).filter(|it| it.name == log.name);
+        if log.collection() != name
+            || same_name_logs.map(|it| it.number).max().unwrap_or(1) >= log.number
+        {
+            return Ok(error);
+        }
+        self.emit(RoundEvent::LogReplaced { origin: presented.origin.clone() })?;
+        let detail = match name.starts_with('_') {
+            true => {
+                "a restore has lost the newest entries of this log of the database itself, as most restores do"
+            }
+            false => {
+                "it lacks entries that you have verified: it was restored from an earlier backup, which can also undo erasures, or dropped and created again"
+            }
+        };
+        Ok(Error::because(Reason::OtherHistory, detail))
+    }
+
+    /// The newest checkpoint of a collection, with a valid signature. It is not compared with the verified history.
+    fn latest_checkpoint(&self, name: &str) -> Result<Checkpoint> {
+        let note = self.db.collection(name).checkpoint()?;
+        Ok(VerifiedCheckpoint::verify(&note, &self.task.options.keys)?.checkpoint().clone())
+    }
+}

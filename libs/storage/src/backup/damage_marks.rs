@@ -1,0 +1,51 @@
+//! The marks of damage in a bucket: the empty object `damaged/<name>` for each damaged object. The next backup treats
+//! a marked part as missing, and so sends it again. The damaged one stays until a manifest without it is stored.
+
+use std::collections::BTreeSet;
+
+use blockdb::Result;
+use bytes::Bytes;
+
+use super::sha256;
+use crate::ObjectStorage;
+
+const FOLDER: &str = "damaged/";
+
+/// Whether the backup in `storage` has marked damage.
+pub async fn has_damage_marks(storage: &ObjectStorage) -> Result<bool> {
+    Ok(!storage.list(FOLDER).await?.is_empty())
+}
+
+pub(super) async fn add(storage: &ObjectStorage, names: &[String]) -> Result<()> {
+    for name in names {
+        storage.put(&format!("{FOLDER}{name}"), Bytes::new()).await?;
+    }
+    Ok(())
+}
+
+/// The marked objects that are damaged when they are read again. Removes the other marks.
+pub(super) async fn confirm_damage(storage: &ObjectStorage) -> Result<BTreeSet<String>> {
+    let mut damaged = BTreeSet::new();
+    for mark in storage.list(FOLDER).await? {
+        let name = mark.name.strip_prefix(FOLDER).unwrap_or(&mark.name);
+        // Manifests and copies from the archive are not named by their hashes. Replacing them loses nothing.
+        if storage.get(name).await?.is_some_and(|content| name.ends_with(&sha256(&content))) {
+            storage.delete(&mark.name).await?;
+        } else {
+            damaged.insert(name.to_owned());
+        }
+    }
+    Ok(damaged)
+}
+
+/// Removes the marks of the `damaged` objects that the newest backup has not `used_parts`.
+pub(super) async fn remove(
+    storage: &ObjectStorage,
+    damaged: &BTreeSet<String>,
+    used_parts: &BTreeSet<&str>,
+) -> Result<()> {
+    for name in damaged.iter().filter(|name| !used_parts.contains(name.as_str())) {
+        storage.delete(&format!("{FOLDER}{name}")).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,110 @@
+//! Encodes the state of an [`ActivityMonitor`]: a magic text with the version, the series of an unused token, the
+//! subjects with their series, and the CRC-32C of all before it. A series is its detector and its last incident.
+
+use blockdb::hosting::system::Field;
+use blockdb::{Code, Error, Result};
+
+use super::{
+    ActivityMetric, ActivityMonitor, ActivitySubject, Incident, LastIncident, SUBJECTS_MAX,
+    SubjectState,
+};
+use crate::detector::{Detector, SeriesAnomaly};
+
+const MAGIC: &[u8] = b"BlockDB activity 1\n";
+
+impl ActivityMonitor {
+    /// No saved state is longer.
+    pub const BYTES_MAX: usize = (2 * SUBJECTS_MAX + 2) * (32 << 10);
+
+    /// Returns all that was learned.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut out = MAGIC.to_vec();
+        self.idle_token_baseline.save(&mut out);
+        for (subject, state) in &self.subjects {
+            let (kind, name) = match subject {
+                ActivitySubject::Collection(name) => (0_u8, name.as_str()),
+                ActivitySubject::Token(name) => (1, name.as_str()),
+                ActivitySubject::Anonymous => (2, ""),
+            };
+            (kind, name.len() as u32).put(&mut out);
+            out.extend_from_slice(name.as_bytes());
+            state.save(&mut out);
+        }
+        crc32c::crc32c(&out).put(&mut out);
+        out
+    }
+
+    /// Reads the result of [`ActivityMonitor::to_bytes`]. Fails with `corrupt` for other bytes.
+    pub fn from_bytes(bytes: &[u8]) -> Result<ActivityMonitor> {
+        let invalid = |detail: &str| Error::new(Code::Corrupt, detail);
+        let checked = bytes.split_last_chunk().filter(|(content, checksum)| {
+            crc32c::crc32c(content) == u32::from_le_bytes(**checksum)
+        });
+        let (content, _) = checked.ok_or_else(|| invalid("the checksum does not match"))?;
+        let watch = content.strip_prefix(MAGIC).and_then(decode_monitor);
+        watch.ok_or_else(|| invalid("this version of BlockDB does not know the format"))
+    }
+}
+
+fn decode_monitor(mut from: &[u8]) -> Option<ActivityMonitor> {
+    let idle_token_baseline = SubjectState::load(&ActivitySubject::Anonymous, &mut from)?;
+    let mut watch = ActivityMonitor { idle_token_baseline, ..ActivityMonitor::default() };
+    while !from.is_empty() {
+        let (kind, length): (u8, u32) = Field::take(&mut from)?;
+        let name = str::from_utf8(from.split_off(..length as usize)?).ok()?.to_owned();
+        let subject = match kind {
+            0 => ActivitySubject::Collection(name),
+            1 => ActivitySubject::Token(name),
+            2 => ActivitySubject::Anonymous,
+            _ => return None,
+        };
+        let state = SubjectState::load(&subject, &mut from)?;
+        watch.subjects.insert(subject, state);
+    }
+    Some(watch)
+}
+
+impl SubjectState {
+    fn save(&self, out: &mut Vec<u8>) {
+        self.last_active_s.put(out);
+        for (detector, incident) in self.detectors.iter().zip(&self.incidents) {
+            (detector.is_some(), incident.is_some()).put(out);
+            detector.iter().for_each(|detector| detector.save(out));
+            if let Some(LastIncident { incident: Incident { anomaly, .. }, until_s }) = incident {
+                (anomaly.from_s, anomaly.to_s, *until_s).put(out);
+                (anomaly.observed.to_bits(), anomaly.baseline.to_bits()).put(out);
+            }
+        }
+    }
+
+    fn load(subject: &ActivitySubject, from: &mut &[u8]) -> Option<SubjectState> {
+        let mut state =
+            SubjectState { last_active_s: Field::take(from)?, ..SubjectState::default() };
+        let series = state.detectors.iter_mut().zip(&mut state.incidents);
+        for (measure, (detector, incident)) in ActivityMetric::ALL.into_iter().zip(series) {
+            let (has_detector, has_incident): (bool, bool) = Field::take(from)?;
+            if has_detector {
+                *detector = Some(Detector::load(measure.series_kind(), from)?);
+            }
+            if has_incident {
+                let (from_s, to_s, until_s) = Field::take(from)?;
+                let (observed, baseline) = Field::take(from)?;
+                let observed = f64::from_bits(observed);
+                let baseline = f64::from_bits(baseline);
+                let anomaly = SeriesAnomaly {
+                    from_s,
+                    to_s,
+                    observed,
+                    baseline,
+                    is_strong: true,
+                    starts_episode: false,
+                };
+                *incident = Some(LastIncident {
+                    incident: Incident { subject: subject.clone(), measure, anomaly },
+                    until_s,
+                });
+            }
+        }
+        Some(state)
+    }
+}

@@ -1,0 +1,144 @@
+//! Compares an answer with a receipt that the reader has kept.
+
+use super::{Claim, FoundRecord};
+use crate::error::{Code, Error, Reason, Result};
+use crate::proof::{
+    Assessment, Checkpoint, LogName, Replacement, Standing, Verdict, VerifierKeys, violation,
+};
+
+/// What a valid answer says about the record of a receipt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReceiptOutcome {
+    /// It has the same leaf, with its document.
+    Shown,
+    /// It has the same leaf, and the leaf at this position has erased the document.
+    Erased(u64),
+    /// The revision at this position has replaced it.
+    Replaced(u64),
+    /// The record does not match the query.
+    Unrelated,
+}
+
+impl ReceiptOutcome {
+    /// Adds the sentence about the receipt.
+    pub fn assess(self, assessment: &mut Assessment) {
+        let text = match self {
+            ReceiptOutcome::Shown => "the result has its record".to_owned(),
+            ReceiptOutcome::Unrelated => "its record does not match the query".to_owned(),
+            ReceiptOutcome::Erased(seq) => {
+                format!("the result has its record, which was erased at seq {seq}")
+            }
+            ReceiptOutcome::Replaced(seq) => {
+                let text = format!(
+                    "the record of your receipt is not in the result: a later revision with seq {seq} has replaced it, and only \
+                     the history of its key shows both"
+                );
+                return assessment.mention("receipt", Standing::Open, text);
+            }
+        };
+        assessment.require("receipt", Standing::Proven, text);
+    }
+}
+
+/// A receipt, and the log of the answer.
+#[derive(Clone, Copy)]
+pub(super) struct ExpectedReceipt<'a> {
+    pub receipt: &'a Verdict,
+    pub checkpoint: &'a Checkpoint,
+    pub keys: &'a VerifierKeys,
+}
+
+impl ExpectedReceipt<'_> {
+    /// Fails if the checkpoints alone show that the log of the answer lacks the record.
+    pub fn require_history(self, replaces: Option<&Replacement>) -> Result<()> {
+        let ExpectedReceipt { receipt, checkpoint, .. } = self;
+        let earlier = LogName::of(&receipt.origin);
+        let log = LogName::of(&checkpoint.origin);
+        let leaves = receipt.leaf.seq.saturating_add(1);
+        if earlier == log && receipt.size == checkpoint.size && receipt.root != checkpoint.root {
+            return Err(self.contradiction(&format!("both have {} entries", receipt.size)));
+        }
+        if earlier.name == log.name && earlier.number > log.number {
+            let detail = format!(
+                "the completeness proof is of {log}, which {earlier}, the log of the receipt, has replaced; request a new one"
+            );
+            return Err(Error::new(Code::Unverified, detail));
+        }
+        match self.is_replaced()
+            && replaces.is_some_and(|replacement| !replacement.may_contain(leaves))
+        {
+            true => Err(self.replaced_error()),
+            false => Ok(()),
+        }
+    }
+
+    /// Finds the record among those of the answer. `superseded_by` is the later revision that an index names.
+    pub fn find_outcome(
+        self,
+        claim: &Claim,
+        records: &[FoundRecord],
+        superseded_by: Option<u64>,
+    ) -> Result<ReceiptOutcome> {
+        let Verdict { key, leaf, .. } = self.receipt;
+        let revision = leaf.revision.unwrap_or(1);
+        let mut later = None;
+        for record in records.iter().filter(|it| it.leaf.seq == leaf.seq || it.key == *key) {
+            let seq = record.leaf.seq;
+            let other_revision = record.leaf.revision.unwrap_or(1);
+            if record.leaf == *leaf {
+                return Ok(record
+                    .content
+                    .as_ref()
+                    .map_or_else(|it| ReceiptOutcome::Erased(it.0), |_| ReceiptOutcome::Shown));
+            }
+            // A personal key begins with revision 1 again after its erasure, and is empty without its document.
+            let is_ordered =
+                leaf.key.is_none() || seq.cmp(&leaf.seq) == other_revision.cmp(&revision);
+            if seq == leaf.seq || !is_ordered {
+                return Err(self.contradiction(&format!(
+                    "the receipt has revision {revision} of {key:?} at seq {}, and the result has another record as revision {other_revision} of \
+                     {:?} in leaf {seq}",
+                    leaf.seq, record.key
+                )));
+            }
+            later = later.or((seq > leaf.seq && !key.is_empty()).then_some(seq));
+        }
+        let is_known = |seq: &u64| claim.question.as_of_seq.is_none_or(|last| *seq <= last);
+        Ok(superseded_by
+            .filter(is_known)
+            .or(later)
+            .map_or(ReceiptOutcome::Unrelated, ReceiptOutcome::Replaced))
+    }
+
+    /// Whether the answer is of a later log of the receipt's name.
+    pub fn is_replaced(self) -> bool {
+        let earlier = LogName::of(&self.receipt.origin);
+        let log = LogName::of(&self.checkpoint.origin);
+        earlier.name == log.name && earlier.number < log.number
+    }
+
+    /// The error for a later log without the record. It is not an alarm if the reader has accepted that log.
+    pub fn replaced_error(self) -> Error {
+        let earlier = &self.receipt.origin;
+        let log = &self.checkpoint.origin;
+        let detail = format!(
+            "the log {earlier} was replaced by {log}, which lacks the record of the receipt, seq {}: a restore has lost it, or the \
+             collection was dropped and created again",
+            self.receipt.leaf.seq
+        );
+        match self.keys.separates(LogName::of(earlier), LogName::of(log)) {
+            true => Error::new(Code::Unverified, detail),
+            false => Error::because(Reason::OtherHistory, detail),
+        }
+    }
+
+    fn contradiction(self, what: &str) -> Error {
+        match self.is_replaced() {
+            true => self.replaced_error(),
+            false => violation(format!(
+                "the receipt and the completeness proof are of two histories: {what}; keep both files, which prove this"
+            )),
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Queries that can be proven, and the window of a map that answers them. A filter has the same meaning as in an
+//! ordinary query. If it would also match values outside the window, the query is refused.
+
+use std::ops::Range;
+
+use super::{Definition, ValueKinds};
+use crate::document::fields::decimal::{Decimal, NumberBuffer};
+use crate::document::fields::order;
+use crate::document::{Document, Object, Timestamp, Value};
+use crate::error::{Error, Result, check_limit};
+
+const KEY: &str = "$key";
+/// Limit of a filter. Sixteen values of an index are shorter.
+const FILTER_BYTES_MAX: usize = 64 << 10;
+
+/// What an answer shows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Form {
+    /// The newest revisions that match.
+    #[default]
+    Records,
+    /// All revisions of one key.
+    History,
+    /// The count of the newest revisions that match, and the sum of their amounts.
+    Totals,
+}
+
+impl Form {
+    /// The form that a caller's two flags name.
+    pub fn of(history: bool, totals: bool) -> Result<Form> {
+        match (history, totals) {
+            (true, true) => {
+                Err(Error::invalid("a completeness proof has a history or totals, but not both"))
+            }
+            (true, false) => Ok(Form::History),
+            (false, true) => Ok(Form::Totals),
+            (false, false) => Ok(Form::Records),
+        }
+    }
+
+    /// The name in files and reports.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Form::Records => "records",
+            Form::History => "history",
+            Form::Totals => "totals",
+        }
+    }
+}
+
+/// The query whose result an answer proves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProvenQuery {
+    /// Equalities on the first fields of a map, and at most one range or `$prefix` on the next one. The map of the
+    /// keys has the field `$key`.
+    pub filter: Document,
+    /// What the answer shows.
+    pub form: Form,
+    /// Later leaves are ignored.
+    pub as_of_seq: Option<u64>,
+}
+
+/// A boundary between the entries of a map. An entry is below it if its value and its position are.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Bound {
+    /// Compared with the value.
+    pub bytes: Vec<u8>,
+    /// Compared with the position, if the bytes are the whole value.
+    pub seq: u64,
+}
+
+impl Bound {
+    /// The bound before all values that begin with `bytes`.
+    pub fn before(bytes: Vec<u8>) -> Bound {
+        Bound { bytes, seq: 0 }
+    }
+
+    /// Whether an entry is below this bound.
+    pub fn is_above(&self, value: &[u8], seq: u64) -> bool {
+        (value, seq) < (&self.bytes[..], self.seq)
+    }
+}
+
+/// The bound before all revisions of `key`. Its bytes are their value.
+pub fn key_bound(key: &str) -> Bound {
+    let mut bytes = Vec::with_capacity(key.len() + 2);
+    order::encode_text(key, false, &mut bytes);
+    Bound::before(bytes)
+}
+
+/// The bound after all values that begin with `bytes`.
+pub fn after(bytes: &[u8]) -> Bound {
+    let Some(at) = bytes.iter().rposition(|byte| *byte < 0xff) else {
+        return Bound::before(vec![0xff]);
+    };
+    Bound::before([&bytes[..at], &[bytes[at] + 1]].concat())
+}
+
+impl ProvenQuery {
+    /// The key, if the filter names exactly one.
+    pub fn key(&self) -> Option<String> {
+        let filter = self.filter.to_object();
+        let operand = equality_operand(filter.get(KEY).filter(|_| filter.len() == 1)?)?;
+        operand.as_str().map(str::to_owned)
+    }
+
+    /// Whether the filter names the first fields of a map, and no others, and the map allows the form.
+    pub fn fits(&self, definition: &Definition) -> bool {
+        let filter = self.filter.to_object();
+        let named = field_names(definition).into_iter().take_while(|name| filter.contains(name));
+        named.count() == filter.len()
+            && match self.form {
+                Form::Records => true,
+                Form::History => definition.is_of_keys(),
+                Form::Totals => !definition.is_of_keys(),
+            }
+    }
+
+    /// Refuses a query that no map could answer.
+    pub fn check(&self) -> Result<()> {
+        check_limit("the size of a filter in bytes", self.filter.len_bytes(), FILTER_BYTES_MAX)?;
+        match self.form {
+            Form::History if self.key().is_none() => {
+                Err(Error::invalid(r#"a history needs one key: the filter {"$key": KEY}"#))
+            }
+            Form::Totals if self.as_of_seq.is_some() => Err(Error::invalid(
+                "totals cannot be proven for an earlier position in the log; leave out as_of_seq",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// The window of a map whose fields have values of these `kinds`. Fails with `invalid_argument` if there is none.
+    pub fn window(&self, definition: &Definition, kinds: &[ValueKinds]) -> Result<Range<Bound>> {
+        self.check()?;
+        if !self.fits(definition) {
+            return Err(Error::invalid("the filter does not name the first fields of the map"));
+        }
+        let filter = self.filter.try_to_object()?;
+        let mut prefix = Vec::new();
+        for (at, name) in field_names(definition).into_iter().enumerate() {
+            let Some(condition) = filter.get(name) else { break };
+            let field = MapField { name, kinds: kinds.get(at).copied().unwrap_or_default() };
+            match (equality_operand(condition), condition.as_object()) {
+                (Some(operand), _) => {
+                    order::encode(&field.operand(operand, false)?, false, &mut prefix)
+                }
+                (None, Some(operators)) if at + 1 == filter.len() => {
+                    return field.range(&prefix, operators);
+                }
+                _ => {
+                    return Err(
+                        field.refuse("only the last field that the filter names can have a range")
+                    );
+                }
+            }
+        }
+        let high = after(&prefix);
+        Ok(Bound::before(if prefix.is_empty() { vec![0x01] } else { prefix })..high)
+    }
+}
+
+fn field_names(definition: &Definition) -> Vec<&str> {
+    if definition.is_of_keys() { vec![KEY] } else { definition.fields().collect() }
+}
+
+fn sole_field<'o>(object: &'o Object, name: &str) -> Option<&'o Value> {
+    object.get(name).filter(|_| object.len() == 1)
+}
+
+/// The operand, if the condition is an equality.
+fn equality_operand(condition: &Value) -> Option<&Value> {
+    match condition.as_object() {
+        Some(object) if sole_field(object, "$decimal").is_none() => sole_field(object, "$eq"),
+        _ => Some(condition),
+    }
+}
+
+struct MapField<'a> {
+    name: &'a str,
+    kinds: ValueKinds,
+}
+
+impl MapField<'_> {
+    fn refuse(&self, why: &str) -> Error {
+        Error::invalid(format!("the condition on {:?} cannot be proven: {why}", self.name))
+    }
+
+    /// The value of the map that an operand stands for.
+    fn operand(&self, operand: &Value, is_range_bound: bool) -> Result<Value> {
+        let moment = operand.as_str().filter(|_| is_range_bound).and_then(Timestamp::nanos_of_text);
+        let (value, conflicting_kinds, conversion) = match (operand, moment) {
+            (Value::String(_), _) if self.name == KEY => return Ok(operand.clone()),
+            _ if self.name == KEY => return Err(self.refuse("keys are texts")),
+            (_, Some(nanos)) => {
+                let time = Timestamp::from_nanos(nanos).filter(|_| nanos % 1000 == 0);
+                let time = time.ok_or_else(|| self.refuse("a time has at most six decimals"))?;
+                (time.into(), ValueKinds::TEXT | ValueKinds::TIME_NUMBER, "$time")
+            }
+            (Value::Timestamp(_), _) => {
+                (operand.clone(), ValueKinds::TIME_TEXT | ValueKinds::TIME_NUMBER, "$time")
+            }
+            (Value::Int(_) | Value::Float(_), _) if is_range_bound => {
+                (operand.clone(), ValueKinds::DECIMAL_TEXT, "$number")
+            }
+            (Value::Array(_) | Value::Object(_), _) => {
+                let decimal = operand.as_object().and_then(|object| sole_field(object, "$decimal"));
+                let decimal =
+                    decimal.ok_or_else(|| self.refuse("its operand is an array or an object"))?;
+                let number =
+                    Decimal::of(decimal, &mut NumberBuffer::default()).and_then(|it| it.exact());
+                let number = number.ok_or_else(|| {
+                    self.refuse("$decimal needs an amount that a number can hold")
+                })?;
+                (number, ValueKinds::DECIMAL_TEXT, "$number")
+            }
+            _ => return Ok(operand.clone()),
+        };
+        if self.kinds.0 & conflicting_kinds != 0 {
+            let name = self.name;
+            return Err(self.refuse(&format!(
+                "it also matches values of other types, which this field has; make an index on {conversion}({name}) provable, and use \
+                 this name in the filter"
+            )));
+        }
+        Ok(value)
+    }
+
+    fn range(&self, prefix: &[u8], operators: &Object) -> Result<Range<Bound>> {
+        if let Some(start) = sole_field(operators, "$prefix") {
+            let start = start.as_str().ok_or_else(|| self.refuse("$prefix takes a text"))?;
+            let low = [prefix, &order::encode_prefix(start)].concat();
+            return Ok(Bound::before(low.clone())..after(&low));
+        }
+        let unknown = || {
+            self.refuse("use a value, $eq, $prefix, or a range with $gt or $gte and $lt or $lte")
+        };
+        let mut low = None;
+        let mut high = None;
+        let mut type_prefix = None;
+        for (operator, operand) in operators.iter() {
+            let (side, is_after) = match operator {
+                "$gte" | "$gt" => (&mut low, operator == "$gt"),
+                "$lt" | "$lte" => (&mut high, operator == "$lte"),
+                _ => return Err(unknown()),
+            };
+            let value = self.operand(operand, true)?;
+            let mut bytes = prefix.to_vec();
+            if matches!(value, Value::Null | Value::Bool(_)) {
+                return Err(self.refuse("a range is over numbers, texts, binary values or times"));
+            }
+            order::encode(&value, false, &mut bytes);
+            let tag = bytes[..=prefix.len()].to_vec();
+            if *type_prefix.get_or_insert_with(|| tag.clone()) != tag {
+                return Err(self.refuse("the two ends of its range have different types"));
+            }
+            if side.replace(if is_after { after(&bytes) } else { Bound::before(bytes) }).is_some() {
+                return Err(unknown());
+            }
+        }
+        let type_prefix = type_prefix.ok_or_else(unknown)?;
+        let high = high.unwrap_or_else(|| after(&type_prefix));
+        let low = low.unwrap_or(Bound::before(type_prefix));
+        if low < high { Ok(low..high) } else { Err(self.refuse("its range is empty")) }
+    }
+}

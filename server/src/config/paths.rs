@@ -1,0 +1,59 @@
+//! Relates the paths in the settings to the database. Finds the folder of its server, and detects destinations on the
+//! same disk.
+
+use std::path::{Path, PathBuf};
+
+use super::Config;
+
+/// The name of the database in the folder of a server.
+pub const DATA_FOLDER: &str = "data";
+/// The name of the settings there.
+pub const SETTINGS_FILE: &str = "blockdb.toml";
+
+/// The warning for backups that are on the disk of their database.
+pub const LOCAL_BACKUPS_WARNING: &str = "backups: they are on the disk of the database, and are lost with it. Set backup.place to a bucket or to another machine";
+
+/// Whether `destination` is a folder on the file system of the database in `dir`. The folder need not exist yet.
+pub fn is_on_same_device(destination: &str, dir: &Path) -> bool {
+    !destination.is_empty()
+        && !destination.contains("://")
+        && device_of(Path::new(destination)) == device_of(dir)
+}
+
+/// The folder for which `init` has written `config`, as its paths spell it.
+pub fn server_folder_from_config(config: &Config) -> Option<&Path> {
+    let certificate = Path::new(&config.tls.certificate);
+    let is_from_init = certificate.is_absolute() && certificate.ends_with("certs/server.crt");
+    certificate.parent()?.parent().filter(|_| is_from_init)
+}
+
+/// The absolute path of the server's folder around the database in `dir`, if there is one. A folder can have several
+/// paths, and that in `config` is preferred.
+pub fn server_folder_of(dir: &Path, config: &Config) -> Option<PathBuf> {
+    let canonical = dir.canonicalize().ok()?;
+    let absolute = std::path::absolute(dir).ok()?;
+    let mut candidates = server_folder_from_config(config).into_iter().chain(absolute.parent());
+    let contains_database = |root: &&Path| {
+        root.join(SETTINGS_FILE).is_file()
+            && root.join(DATA_FOLDER).canonicalize().is_ok_and(|data| data == canonical)
+    };
+    candidates.find(contains_database).map(Path::to_owned)
+}
+
+/// The device of the innermost existing folder of `path`.
+#[cfg(unix)]
+#[allow(clippy::disallowed_methods, reason = "a folder of the operator's, not the database's")]
+fn device_of(path: &Path) -> Option<u64> {
+    use std::os::unix::fs::MetadataExt;
+    let path = std::path::absolute(path).ok()?;
+    path.ancestors()
+        .find_map(|folder| std::fs::metadata(folder).ok())
+        .map(|metadata| metadata.dev())
+}
+
+/// The drive or the share of `path`.
+#[cfg(not(unix))]
+fn device_of(path: &Path) -> Option<std::ffi::OsString> {
+    let path = std::path::absolute(path).ok()?;
+    path.components().next().map(|prefix| prefix.as_os_str().to_ascii_lowercase())
+}

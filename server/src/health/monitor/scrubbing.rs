@@ -1,0 +1,300 @@
+//! Verifies the database in samples, so that everything is hashed again regularly. A node of a cluster verifies all
+//! its replicas.
+//!
+//! The engine chooses and reads the samples (`core/src/hosting/sampled_verification.rs`). A fault ends when its file is repaired,
+//! or when a later pass over its collection does not find it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use blockdb::Result;
+use blockdb::hosting::{OldestVerification, SampleVerifier, VerifiedSample, format_duration};
+use tokio::time::timeout;
+
+use super::faults::OpenFaults;
+use super::report::{CheckResult, HealthReport, VERIFICATION_CHECK};
+use crate::context::ServerContext;
+use crate::tasks::{Task, spawn_blocking};
+
+/// How long the other health checks wait for a sample. The last part of a large collection takes longer, because all
+/// its tables are read.
+const SAMPLE_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The result of the task that verifies one sample.
+#[derive(Debug)]
+struct SampleOutcome {
+    /// The verified records and their faults.
+    sample: Result<VerifiedSample>,
+    /// The position of the next sample.
+    sampling: SampleVerifier,
+    /// The collection whose last complete verification is the oldest.
+    oldest: Option<OldestVerification>,
+}
+
+/// Verifies the database one sample at a time.
+#[derive(Debug, Default)]
+pub struct Sampler {
+    /// The newest sample.
+    last_sample: VerifiedSample,
+    /// The position of the next sample. The running task takes it, and returns it.
+    sampling: SampleVerifier,
+    oldest_check: Option<OldestVerification>,
+    faults: OpenFaults,
+    /// Why the last sample could not be verified.
+    failure: Option<String>,
+    /// The sample that is being verified.
+    task: Option<Task<SampleOutcome>>,
+}
+
+impl Sampler {
+    /// Whether a sample was begun and is not complete.
+    pub fn is_verifying(&self) -> bool {
+        self.task.is_some()
+    }
+
+    /// Verifies the next sample and counts it. If this takes long, returns before the end, and the next call continues
+    /// to wait for the same sample.
+    pub async fn verify_next(&mut self, server: &Arc<ServerContext>) {
+        let mut task = self.task.take().unwrap_or_else(|| {
+            let records_max = u64::from(server.config.load().health.sample_records);
+            let databases = server.databases();
+            let mut sampling = std::mem::take(&mut self.sampling);
+            spawn_blocking(move || {
+                let sample = sampling.verify_next(&databases, records_max);
+                let oldest =
+                    databases.iter().filter_map(|db| OldestVerification::find(db.database()));
+                SampleOutcome {
+                    sample,
+                    sampling,
+                    oldest: oldest.max_by_key(|oldest| oldest.age_ms),
+                }
+            })
+        });
+        let Ok(outcome) = timeout(SAMPLE_WAIT_MAX, &mut task).await else {
+            self.task = Some(task);
+            return;
+        };
+        let SampleOutcome { sample, sampling, oldest } = match outcome {
+            Ok(outcome) => outcome,
+            Err(_) => {
+                self.failure = Some("verification panicked; see the server's log".to_owned());
+                return;
+            }
+        };
+        self.sampling = sampling;
+        self.oldest_check = oldest;
+        self.failure = match sample {
+            Err(error) => Some(error.to_string()),
+            Ok(sample) => {
+                server.metrics.record_sample(&sample, self.oldest_check.as_ref());
+                self.faults.add(&sample.faults, &sample.passes, &server.databases());
+                #[cfg(feature = "console")]
+                for &(id, size) in &sample.passes.covered {
+                    let at_us = server.database().wall_us();
+                    server
+                        .app
+                        .verifications
+                        .record(id, blockdb_console::trust::CoveredPrefix { at_us, size });
+                }
+                self.last_sample = sample;
+                None
+            }
+        };
+    }
+
+    /// Updates the list of damaged and repaired files, and adds the results of all samples so far to `report`.
+    pub fn add_to(&mut self, report: &mut HealthReport, server: &ServerContext) {
+        self.faults.refresh(&server.databases());
+        let has_only_archived_faults = self.failure.is_none() && self.faults.are_all_archived();
+        report.bears_damage = server.cluster.is_none() || has_only_archived_faults;
+        report.add(VERIFICATION_CHECK, self.check_result());
+        report.repaired = self.faults.repair_alert();
+        report.oldest_check = self.oldest_check.clone();
+    }
+
+    /// The result of all samples so far.
+    fn check_result(&self) -> CheckResult {
+        let VerifiedSample { collection, records, seconds, blocked_by_archive, .. } =
+            &self.last_sample;
+        let fault_message = self.faults.alert_message();
+        let ok = fault_message.is_none() && self.failure.is_none();
+        let detail = match (fault_message, &self.failure) {
+            (Some(fault_message), _) => fault_message,
+            (None, Some(failure)) => format!("a sample could not be verified: {failure}"),
+            (None, None) if collection.is_empty() => {
+                "the first sample is being verified".to_owned()
+            }
+            (None, None) => {
+                let oldest = self.oldest_check.as_ref().map_or(String::new(), |oldest| {
+                    let age = format_duration(i64::try_from(oldest.age_ms).unwrap_or(i64::MAX));
+                    let name = &oldest.collection;
+                    match oldest.was_verified {
+                        true => format!("; {name} was verified completely {age} ago"),
+                        false => {
+                            format!("; {name} has waited {age} for its first complete verification")
+                        }
+                    }
+                });
+                let blocked_by_archive =
+                    blocked_by_archive.as_ref().map_or(String::new(), |name| {
+                        format!("; the verification of {name} waits for the archive")
+                    });
+                format!(
+                    "{records} records verified last, those of {collection} at the end{blocked_by_archive}{oldest}"
+                )
+            }
+        };
+        CheckResult { ok, detail, took_ms: seconds * 1000.0 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::slice::from_ref;
+
+    use blockdb::internals::archive::memory::MemoryStores;
+    use blockdb::internals::shard::metrics::ScrubProgress;
+    use blockdb::{ArchiveSettings, Collection, Db, Durability, Options, Tuning, doc};
+
+    use super::*;
+
+    fn open(folder: &tempfile::TempDir) -> Db {
+        Options::new().durability(Durability::None).open(folder.path()).unwrap()
+    }
+
+    fn create(db: &Db, name: &str, blocks: u64) -> Collection {
+        let collection = db.create_collection(name, Default::default()).unwrap();
+        append_blocks(&collection, 0..blocks);
+        collection
+    }
+
+    /// Adds blocks of one record.
+    fn append_blocks(collection: &Collection, numbers: std::ops::Range<u64>) {
+        for number in numbers {
+            collection.insert((number.to_string(), doc! {})).unwrap();
+            collection.seal().unwrap();
+        }
+    }
+
+    fn pass_state(collection: &Collection, db: &Db) -> ScrubProgress {
+        let state = db.database().shard.snapshot();
+        *state.by_name(collection.name()).unwrap().collection.operations.scrub.lock()
+    }
+
+    #[test]
+    fn a_collection_that_grows_without_a_pause_delays_no_other_and_is_verified_itself() {
+        let folder = tempfile::tempdir().unwrap();
+        let db = open(&folder);
+        let busy = create(&db, "aaa", 100);
+        let quiet = create(&db, "zzz", 60);
+        let mut sampling = SampleVerifier::default();
+        // `aaa` gets more blocks than are verified in the same time.
+        let mut end = 100;
+        let mut is_pass_complete = [false; 2];
+        for _ in 0..100 {
+            if is_pass_complete == [true; 2] {
+                break;
+            }
+            sampling.verify_next(from_ref(&db), 40).unwrap();
+            for (is_pass_complete, collection) in is_pass_complete.iter_mut().zip([&busy, &quiet]) {
+                *is_pass_complete |= pass_state(collection, &db).end_block == 0;
+            }
+            append_blocks(&busy, end..end + 40);
+            end += 40;
+        }
+        assert_eq!(is_pass_complete, [true; 2]);
+    }
+
+    #[test]
+    fn a_pass_continues_after_a_restart_and_the_oldest_one_is_named() {
+        let folder = tempfile::tempdir().unwrap();
+        let db = open(&folder);
+        let events = create(&db, "events", 50);
+        let mut sampling = SampleVerifier::default();
+        while pass_state(&events, &db).next_block == 0 {
+            sampling.verify_next(from_ref(&db), 10).unwrap();
+        }
+        let before = pass_state(&events, &db);
+        db.close().unwrap();
+        let db = open(&folder);
+        assert_eq!(pass_state(&db.collection("events"), &db), before);
+        let state = db.database().shard.snapshot();
+        let collection = state.by_name("events").unwrap().collection.clone();
+        collection.operations.scrub.lock().last_complete_ms = 1;
+        let oldest = OldestVerification::find(db.database()).unwrap();
+        assert_eq!(oldest.collection, "events");
+        assert!(oldest.alert_text(30).unwrap().contains("events was not verified completely for"));
+        assert_eq!(oldest.alert_text(0), None);
+        let young = OldestVerification { age_ms: 30 * 86_400_000, ..oldest };
+        assert_eq!(young.alert_text(30), None);
+    }
+
+    /// The detail of the health check after the next sample.
+    fn detail_after_sample(db: &Db, records_max: u64) -> String {
+        let last_sample = SampleVerifier::default().verify_next(from_ref(db), records_max).unwrap();
+        Sampler {
+            last_sample,
+            oldest_check: OldestVerification::find(db.database()),
+            ..Sampler::default()
+        }
+        .check_result()
+        .detail
+    }
+
+    #[test]
+    fn the_time_of_the_start_is_not_reported_as_a_complete_verification() {
+        let folder = tempfile::tempdir().unwrap();
+        let db = open(&folder);
+        create(&db, "events", 50);
+        let first = detail_after_sample(&db, 10);
+        assert!(first.contains("events has waited") && !first.contains("completely"), "{first}");
+        let later = detail_after_sample(&db, 1000);
+        assert!(later.contains("was verified completely"), "{later}");
+    }
+
+    #[test]
+    fn a_pass_does_not_end_while_the_archive_is_away() {
+        let folder = tempfile::tempdir().unwrap();
+        let stores = MemoryStores::default();
+        let settings =
+            ArchiveSettings { place: "s3://old".into(), after: "0s".into(), ..Default::default() };
+        let tuning = Tuning { ledger_segment_bytes: 4 << 10, ..Tuning::for_memory(4 << 20) };
+        let options = Options::new().durability(Durability::None).tuning(tuning);
+        let options = options.archive_stores(Arc::new(stores.clone())).archive(settings);
+        let db = options.open(folder.path()).unwrap();
+        let events = create(&db, "events", 50);
+        db.database().archive().move_due(&mut || {}).unwrap();
+        assert!(events.describe().unwrap().archive.is_some());
+        stores.state().fail_from_request = Some(0);
+        let detail = detail_after_sample(&db, 1000);
+        assert!(detail.contains("of events waits for the archive"), "{detail}");
+        assert!(detail.contains("events has waited") && !detail.contains("completely"), "{detail}");
+        assert_eq!(pass_state(&events, &db).last_complete_ms, 0);
+    }
+
+    #[test]
+    fn a_sample_does_not_continue_in_another_collection_of_the_same_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let db = open(&folder);
+        let events = create(&db, "events", 3);
+        let mut sampling = SampleVerifier::default();
+        while pass_state(&events, &db).next_block < 2 {
+            sampling.verify_next(from_ref(&db), 1).unwrap();
+        }
+        db.drop_collection("events", false).unwrap();
+        create(&db, "events", 1);
+        let sample = sampling.verify_next(from_ref(&db), 1000).unwrap();
+        assert!(sample.faults.is_empty(), "block 2 does not exist in the new collection");
+        assert_eq!(pass_state(&events, &db).end_block, 0);
+    }
+
+    #[test]
+    fn a_replica_that_was_closed_is_left_out_of_a_sample() {
+        let folder = tempfile::tempdir().unwrap();
+        let db = open(&folder);
+        create(&db, "events", 1);
+        db.close().unwrap();
+        let sample = SampleVerifier::default().verify_next(from_ref(&db), 1000).unwrap();
+        assert_eq!((sample.records, sample.faults.len()), (0, 0));
+    }
+}

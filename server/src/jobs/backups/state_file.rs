@@ -1,0 +1,95 @@
+//! What a node remembers about the destination of its backups, in the file `global_metadata/backups`. No backup
+//! contains this file, so a restored database begins without it.
+
+use std::path::{Path, PathBuf};
+
+use blockdb::hosting::Database;
+use blockdb::hosting::backups::ScrubCursor;
+use blockdb::hosting::system::{read_if_exists, replace_file};
+use blockdb::{Code, Error, Result};
+use serde::{Deserialize, Serialize};
+
+/// The file has a few short texts.
+const FILE_BYTES_MAX: usize = 64 << 10;
+
+/// The content of the file. Times are microseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DestinationState {
+    /// The destination. All other fields are reset if it changes.
+    pub place: String,
+    /// Whether it has had a backup of this database.
+    pub had_backups: bool,
+    /// The folder of the database that has made them.
+    pub folder: String,
+    /// Whether this database was found to be a copy of the one in `folder`.
+    pub is_copy: bool,
+    /// The time of the last state that this node has stored.
+    pub made_us: Option<i64>,
+    /// When the last pass of the scrub began.
+    pub pass_began_us: Option<i64>,
+    /// Where this pass continues. `None` if it is complete.
+    pub cursor: Option<ScrubCursor>,
+    /// Whether the backup has marked damage.
+    pub is_damaged: bool,
+    /// When the last damage was repaired.
+    pub repaired_us: Option<i64>,
+}
+
+impl DestinationState {
+    /// The path of the file.
+    pub fn path(database: &Database) -> PathBuf {
+        database.dir().join("global_metadata").join("backups")
+    }
+
+    /// Reads the state for the destination `place`. A damaged file is logged and counts as missing, because it must
+    /// not stop backups.
+    pub fn load(database: &Database, place: &str) -> Result<DestinationState> {
+        let path = DestinationState::path(database);
+        let parse = |bytes: Vec<u8>| {
+            serde_json::from_slice(&bytes)
+                .map_err(|error| Error::corrupt(&path, 0, error.to_string()))
+        };
+        let bytes = read_if_exists(&*database.host().vfs, &path, FILE_BYTES_MAX);
+        let stored: Option<DestinationState> = match bytes.and_then(|it| it.map(parse).transpose())
+        {
+            Err(error) if error.code() == Code::Corrupt => {
+                tracing::warn!(%error, "the server does not remember its earlier backups");
+                None
+            }
+            stored => stored?,
+        };
+        let initial =
+            || DestinationState { place: place.to_owned(), ..DestinationState::default() };
+        Ok(stored.filter(|state| state.place == place).unwrap_or_else(initial))
+    }
+
+    /// Replaces the file.
+    pub fn store(&self, database: &Database) -> Result<()> {
+        let bytes = serde_json::to_vec(self).expect("texts and numbers have a form in JSON");
+        replace_file(&*database.host().vfs, &DestinationState::path(database), &bytes)
+    }
+
+    /// Records the folder of the database, unless the same database still runs in the recorded one. Then this one is a
+    /// copy.
+    pub fn with_folder(mut self, database: &Database) -> Result<DestinationState> {
+        let vfs = &database.host().vfs;
+        let storage_error = |error| Error::storage("inspect", database.dir(), error);
+        let own_dir = vfs.resolve(database.dir()).map_err(storage_error)?;
+        let recorded_dir = Path::new(&self.folder);
+        // All nodes of a cluster have the same database.
+        let is_node = database.restart_member().is_some();
+        if !is_node && self.had_backups && !self.folder.is_empty() && recorded_dir != own_dir {
+            // A folder that is gone or cannot be read proves nothing. A mount can give one folder two paths.
+            let system = recorded_dir.join("collections").join(database.status().id.folder());
+            let own_id = vfs.folder_identity(&own_dir).map_err(storage_error)?.id;
+            self.is_copy |= vfs.list(&system).is_ok()
+                && vfs.folder_identity(recorded_dir).is_ok_and(|birth| birth.id != own_id)
+                && vfs.is_locked(&recorded_dir.join("LOCK")).is_ok_and(|is_locked| is_locked);
+        }
+        if !self.is_copy {
+            self.folder = own_dir.to_string_lossy().into_owned();
+        }
+        Ok(self)
+    }
+}

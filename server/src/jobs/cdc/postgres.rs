@@ -1,0 +1,189 @@
+//! Starts and stops the follower when the settings or the leader change.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use blockdb::{Code, Db, Error, Result};
+use blockdb_postgres::client::Address;
+use blockdb_postgres::{Phase, Progress, Settings, Status, Weight, follow};
+use tokio::time::{Instant, sleep};
+
+use super::CdcStatus;
+use crate::config::FollowSettings;
+use crate::context::{self, ServerContext};
+use crate::tasks::{StopWhenDropped, spawn_blocking};
+
+/// How often the settings and the lead are checked, and the state is renewed.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Pause after an error that needs an operator. The server then tries again, so that a remedy needs no restart.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// Refuses settings with which nothing can be followed.
+pub fn check(section: &FollowSettings) -> Result<()> {
+    parse_settings(section).map(drop)
+}
+
+/// Whether `address` may contain a password.
+pub fn has_password(address: &str) -> bool {
+    let without_secret = |name: &str| std::env::var(name).ok().filter(|_| name != "PGPASSWORD");
+    !address.is_empty()
+        && Address::parse_with(address, without_secret).map_or(true, |it| it.has_password())
+}
+
+fn parse_settings(section: &FollowSettings) -> Result<Option<Settings>> {
+    if *section == FollowSettings::default() {
+        return Ok(None);
+    }
+    if section.address.is_empty() {
+        return Err(Error::invalid("follow.address is missing; name the PostgreSQL database"));
+    }
+    let refuse = |error: Error| Error::invalid(format!("[follow]: {}", error.detail()));
+    let address = Address::parse(&section.address).map_err(refuse)?;
+    let settings = Settings {
+        exclude: section.exclude.clone(),
+        name: Some(section.name.clone()).filter(|name| !name.is_empty()),
+        prefix: section.prefix.clone(),
+        ..Settings::new(address, section.tables.clone())
+    };
+    settings.validate().map_err(refuse)?;
+    Ok(Some(settings))
+}
+
+/// Follows the configured source until the server stops. `all_groups_db` returns the database of all groups, if there are
+/// several.
+pub async fn run(server: Arc<ServerContext>, all_groups_db: impl Fn() -> Option<Db>) {
+    while server.phase() == context::ServerPhase::Serving {
+        let section = server.config.load().follow.clone();
+        let is_current = || {
+            server.phase() == context::ServerPhase::Serving
+                && server.config.load().follow == section
+        };
+        match parse_settings(&section) {
+            Ok(Some(settings)) => {
+                CdcJob::new(&server, settings).run(&all_groups_db, &is_current).await
+            }
+            disabled => {
+                if let Err(error) = disabled {
+                    tracing::error!(%error, "no tables are followed");
+                }
+                server.cdc_status.store(None);
+                while is_current() {
+                    sleep(4 * POLL_INTERVAL).await;
+                }
+            }
+        }
+    }
+}
+
+/// The follower with one version of its settings.
+struct CdcJob<'a> {
+    server: &'a ServerContext,
+    settings: Arc<Settings>,
+    progress: Arc<Progress>,
+    /// The error that has stopped the follower. It stays until a later attempt stores again.
+    failure: Option<String>,
+    stalled_since: Option<Instant>,
+}
+
+impl<'a> CdcJob<'a> {
+    fn new(server: &'a ServerContext, settings: Settings) -> Self {
+        let source = settings.slot();
+        let progress = Arc::new(Progress::new(move |severity, message| match severity {
+            Weight::Routine => tracing::info!(source, "{message}"),
+            Weight::Warning => tracing::warn!(source, "{message}"),
+        }));
+        CdcJob {
+            server,
+            settings: Arc::new(settings),
+            progress,
+            failure: None,
+            stalled_since: None,
+        }
+    }
+
+    async fn run(
+        mut self,
+        all_groups_db: &impl Fn() -> Option<Db>,
+        is_current: &impl Fn() -> bool,
+    ) {
+        let server = self.server;
+        let is_leader = || server.database().is_leader();
+        while is_current() {
+            if !is_leader() {
+                self.failure = None;
+                let changes = self.progress.status().changes;
+                self.publish_status(Status { state: Phase::Standby, changes, ..Status::default() });
+                sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            let sharded_db = all_groups_db();
+            let is_sharded = sharded_db.is_some();
+            let should_run =
+                || is_current() && is_leader() && all_groups_db().is_some() == is_sharded;
+            let db = sharded_db.unwrap_or_else(|| server.app.db.clone());
+            let result = self.attempt(db, should_run).await;
+            // A node that has lost the lead cannot write, which is not a failure of the source.
+            let Some(error) = result.err().filter(|_| should_run()) else { continue };
+            if self.failure.replace(error.detail().to_owned()).as_deref() != Some(error.detail()) {
+                tracing::error!(source = self.settings.slot(), %error, "the follower has stopped");
+            }
+            let retry_at = Instant::now() + RETRY_DELAY;
+            while should_run() && Instant::now() < retry_at {
+                self.publish_status(self.progress.status());
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Runs the follower until it fails or is not wanted any more.
+    async fn attempt(&mut self, db: Db, should_run: impl Fn() -> bool) -> Result<()> {
+        let stop = StopWhenDropped::default();
+        let settings = self.settings.clone();
+        let progress = self.progress.clone();
+        let stop_flag = stop.0.clone();
+        let follower = spawn_blocking(move || follow(&db, &settings, &progress, &stop_flag));
+        loop {
+            sleep(POLL_INTERVAL).await;
+            if follower.is_finished() || !should_run() {
+                break;
+            }
+            self.publish_status(self.progress.status());
+        }
+        drop(stop);
+        follower.await.map_err(|_| Error::new(Code::Internal, "the follower panicked"))?
+    }
+
+    fn publish_status(&mut self, status: Status) {
+        if matches!(status.state, Phase::Copying | Phase::Following) {
+            self.failure = None;
+        }
+        // While changes are stored, an error is that of one table.
+        let is_stalled = match status.state {
+            Phase::Copying | Phase::Following => status.error.is_some(),
+            state => matches!(state, Phase::Connecting | Phase::Waiting),
+        };
+        self.stalled_since = is_stalled.then(|| self.stalled_since.unwrap_or_else(Instant::now));
+        let state = match status.state {
+            // Another follower has the source, so the failure of this one has no effect.
+            Phase::Standby => "standby",
+            _ if self.failure.is_some() => "stopped",
+            Phase::Connecting => "connecting",
+            Phase::Waiting => "waiting",
+            Phase::Copying => "copying",
+            Phase::Following => "following",
+            Phase::Stopped => "stopped",
+        };
+        self.server.cdc_status.store(Some(Arc::new(CdcStatus {
+            name: self.settings.slot(),
+            kind: "postgres",
+            address: self.settings.address.to_string(),
+            tables: self.settings.tables.clone(),
+            state,
+            delay_seconds: status.delay_seconds,
+            retained_bytes: status.retained_bytes,
+            changes: status.changes,
+            error: status.error.or_else(|| self.failure.clone()),
+            stalled: self.stalled_since.map_or(Duration::ZERO, |since| since.elapsed()),
+        })));
+    }
+}

@@ -1,0 +1,132 @@
+//! Checks whether a node is in contact with the leader of its cluster. Raft alone does not show this, because a node
+//! that was cut off still names the last leader.
+
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use blockdb::hosting::Database;
+use blockdb::hosting::node::members;
+use blockdb::hosting::node::raft::{RaftNode, TypeConfig};
+use blockdb::{Code, Error, Result};
+use tokio::time::{Instant, timeout};
+
+use super::leader_client::LeaderLink;
+use crate::tick;
+
+/// Interval of the checks.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A leader that does not confirm its leadership within this time has no majority.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+/// An election takes about two seconds. Until then nothing is wrong.
+const ELECTION_GRACE: Duration = Duration::from_secs(4);
+
+/// When a node last had contact with a leader that has a majority.
+#[derive(Clone, Debug)]
+pub struct LeaderContact {
+    /// Only the task `monitor` writes it. Requests and health checks read it.
+    last: Arc<Mutex<LastContact>>,
+    /// Why this node does not belong to the cluster any more.
+    retirement: Arc<OnceLock<String>>,
+}
+
+/// The last contact.
+#[derive(Clone, Copy, Debug)]
+struct LastContact {
+    /// When a leader last confirmed its majority, or else when this node started.
+    at: Instant,
+    /// How long this confirmation took. Zero until the first one.
+    round_trip: Duration,
+}
+
+impl LeaderContact {
+    /// Starts with the contact present.
+    pub fn new() -> Self {
+        let last = LastContact { at: Instant::now(), round_trip: Duration::ZERO };
+        LeaderContact { last: Arc::new(Mutex::new(last)), retirement: Arc::default() }
+    }
+
+    fn last(&self) -> LastContact {
+        *self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The time without contact. Zero if it is short enough for an election, or if this node does not belong to the
+    /// cluster any more.
+    pub fn lost_for(&self) -> Duration {
+        let lost_for = Some(self.last().at.elapsed()).filter(|lost_for| *lost_for > ELECTION_GRACE);
+        lost_for.filter(|_| self.retirement.get().is_none()).unwrap_or_default()
+    }
+
+    /// Whether a leader with a majority has answered recently. False after the start of this node, until one answers.
+    pub fn is_connected(&self) -> bool {
+        let last = self.last();
+        !last.round_trip.is_zero() && last.at.elapsed() <= ELECTION_GRACE
+    }
+
+    /// Records that this node does not belong to the cluster any more. Returns false if this was known.
+    pub fn mark_retired(&self, reason: &Error) -> bool {
+        self.retirement.set(reason.detail().to_owned()).is_ok()
+    }
+
+    /// The error for all requests for data, if this node does not belong to the cluster any more. With this code,
+    /// clients try another node.
+    pub fn retirement(&self) -> Option<Error> {
+        self.retirement.get().map(|reason| Error::new(Code::Unavailable, reason))
+    }
+
+    /// How long a majority of the nodes last took to confirm the leader.
+    pub fn round_trip(&self) -> Duration {
+        self.last().round_trip
+    }
+
+    /// Returns `unavailable` if the contact is lost, or if this node does not belong to the cluster any more.
+    pub fn check(&self) -> Result<()> {
+        if let Some(retired_error) = self.retirement() {
+            return Err(retired_error);
+        }
+        match self.lost_for() {
+            Duration::ZERO => Ok(()),
+            lost_for => Err(Error::new(
+                Code::Unavailable,
+                format!(
+                    "this node has had no contact with its cluster for {} s; \
+                     continue at another node, after the last event",
+                    lost_for.as_secs()
+                ),
+            )),
+        }
+    }
+
+    /// Checks the contact periodically, as long as the node runs.
+    pub async fn monitor(
+        self,
+        leader_client: LeaderLink,
+        node: RaftNode<TypeConfig>,
+        database: Arc<Database>,
+    ) {
+        let mut cached_leader = None;
+        // The newest entry when a leader first answered. This node has applied no later one before its start.
+        let mut first_read_index = None;
+        loop {
+            let started_at = Instant::now();
+            let applied = || database.status().applied_index;
+            let read_index = match database.is_leader() {
+                true => {
+                    // The confirmation waits until all committed entries are applied.
+                    let confirmed =
+                        timeout(CONFIRM_TIMEOUT, members::confirm_leadership(&node)).await;
+                    confirmed.is_ok_and(|it| it.is_ok()).then(applied)
+                }
+                false => leader_client.read_index(&mut cached_leader).await.ok(),
+            };
+            first_read_index = first_read_index.or(read_index);
+            if first_read_index.is_some_and(|entry| applied() >= entry) {
+                database.mark_up_to_date();
+            }
+            if read_index.is_some() {
+                let last = LastContact { at: Instant::now(), round_trip: started_at.elapsed() };
+                *self.last.lock().unwrap_or_else(PoisonError::into_inner) = last;
+            }
+            tick::next(CHECK_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Logs changes of the leader and of the cluster's problems.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use blockdb::hosting::Database;
+use blockdb::hosting::node::members::ReplicaIdentity;
+use blockdb::hosting::node::raft::{RaftNode, TypeConfig};
+
+use super::joining_nodes::JoiningNodes;
+use super::leader_contact::LeaderContact;
+use super::rolling_upgrade;
+use crate::tick;
+
+/// Interval of the checks for changes.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Logs changes until this node does not belong to the cluster any more.
+pub async fn log_status_changes(
+    node: RaftNode<TypeConfig>,
+    identity: ReplicaIdentity,
+    database: Arc<Database>,
+    contact: LeaderContact,
+    joiners: JoiningNodes,
+) {
+    // A problem is logged when it is seen twice, because it may end at once.
+    let mut previous_problems = Vec::new();
+    let mut logged_problems = Vec::new();
+    let mut leader = 0;
+    while contact.retirement().is_none() {
+        tick::next(CHECK_INTERVAL).await;
+        let mut status = joiners.status(&node, identity);
+        status.problems.extend(rolling_upgrade::problems(&database, &status));
+        if status.leader == 0 && contact.lost_for().is_zero() {
+            // An election is normal when nodes start and after the loss of a leader.
+            continue;
+        }
+        if status.leader != leader && status.leader > 0 {
+            let node = status.leader;
+            let term = status.term;
+            match node == identity.node {
+                true => tracing::info!(node, term, "this node leads the cluster"),
+                false => tracing::info!(node, term, "another node leads the cluster"),
+            }
+            leader = status.leader;
+        }
+        let should_log = |problem: &&String| {
+            previous_problems.contains(*problem) && !logged_problems.contains(*problem)
+        };
+        let to_log: Vec<String> = status.problems.iter().filter(should_log).cloned().collect();
+        to_log.iter().for_each(|problem| tracing::warn!("{problem}"));
+        logged_problems.retain(|problem| status.problems.contains(problem));
+        logged_problems.extend(to_log);
+        previous_problems = status.problems;
+    }
+}

@@ -1,0 +1,283 @@
+//! Carries the calls of `core/src/sharding` between nodes, on the port for nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock, Weak, mpsc};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use blockdb::api::remote::status::{error_of, is_of_server, status_of};
+use blockdb::hosting::backups::BackupBucket;
+use blockdb::hosting::limits::MESSAGE_BYTES_MAX;
+use blockdb::hosting::node::groups::{
+    GroupMessage, GroupRouter, GroupTransport, NodeSelfReport, may_wait_for_lock,
+};
+use blockdb::hosting::node::members::{self, ReplicaIdentity};
+use blockdb::hosting::node::peers::{NodeCertificate, Recipient, channel, identity_target};
+use blockdb::hosting::system::Mutex;
+use blockdb::{Code, Error, Result};
+use blockdb_proto::cluster::calls_client::CallsClient;
+use blockdb_proto::cluster::calls_server::Calls;
+use blockdb_proto::cluster::{CallRequest, CallResponse};
+use blockdb_storage::backup::BlockingBucket;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+use super::GroupManager;
+use crate::node::cluster::ClusterNode;
+use crate::requests::admission::{CallSupervisor, PermitPools};
+use crate::tasks::spawn_on;
+
+/// The most calls of other nodes that can wait for locks. The calls of clients leave more threads than this.
+const LOCK_WAITERS_MAX: usize = 768;
+
+/// The groups of this node, and the permits of its clients.
+type CallTarget = (Weak<GroupRouter>, Arc<ArcSwap<PermitPools>>);
+
+/// Answers the calls of other nodes. Clones share their state.
+#[derive(Clone, Debug)]
+pub struct GroupCallService {
+    /// The cluster and the number of this node. Requests for another one are refused.
+    identity: ReplicaIdentity,
+    /// Set once by `connect`. Requests fail with `not_leader` before that, and after the router is
+    /// dropped.
+    target: Arc<OnceLock<CallTarget>>,
+    /// The runtime of the server. Calls must not use the threads that sync the Raft logs, because they wait for them.
+    runtime: Handle,
+    /// Limits the calls that can wait for locks.
+    lock_wait_permits: Arc<Semaphore>,
+}
+
+impl GroupCallService {
+    /// Refuses all calls until it is connected. Must be called on the runtime of the server.
+    pub fn new(identity: ReplicaIdentity) -> Self {
+        GroupCallService {
+            identity,
+            target: Arc::default(),
+            runtime: Handle::current(),
+            lock_wait_permits: Arc::new(Semaphore::new(LOCK_WAITERS_MAX)),
+        }
+    }
+
+    /// Passes all further calls to `router`. Those that a tenant has caused get its part of `shares`.
+    pub fn connect(&self, router: &Arc<GroupRouter>, shares: Arc<ArcSwap<PermitPools>>) {
+        self.target.get_or_init(|| (Arc::downgrade(router), shares));
+    }
+
+    async fn handle_call(
+        &self,
+        group: u32,
+        name: String,
+        body: Bytes,
+        tenant: &str,
+    ) -> Result<Bytes> {
+        let node = self.target.get().and_then(|(router, shares)| Some((router.upgrade()?, shares)));
+        let (router, shares) =
+            node.ok_or_else(|| Error::new(Code::NotLeader, "the node is starting or stopping"))?;
+        let share = (!tenant.is_empty()).then(|| shares.load().for_tenant_name(Some(tenant)));
+        let permit = may_wait_for_lock(&name)
+            .then(|| self.lock_wait_permits.clone().try_acquire_owned())
+            .transpose();
+        let permit = permit.map_err(|_| {
+            Error::new(
+                Code::RateLimited,
+                "too many calls of other nodes wait at the leader of the group",
+            )
+        })?;
+        let handle = move || {
+            let _permit = permit;
+            let handle = || router.dispatch(group, &name, &body);
+            match share {
+                Some(share) => CallSupervisor::new(share, None, false).supervise(None, handle),
+                None => handle(),
+            }
+        };
+        let result = self.runtime.spawn_blocking(handle).await;
+        result.map_err(|_| {
+            Error::new(Code::Unavailable, "the call ended early; see the log of the node")
+        })?
+    }
+}
+
+#[tonic::async_trait]
+impl Calls for GroupCallService {
+    async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
+        let CallRequest { target, name, body, tenant } = request.into_inner();
+        let group = target.as_ref().map_or(0, |target| target.group);
+        // The id of the cluster is a secret of its nodes.
+        let response =
+            match target == Some(identity_target(Recipient { node: self.identity, group })) {
+                true => self.handle_call(group, name, body, &tenant).await,
+                false => Err(Error::new(Code::NotLeader, "the address belongs to another node")),
+            };
+        response.map(|body| Response::new(CallResponse { body })).map_err(|error| status_of(&error))
+    }
+}
+
+/// A connection, and the certificate that it uses.
+type CachedClient = (Option<Arc<NodeCertificate>>, CallsClient<Channel>);
+
+/// The connections to the other nodes. Clones share them.
+#[derive(Clone, Debug)]
+pub struct GrpcGroupTransport {
+    /// This node in group 0, which knows the addresses of all nodes.
+    root: Arc<ClusterNode>,
+    /// Set by `GroupManager::start`. The reference is weak, because the groups own this network through
+    /// their router.
+    groups: Arc<OnceLock<Weak<GroupManager>>>,
+    /// One client for each node, replaced when the certificate changes. The lock is never held
+    /// during a request.
+    clients: Arc<Mutex<BTreeMap<u64, CachedClient>>>,
+    /// The runtime of the server, which sends the requests while threads of the engine wait.
+    runtime: Handle,
+}
+
+impl GrpcGroupTransport {
+    /// Must be called on the runtime of the server.
+    pub fn new(root: Arc<ClusterNode>, groups: Arc<OnceLock<Weak<GroupManager>>>) -> Self {
+        GrpcGroupTransport { root, groups, clients: Arc::default(), runtime: Handle::current() }
+    }
+
+    fn client(&self, node: u64) -> Result<CallsClient<Channel>> {
+        let mut clients = self.clients.lock();
+        let certificate = self.root.certificate();
+        let Some(member) = members::member(self.root.node(), node) else {
+            clients.remove(&node);
+            return Err(Error::new(Code::NotLeader, format!("the cluster has no node {node}")));
+        };
+        let is_current = |(cached_certificate, _): &&CachedClient| {
+            cached_certificate.as_ref().map(Arc::as_ptr) == certificate.as_ref().map(Arc::as_ptr)
+        };
+        if let Some((_, client)) = clients.get(&node).filter(is_current) {
+            return Ok(client.clone());
+        }
+        let client = CallsClient::new(channel(member.peer_address(), certificate.as_deref())?)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        clients.insert(node, (certificate, client.clone()));
+        Ok(client)
+    }
+
+    async fn deliver(&self, message: GroupMessage) -> Result<Bytes> {
+        let GroupMessage { node, group, name, body, timeout: time_limit, tenant } = message;
+        let tenant = tenant.as_deref().unwrap_or_default();
+        let identity = self.root.identity();
+        let response = async {
+            if node == identity.node {
+                return self
+                    .root
+                    .group_call_service()
+                    .handle_call(group, name.to_owned(), body, tenant)
+                    .await;
+            }
+            if body.len() > MESSAGE_BYTES_MAX - 1024 {
+                return Err(Error::too_large(
+                    "the size of a call to another node in bytes",
+                    body.len() as u64,
+                    MESSAGE_BYTES_MAX as u64,
+                ));
+            }
+            let target = Some(identity_target(Recipient {
+                node: ReplicaIdentity { node, ..identity },
+                group,
+            }));
+            let name = name.to_owned();
+            let tenant = tenant.to_owned();
+            let response =
+                self.client(node)?.call(CallRequest { target, name, body, tenant }).await;
+            response
+                .map(|response| response.into_inner().body)
+                .map_err(|status| error_from_status(node, &status))
+        };
+        let timeout_error = |_| {
+            Error::new(
+                Code::Unavailable,
+                format!("node {node} has not responded within {} s", time_limit.as_secs()),
+            )
+        };
+        timeout(time_limit, response).await.map_err(timeout_error)?
+    }
+}
+
+/// Returns the error of the other node, or says whether the call may have reached it.
+fn error_from_status(node: u64, status: &Status) -> Error {
+    if is_of_server(status) {
+        return error_of(status);
+    }
+    let mut causes =
+        std::iter::successors(std::error::Error::source(status), |cause| cause.source());
+    match status.code() {
+        tonic::Code::Unimplemented => {
+            Error::new(Code::NotLeader, format!("node {node} runs an earlier version"))
+        }
+        _ if causes.any(|cause| cause.is::<tonic::ConnectError>()) => {
+            Error::new(Code::NotLeader, format!("node {node} cannot be reached"))
+        }
+        _ => Error::new(
+            Code::Unavailable,
+            format!("the connection to node {node} failed: {}", status.message()),
+        ),
+    }
+}
+
+impl GroupTransport for GrpcGroupTransport {
+    fn send(&self, messages: Vec<GroupMessage>) -> Vec<Result<Bytes>> {
+        let network = self.clone();
+        let count = messages.len();
+        let (sender, receiver) = mpsc::sync_channel(1);
+        spawn_on(&self.runtime, async move {
+            // Sending fails only if the waiting thread has ended.
+            drop(sender.send(
+                join_all(messages.into_iter().map(|message| network.deliver(message))).await,
+            ));
+        });
+        let stopping_error = |_| Err(Error::new(Code::Unavailable, "the server is stopping"));
+        receiver.recv().unwrap_or_else(|_| (0..count).map(stopping_error).collect())
+    }
+
+    fn send_one_way(&self, message: GroupMessage) {
+        let network = self.clone();
+        spawn_on(&self.runtime, async move {
+            let name = message.name;
+            if let Err(error) = network.deliver(message).await {
+                tracing::debug!(call = name, %error, "a call to a group has failed");
+            }
+        });
+    }
+
+    #[allow(clippy::disallowed_methods)] // This is the real clock of the groups.
+    fn sleep(&self, time: Duration) {
+        std::thread::sleep(time);
+    }
+
+    fn nodes(&self) -> Result<BTreeMap<u64, bool>> {
+        let records = self.root.records()?.into_iter();
+        Ok(records.map(|(node, record)| (node, record.keeps_replicas())).collect())
+    }
+
+    fn nodes_with_clock_skew(&self) -> BTreeSet<u64> {
+        self.root.nodes_with_clock_skew()
+    }
+
+    fn self_report(&self) -> NodeSelfReport {
+        let Some(groups) = self.groups.get().and_then(Weak::upgrade) else {
+            return NodeSelfReport::default();
+        };
+        let region = groups.config.load().cluster.region.clone();
+        NodeSelfReport {
+            region,
+            is_drained: self.root.is_drained(),
+            problems: groups.local_problems(),
+        }
+    }
+
+    fn open_bucket(&self, address: &str) -> Result<Box<dyn BackupBucket>> {
+        let not_ready_error = || Error::new(Code::Unavailable, "the node is starting or stopping");
+        let groups = self.groups.get().and_then(Weak::upgrade).ok_or_else(not_ready_error)?;
+        Ok(Box::new(BlockingBucket::open(address, &groups.config.load().backup.place_options())?))
+    }
+}

@@ -1,0 +1,188 @@
+//! JSON Web Tokens of an identity provider (RFC 7519). The algorithm, the issuer and the audience are fixed by the
+//! configuration, and a token without an expiry is refused.
+
+use blockdb::hosting::access::{AccessTable, Pattern, Principal};
+use blockdb::{Code, Error, Result};
+use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode};
+use ring::signature::{
+    ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, UnparsedPublicKey,
+    VerificationAlgorithm,
+};
+use serde_json::{Map, Value};
+use signature::Verifier;
+
+use crate::config::{AuthSettings, read_file};
+
+/// Tolerated difference between the clocks of the provider and the server.
+const LEEWAY_S: u64 = 30;
+const PEM_BEGIN: &str = "-----BEGIN";
+
+/// Signatures are checked with `ring`, which TLS uses too.
+static PROVIDER: CryptoProvider = CryptoProvider {
+    signer_factory: |_, _| no_signer(),
+    verifier_factory: verifier,
+    key_utils: KeyUtils::new_unimplemented(),
+};
+
+fn no_signer() -> jsonwebtoken::errors::Result<Box<dyn JwtSigner>> {
+    Err(ErrorKind::UnsupportedAlgorithm.into())
+}
+
+struct RingVerifier {
+    algorithm: Algorithm,
+    key: UnparsedPublicKey<Vec<u8>>,
+}
+
+fn verifier(
+    algorithm: &Algorithm,
+    key: &DecodingKey,
+) -> jsonwebtoken::errors::Result<Box<dyn JwtVerifier>> {
+    let scheme: &'static dyn VerificationAlgorithm = match algorithm {
+        Algorithm::EdDSA => &ED25519,
+        Algorithm::ES256 => &ECDSA_P256_SHA256_FIXED,
+        Algorithm::RS256 => &RSA_PKCS1_2048_8192_SHA256,
+        _ => return Err(ErrorKind::UnsupportedAlgorithm.into()),
+    };
+    let key = UnparsedPublicKey::new(scheme, key.try_get_as_bytes()?.to_vec());
+    Ok(Box::new(RingVerifier { algorithm: *algorithm, key }))
+}
+
+impl Verifier<Vec<u8>> for RingVerifier {
+    fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), signature::Error> {
+        self.key.verify(message, signature).map_err(|_| signature::Error::new())
+    }
+}
+
+impl JwtVerifier for RingVerifier {
+    fn algorithm(&self) -> Algorithm {
+        self.algorithm
+    }
+}
+
+/// Accepts the tokens of one provider.
+#[derive(Debug)]
+pub struct JwtAuthenticator {
+    /// All keys are accepted, so that the provider can change its key.
+    keys: Vec<DecodingKey>,
+    validation: Validation,
+    roles_claim: String,
+}
+
+fn unauthenticated(detail: impl Into<String>) -> Error {
+    Error::new(Code::Unauthenticated, detail)
+}
+
+impl JwtAuthenticator {
+    /// Reads the key file that `settings` name. `None` if no key is configured.
+    pub fn new(settings: &AuthSettings) -> Result<Option<JwtAuthenticator>> {
+        let AuthSettings { jwt_key, jwt_algorithm, jwt_issuer, jwt_audience, .. } = settings;
+        if jwt_key.is_empty() {
+            return Ok(None);
+        }
+        if jwt_issuer.is_empty() || jwt_audience.is_empty() {
+            let detail = "auth.jwt_key also needs auth.jwt_issuer and auth.jwt_audience";
+            return Err(Error::invalid(detail));
+        }
+        let pem = blockdb::hosting::text::decode_pem(&read_file("auth.jwt_key", jwt_key)?);
+        type KeyParser = fn(&[u8]) -> jsonwebtoken::errors::Result<DecodingKey>;
+        let (algorithm, parse_key): (_, KeyParser) = match jwt_algorithm.as_str() {
+            "EdDSA" => (Algorithm::EdDSA, DecodingKey::from_ed_pem),
+            "ES256" => (Algorithm::ES256, DecodingKey::from_ec_pem),
+            "RS256" => (Algorithm::RS256, DecodingKey::from_rsa_pem),
+            other => {
+                let detail = format!("auth.jwt_algorithm {other:?}: use EdDSA, ES256 or RS256");
+                return Err(Error::invalid(detail));
+            }
+        };
+        // The file may contain several keys, each in its own PEM block.
+        let text = String::from_utf8_lossy(&pem);
+        let begins = text.match_indices(PEM_BEGIN).map(|(at, _)| at).collect::<Vec<_>>();
+        let ends = begins.iter().skip(1).copied().chain([text.len()]);
+        let blocks =
+            begins.iter().zip(ends).map(|(begin, end)| parse_key(text[*begin..end].as_bytes()));
+        let keys = blocks.collect::<Result<Vec<_>, _>>().unwrap_or_default();
+        if keys.is_empty() {
+            return Err(Error::invalid(format!(
+                "auth.jwt_key: {jwt_key} must contain public keys for {jwt_algorithm} in PEM, and nothing else"
+            )));
+        }
+        // An error means that it is installed already.
+        let _ = PROVIDER.install_default();
+        let mut validation = Validation::new(algorithm);
+        validation.leeway = LEEWAY_S;
+        validation.validate_nbf = true;
+        validation.set_issuer(&[jwt_issuer]);
+        validation.set_audience(&[jwt_audience]);
+        validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
+        Ok(Some(JwtAuthenticator {
+            keys,
+            validation,
+            roles_claim: settings.jwt_roles_claim.clone(),
+        }))
+    }
+
+    /// The principal of a token. Its roles are in a claim: `writer` in all collections, `writer@acme.*` in some.
+    pub fn authenticate(&self, token: &str, table: &AccessTable) -> Result<Principal> {
+        let decode_with = |key| decode::<Map<String, Value>>(token, key, &self.validation);
+        let is_wrong_key = |error: &jsonwebtoken::errors::Error| {
+            matches!(error.kind(), ErrorKind::InvalidSignature)
+        };
+        // Try the keys in their order. Only a wrong signature leads to the next one.
+        let mut attempts = self.keys.iter().map(decode_with);
+        let first =
+            attempts.next().ok_or_else(|| unauthenticated("the server has no key for it"))?;
+        let result = attempts.fold(first, |result, next| match result {
+            Err(error) if is_wrong_key(&error) => next,
+            result => result,
+        });
+        let claims = result
+            .map_err(|error| {
+                unauthenticated(format!("invalid JSON Web Token: {}", describe_error(error.kind())))
+            })?
+            .claims;
+        let name = claims.get("sub").and_then(Value::as_str).filter(|name| !name.is_empty());
+        let name = name.ok_or_else(|| unauthenticated("the JSON Web Token has no subject"))?;
+        if name.len() > 256 {
+            return Err(unauthenticated(
+                "the subject of the JSON Web Token is longer than 256 bytes",
+            ));
+        }
+        // The roles are a list, or a text with spaces or commas between them.
+        let roles = match claims.get(&self.roles_claim) {
+            Some(Value::Array(roles)) => roles.iter().filter_map(Value::as_str).collect(),
+            Some(Value::String(roles)) => roles.split([' ', ',']).collect(),
+            _ => Vec::new(),
+        };
+        let mut rights = Vec::new();
+        for role in roles.into_iter().filter(|role| !role.is_empty()) {
+            let (role, pattern) = role.split_once('@').unwrap_or((role, "*"));
+            // Other applications have roles in the same claim, which mean nothing here.
+            if let Ok(pattern) = Pattern::parse(pattern) {
+                rights.push((role, vec![pattern]));
+            }
+        }
+        let rights: Vec<(&str, &[Pattern])> =
+            rights.iter().map(|(role, pattern)| (*role, &pattern[..])).collect();
+        // No token of the database has a colon in its name.
+        let principal = table.principal(&format!("jwt:{name}"), &rights, None);
+        let expires_s = claims.get("exp").and_then(Value::as_i64).unwrap_or_default();
+        let expires_at_us =
+            Some(expires_s.saturating_add(LEEWAY_S as i64).saturating_mul(1_000_000));
+        Ok(Principal { expires_at_us, ..principal })
+    }
+}
+
+fn describe_error(kind: &ErrorKind) -> String {
+    match kind {
+        ErrorKind::InvalidSignature => "the signature does not match".to_owned(),
+        ErrorKind::ExpiredSignature => "it has expired".to_owned(),
+        ErrorKind::ImmatureSignature => "it is not valid yet".to_owned(),
+        ErrorKind::InvalidIssuer => "it is from another issuer".to_owned(),
+        ErrorKind::InvalidAudience => "it is for another audience".to_owned(),
+        ErrorKind::InvalidAlgorithm => "its algorithm is not the configured one".to_owned(),
+        ErrorKind::MissingRequiredClaim(claim) => format!("the claim {claim:?} is missing"),
+        _ => "it is malformed".to_owned(),
+    }
+}

@@ -1,0 +1,171 @@
+//! Writes that their clients have cancelled. They must not take effect after a later call of their client.
+//! `blockdb::api::remote::request_slots` describes how clients name them.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use blockdb::{Code, Error, Result};
+
+use crate::app::App;
+
+/// Beyond this number of clients and bounds together, all are forgotten. The next call of a client names its own
+/// again.
+const ENTRIES_MAX: usize = 1 << 18;
+
+/// The name of a caller and the id of its client. So no caller can cancel the writes of another one.
+type ClientKey = (Option<Arc<str>>, u128);
+
+/// The cancelled writes of all clients.
+#[derive(Debug, Default)]
+pub struct CancelledWrites(Mutex<CancelledRanges>);
+
+/// The ranges of cancelled write numbers, guarded by the mutex of [`CancelledWrites`].
+#[derive(Debug, Default)]
+struct CancelledRanges {
+    /// The bounds of each client in ascending order. Each pair is the start and the exclusive end of a range.
+    by_client: HashMap<ClientKey, Vec<u64>>,
+    /// The number of all bounds in `by_client`.
+    bound_count: usize,
+}
+
+/// A write of a request.
+#[derive(Debug)]
+pub struct NumberedWrite {
+    /// The cancelled writes of all clients.
+    cancelled: Arc<CancelledWrites>,
+    /// The client that has sent this write.
+    client: ClientKey,
+    /// The number that this client has given to it.
+    number: u64,
+}
+
+impl NumberedWrite {
+    /// Fails if its client has cancelled it.
+    pub fn check(&self) -> Result<()> {
+        let NumberedWrite { cancelled, client, number } = self;
+        let ranges = cancelled.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let bounds = ranges.by_client.get(client);
+        // A number is within a range if an odd number of bounds is not above it.
+        match bounds.is_some_and(|it| it.partition_point(|at| at <= number) % 2 == 1) {
+            true => Err(Error::new(Code::PreconditionFailed, "its client has given this write up")),
+            false => Ok(()),
+        }
+    }
+}
+
+impl App {
+    fn client_key(&self, id: u128) -> ClientKey {
+        (self.caller.as_ref().map(|caller| caller.guard.principal.name.clone()), id)
+    }
+
+    /// Records the ranges that a call names. Calls can arrive in any order, but a later one never names fewer writes.
+    pub(crate) fn record_cancelled(&self, client: u128, bounds: Vec<u64>) {
+        let count = |range_bounds: &[u64]| {
+            range_bounds.chunks_exact(2).map(|it| it[1] - it[0]).sum::<u64>()
+        };
+        let mut ranges = self.cancelled_writes.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if ranges.by_client.len() + ranges.bound_count >= ENTRIES_MAX {
+            *ranges = Default::default();
+        }
+        let CancelledRanges { by_client, bound_count } = &mut *ranges;
+        let client_bounds = by_client.entry(self.client_key(client)).or_default();
+        if count(&bounds) > count(client_bounds) {
+            *bound_count = *bound_count + bounds.len() - client_bounds.len();
+            *client_bounds = bounds;
+        }
+    }
+
+    /// Registers a write of the current request, which checks it again when it holds its locks. Fails if it was
+    /// cancelled.
+    pub(crate) fn register_write(&self, client: u128, number: u64) -> Result<()> {
+        let write = NumberedWrite {
+            cancelled: self.cancelled_writes.clone(),
+            client: self.client_key(client),
+            number,
+        };
+        write.check()?;
+        if let Some(request_client) = &self.client {
+            request_client.writes().push(write);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use blockdb::api::group_insert::Insert;
+    use blockdb::{Db, Keyed, TransactionOptions, Value, doc};
+    use blockdb_test_support::wait;
+    use tokio::time::{Instant, timeout_at};
+
+    use super::*;
+
+    fn app() -> App {
+        App::new(Db::open(":memory:").unwrap(), 4, 4)
+    }
+
+    /// The same app for a request with the write `number` of client 1. The client stays connected.
+    fn app_with_write(app: &App, number: u64) -> App {
+        let mut app = app.clone();
+        app.client = Some(Arc::default());
+        app.register_write(1, number).unwrap();
+        app
+    }
+
+    #[test]
+    fn the_ranges_of_the_latest_call_are_refused_for_its_caller_only() {
+        let app = app();
+        app.record_cancelled(1, vec![0, 5, 6, 8]);
+        app.record_cancelled(1, vec![0, 3]);
+        let passes = |number| app.register_write(1, number).is_ok();
+        assert_eq!([1, 4, 5, 6, 7, 8].map(passes), [false, false, true, false, false, true]);
+        app.register_write(2, 1).unwrap();
+        let client: ClientKey = (Some("other".into()), 1);
+        NumberedWrite { cancelled: app.cancelled_writes.clone(), client, number: 1 }
+            .check()
+            .unwrap();
+    }
+
+    #[test]
+    fn many_clients_need_bounded_memory() {
+        let app = app();
+        (0..ENTRIES_MAX as u128).for_each(|client| app.record_cancelled(client, vec![0, 1]));
+        let ranges = app.cancelled_writes.0.lock().unwrap();
+        assert!(
+            ranges.bound_count == 2 * ranges.by_client.len()
+                && ranges.by_client.len() <= ENTRIES_MAX / 3 + 1
+        );
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_write_that_is_given_up_after_its_arrival_has_no_effect() {
+        let app = app();
+        let notes = app.db.create_collection("notes", Default::default()).unwrap();
+        let [inserting, waiting, configuring] =
+            [1, 2, 3].map(|number| app_with_write(&app, number));
+        let holder = app.db.begin(Default::default()).unwrap();
+        holder.collection("notes").insert(("held", doc! {})).unwrap();
+        let insert = |app: &App| app.db.collection("notes").insert(("held", doc! {}));
+        // The limit for lock waits would end the call with the same error, but not before this time.
+        let lock_limit = Instant::now()
+            + Duration::from_millis(TransactionOptions::default().lock_timeout_ms - 1);
+        let waiting = tokio::spawn(async move { waiting.call(insert).await });
+        wait::until("the insert waits for the lock", || app.engine.locks.stats().waiting > 0);
+
+        app.record_cancelled(1, vec![0, 4]);
+        let waited = timeout_at(lock_limit, waiting).await;
+        assert_eq!(waited.unwrap().unwrap().unwrap_err().code(), Code::LockTimeout);
+        holder.rollback();
+        let read = || Ok(Insert { item: Keyed { key: None, document: doc! {} }, request: None });
+        let inserted = inserting.insert("notes".to_owned(), 10, read).await;
+        assert_eq!(inserted.unwrap_err().code(), Code::PreconditionFailed);
+        assert_eq!(notes.count().unwrap(), 0);
+        // This begins after the first check of an operation, like one that has waited for another operation.
+        let changes = [("revisions".to_owned(), Value::from(true))];
+        let configure = move |app: &App| app.engine.configure("notes", &changes, &None);
+        let configured = configuring.call(configure).await;
+        assert_eq!(configured.unwrap_err().code(), Code::PreconditionFailed);
+    }
+}

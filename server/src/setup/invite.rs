@@ -1,0 +1,256 @@
+//! Invites machines to join a server: `blockdb cluster invite`. A single server becomes node 1 first.
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use blockdb::hosting::node::founding;
+use blockdb::hosting::system::{RealVfs, Vfs, if_exists};
+use blockdb::{Code, Error, Options, Result};
+use serde::Serialize;
+
+use super::invitation::{EXTENSION, Invitation};
+use super::{DEFAULT_PORT, RecoveryFolder, ServerFolder, files};
+use crate::config::{Config, wildcard};
+use crate::process::bootstrap::{NodeAddresses, request_file};
+use crate::transport::tls::authority::{CertificateSubject, check_hosts, with_local_names};
+use crate::transport::tls::names_of;
+
+/// The pause between two checks of a running server that is to become a node.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The server has this many intervals to take the request, and ten times as many to close its database.
+const POLLS_MAX: u32 = 150;
+
+/// The result of [`invite`].
+#[derive(Debug, Serialize)]
+pub struct InviteReport {
+    /// The file for each machine.
+    pub invitations: Vec<PathBuf>,
+    /// The URLs of the present and the invited nodes, separated by commas.
+    pub urls: String,
+    /// Whether the server has become node 1 of a new cluster.
+    pub is_new_cluster: bool,
+}
+
+/// A host name or IP address, and the port for clients. Other nodes use the next port.
+#[derive(Clone, Debug)]
+struct Machine {
+    host: String,
+    port: u16,
+}
+
+impl Machine {
+    fn parse(text: &str) -> Result<Machine> {
+        let (host, port) = match (text.parse::<SocketAddr>(), text.split_once(':')) {
+            (Ok(address), _) => (address.ip().to_string(), Some(address.port())),
+            (_, Some((host, port))) if !port.contains(':') => (host.to_owned(), port.parse().ok()),
+            _ => (text.trim_matches(['[', ']']).to_owned(), Some(DEFAULT_PORT)),
+        };
+        let is_valid = !host.starts_with('*') && check_hosts(std::slice::from_ref(&host)).is_ok();
+        match port.filter(|port| is_valid && (1..u16::MAX).contains(port)) {
+            Some(port) => Ok(Machine { host, port }),
+            None => Err(Error::invalid(format!(
+                "invalid machine {text:?}; use a host name or an IP address, such as db2.example.com or 10.0.0.2:7420"
+            ))),
+        }
+    }
+
+    fn is_local(&self) -> bool {
+        with_local_names(&[]).contains(&self.host)
+    }
+
+    fn addresses(&self) -> NodeAddresses {
+        let Machine { host, port } = self;
+        let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
+        NodeAddresses { client: format!("{host}:{port}"), peer: format!("{host}:{}", port + 1) }
+    }
+
+    fn file_name(&self) -> String {
+        let port =
+            if self.port == DEFAULT_PORT { String::new() } else { format!("-{}", self.port) };
+        format!("{}{port}.{EXTENSION}", self.host.replace(':', "-"))
+    }
+}
+
+/// Writes an invitation for each of `hosts` into `folder`. The server there has the settings `config`, and `options`
+/// open its database. It may be running.
+pub fn invite(
+    folder: &ServerFolder,
+    config: &Config,
+    recovery: &RecoveryFolder,
+    hosts: &[String],
+    options: &Options,
+) -> Result<InviteReport> {
+    folder.check_database()?;
+    recovery.check_authority(config)?;
+    let machines: Vec<Machine> =
+        hosts.iter().map(|host| Machine::parse(host)).collect::<Result<_>>()?;
+    let is_new_cluster = !founding::is_member(options, &folder.database())?;
+    let mut nodes = Vec::new();
+    if is_new_cluster {
+        nodes.push(local_machine(config)?.addresses());
+    } else {
+        for member in founding::members(options, &folder.database())? {
+            nodes.push(NodeAddresses {
+                client: member.client_address().to_owned(),
+                peer: member.peer_address().to_owned(),
+            });
+        }
+    }
+    check_machines(&nodes, &machines, is_new_cluster)?;
+
+    // All that can be refused comes before the server changes.
+    let seeds: Vec<String> = nodes.iter().map(|node| node.peer.clone()).collect();
+    let prepare = |machine: &Machine| {
+        Invitation::new(folder, config, recovery, &machine.host, machine.addresses(), seeds.clone())
+    };
+    let prepared: Vec<Invitation> = machines.iter().map(prepare).collect::<Result<_>>()?;
+    if config.tls.node_certificate.is_empty() {
+        add_node_certificate(folder, recovery)?;
+    }
+    if is_new_cluster {
+        make_first_node(folder, &nodes[0], options)?;
+    }
+
+    let mut invitations = Vec::new();
+    for (machine, invitation) in machines.iter().zip(prepared) {
+        let path = folder.root().join(machine.file_name());
+        invitation.write(&files::absolute(&path)?, options, &folder.database())?;
+        invitations.push(path);
+        if !nodes.contains(&machine.addresses()) {
+            nodes.push(machine.addresses());
+        }
+    }
+    let urls: Vec<String> = nodes.iter().map(|node| format!("https://{}", node.client)).collect();
+    Ok(InviteReport { invitations, urls: urls.join(","), is_new_cluster })
+}
+
+/// The first name in the certificate of a server, and its port.
+fn local_machine(config: &Config) -> Result<Machine> {
+    let listen = config.listen_address()?;
+    let path = &config.tls.certificate;
+    let names = names_of(path, files::read("tls.certificate", path)?.as_bytes())?;
+    let host = match names.into_iter().find(|name| !name.starts_with('*')) {
+        Some(name) if !listen.ip().is_loopback() => name,
+        _ => "localhost".to_owned(),
+    };
+    Ok(Machine { host, port: listen.port().min(u16::MAX - 1) })
+}
+
+/// Refuses `machines` that could not reach the present `nodes`, or that would share a port. A machine that was a node
+/// before can be invited again.
+fn check_machines(
+    nodes: &[NodeAddresses],
+    machines: &[Machine],
+    is_new_cluster: bool,
+) -> Result<()> {
+    let mut taken_addresses = if is_new_cluster { nodes.to_vec() } else { Vec::new() };
+    for machine in machines {
+        if !machine.is_local() && Machine::parse(&nodes[0].client)?.is_local() {
+            return Err(Error::invalid(format!(
+                "{} could not reach this server, whose address is {}; give it a name with `blockdb certs FOLDER --renew --authority \
+                 RECOVERY --host NAME`, set server.listen to \"0.0.0.0:{DEFAULT_PORT}\", and restart it",
+                machine.host, nodes[0].client
+            )));
+        }
+        let addresses = machine.addresses();
+        if taken_addresses.iter().any(|other| {
+            [&other.client, &other.peer].contains(&&addresses.client)
+                || other.client == addresses.peer
+        }) {
+            return Err(Error::invalid(format!(
+                "{} would share a port with another node; name only the new machines, and leave two ports for each",
+                addresses.client
+            )));
+        }
+        taken_addresses.push(addresses);
+    }
+    Ok(())
+}
+
+/// Completes a folder for which an earlier `init` has made no certificate of a node.
+fn add_node_certificate(folder: &ServerFolder, recovery: &RecoveryFolder) -> Result<()> {
+    let certs = files::absolute(folder.root())?.join("certs");
+    let mut config = folder.settings()?;
+    config.tls.node_certificate = files::setting_for(certs.join("node.crt"))?;
+    config.tls.node_key = files::setting_for(certs.join("node.key"))?;
+    recovery.write_certificate(
+        CertificateSubject::Node,
+        &config.tls.node_certificate,
+        &config.tls.node_key,
+    )?;
+    folder.append_settings(&config)
+}
+
+fn make_first_node(
+    folder: &ServerFolder,
+    addresses: &NodeAddresses,
+    options: &Options,
+) -> Result<()> {
+    // A node that cannot listen for the others does not start.
+    let bind_address = match Machine::parse(&addresses.peer)?.is_local()
+        || addresses.peer.parse::<SocketAddr>().is_ok()
+    {
+        true => addresses.peer.replace("localhost", "127.0.0.1"),
+        false => wildcard::with_port_of(&addresses.peer)?.to_string(),
+    };
+    TcpListener::bind(&bind_address).map(drop).map_err(|error| {
+        Error::new(
+            Code::Unavailable,
+            format!("cannot listen on {bind_address} for other nodes: {error}"),
+        )
+    })?;
+    match addresses.bootstrap_cluster(&options.clone().create(false).wait_ms(0), &folder.database())
+    {
+        Err(error) if error.code() == Code::Locked => {
+            let request = request_file(&files::absolute(&folder.settings_file())?);
+            files::write(
+                &request,
+                &serde_json::to_string(addresses).expect("texts have a form in JSON"),
+            )?;
+            await_first_node(&request, &folder.database(), options)
+        }
+        result => result,
+    }
+}
+
+/// Waits until the running server has taken the `request`, and its database in `dir` is a node.
+#[allow(clippy::disallowed_methods, reason = "a command waits for another process")]
+fn await_first_node(request: &Path, dir: &Path, options: &Options) -> Result<()> {
+    for polls in 0..10 * POLLS_MAX {
+        if founding::is_member(options, dir)? {
+            return Ok(());
+        }
+        if polls == POLLS_MAX {
+            let withdrawn = if_exists(RealVfs.unlink(request));
+            if withdrawn.map_err(|error| Error::storage("remove", request, error))?.is_some() {
+                break;
+            }
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    let detail = "the running server has not become a node; its log names the cause. If it has an earlier version, stop it, and repeat this command";
+    Err(Error::new(Code::Locked, detail))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_machine_is_a_name_or_an_address_with_an_optional_port() {
+        for (text, peer, file) in [
+            ("db2.example.com", "db2.example.com:7421", "db2.example.com.invitation"),
+            ("localhost:7430", "localhost:7431", "localhost-7430.invitation"),
+            ("fd00::2", "[fd00::2]:7421", "fd00--2.invitation"),
+            ("[fd00::2]:80", "[fd00::2]:81", "fd00--2-80.invitation"),
+        ] {
+            let machine = Machine::parse(text).unwrap();
+            assert_eq!(machine.addresses().peer, peer);
+            assert_eq!(machine.file_name(), file);
+        }
+        for text in ["https://db2", "a,b", "db2:0", "db2:65535", "../db2", "*.example.com", ""] {
+            assert!(Machine::parse(text).is_err(), "{text}");
+        }
+    }
+}

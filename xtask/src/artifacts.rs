@@ -1,0 +1,59 @@
+//! Build results used by steps other than cargo: the command `blockdb`, and the native libraries of the Node and
+//! Kotlin packages.
+
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+
+use crate::step::TaskStep;
+use crate::workspace;
+
+/// Whether [`build`] has succeeded.
+static IS_BUILT: Mutex<bool> = Mutex::new(false);
+
+/// Builds all of them without optimisation. After the tests were built, this takes no time. Later calls do nothing, so
+/// that no part changes a program that another part runs.
+pub fn build() -> anyhow::Result<()> {
+    let mut is_built = IS_BUILT.lock().unwrap_or_else(PoisonError::into_inner);
+    if !*is_built {
+        TaskStep::cargo_workspace("products", ["build"], ["--lib", "--bins", "--test", "modules"])
+            .compiles()
+            .run()?;
+        *is_built = true;
+    }
+    Ok(())
+}
+
+/// Builds the command and the libraries for Python and Node as a plain `cargo test` would: incrementally, and without lints.
+pub fn build_incrementally() -> anyhow::Result<()> {
+    TaskStep::cargo("products", ["build"])
+        .args(workspace::BINDING_TEST_ARGS.map(str::to_owned))
+        .compiles()
+        .run()
+}
+
+/// The path of the command after the build.
+pub fn command_path() -> PathBuf {
+    workspace::target().join("debug").join(format!("blockdb{}", std::env::consts::EXE_SUFFIX))
+}
+
+/// Builds the command and the library of a package for this machine. Returns the paths of both. The engine and the server are
+/// those of `cargo build --release -p blockdb-cli`, so they are compiled once for the command, Python and Node.
+pub fn build_release(package: &str) -> anyhow::Result<(PathBuf, PathBuf)> {
+    TaskStep::cargo(
+        "release",
+        ["build", "--release", "--locked", "-p", "blockdb-cli", "-p", package],
+    )
+    // Otherwise the library for Python would need the libpython of this machine.
+    .env("PYO3_BUILD_EXTENSION_MODULE", "1")
+    .run()?;
+    let name = format!("blockdb{}", std::env::consts::EXE_SUFFIX);
+    Ok((workspace::target().join("release").join(name), library_path("release", package)))
+}
+
+/// The path of the native library of a package, in the folder of a profile.
+pub fn library_path(profile: &str, package: &str) -> PathBuf {
+    let prefix = std::env::consts::DLL_PREFIX;
+    let suffix = std::env::consts::DLL_SUFFIX;
+    let name = format!("{prefix}{}{suffix}", package.replace('-', "_"));
+    workspace::target().join(profile).join(name)
+}

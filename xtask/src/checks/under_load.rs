@@ -1,0 +1,75 @@
+//! `soak processes`: runs the tests that start processes again and again, while busy loops compete for the processors. A test that
+//! depends on the speed of the machine fails here long before it fails in CI.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use super::summary::skipped;
+use super::{CiPart, print_summary, run_in_parallel, run_sequentially, scratch};
+use crate::terminal;
+
+/// The parts of CI whose tests start processes, longest first.
+const PARTS: [CiPart; 10] = [
+    CiPart::Processes,
+    CiPart::Python,
+    CiPart::Console,
+    CiPart::Machine,
+    CiPart::Node,
+    CiPart::Storage,
+    CiPart::Verifier,
+    CiPart::Openapi,
+    CiPart::Clients,
+    CiPart::Otlp,
+];
+
+const ROUNDS: usize = 10;
+const BUSY_LOOPS: usize = 2;
+
+/// Runs [`ROUNDS`] rounds, and ends at the first that fails. With a `duration`, no further round begins after this time instead.
+pub fn run(duration: Option<Duration>) -> anyhow::Result<()> {
+    let started = Instant::now();
+    print_summary(&run_sequentially(&[CiPart::Build], CiPart::run), Vec::new(), started)?;
+    let started = Instant::now();
+    let has_ended = |rounds: usize| match duration {
+        Some(duration) => started.elapsed() >= duration,
+        None => rounds == ROUNDS,
+    };
+    let _load = BusyLoops::start();
+    for round in 1.. {
+        terminal::begin(&format!("round {round}"), &format!("next to {BUSY_LOOPS} busy loops"));
+        let round_started = Instant::now();
+        let results = scratch::with_tmpfs_folder(|| run_in_parallel(&PARTS))??;
+        print_summary(&results, skipped::take(), round_started)?;
+        terminal::row(true, &format!("rounds that have passed in a row: {round}"));
+        if has_ended(round) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Whether the busy loops must continue.
+static IS_BUSY: AtomicBool = AtomicBool::new(false);
+
+/// Threads that use all the processor time that they get, until this value is dropped.
+struct BusyLoops;
+
+impl BusyLoops {
+    fn start() -> BusyLoops {
+        IS_BUSY.store(true, Ordering::Relaxed);
+        for _ in 0..BUSY_LOOPS {
+            std::thread::spawn(|| {
+                while IS_BUSY.load(Ordering::Relaxed) {
+                    std::hint::spin_loop();
+                }
+            });
+        }
+        BusyLoops
+    }
+}
+
+impl Drop for BusyLoops {
+    fn drop(&mut self) {
+        IS_BUSY.store(false, Ordering::Relaxed);
+    }
+}
