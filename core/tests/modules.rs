@@ -26,7 +26,7 @@ const ENGINE: &[&str] = &[
     "verify",
     "access",
     "raft",
-    "released",
+    "legacy_messages",
     "api",
     "checker",
     "client",
@@ -39,18 +39,18 @@ const ENGINE: &[&str] = &[
 /// The layers of `core/src/shard` in order. The parts of one layer may use each other. The struct `Shard` has a field for most
 /// later parts, and they add methods to it. This test sees paths, and not the calls of such methods.
 const SHARD: &[&[&str]] = &[
-    &["operations"],
-    &["trace"],
+    &["metrics"],
+    &["retention_stats"],
     &["epoch"],
     &["member"],
     &["environment"],
-    &["sessions"],
+    &["open_transactions"],
     // The data: log entries, open collections, and the snapshots that readers use.
     &[
         "entry",
         "prepared",
-        "pending",
-        "index",
+        "pending_records",
+        "secondary_index",
         "columns",
         "maps",
         "open_collection",
@@ -63,12 +63,12 @@ const SHARD: &[&[&str]] = &[
     &["commit", "replica", "placement", "two_phase"],
     &["context"],
     // The work that loads, writes, repairs and deletes the files of collections.
-    &["opening", "load", "derived", "background", "erasure", "repair"],
+    &["recovery", "load_collection", "derived", "background", "erasure", "repair"],
     &["apply"],
     &["clock"],
     &["signing"],
     &["archive"],
-    &["incarnation"],
+    &["log_generation"],
 ];
 
 /// The folders of `server/src` in order. All of them may use the files next to them, which hold the shared state.

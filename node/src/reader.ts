@@ -1,6 +1,6 @@
 // Decodes responses: a sequence of CBOR items. Documents have their stored encoding (docs/internals/format/document.md), except
 // that field names are replaced by shapes (`shapes.ts`), and most texts are cut from the segments that follow the items.
-// `bindings/node/src/answer.rs` encodes responses, and `texts.rs` their segments.
+// `bindings/node/src/response.rs` encodes responses, and `texts.rs` their segments.
 
 import { printable } from './json.js'
 import { makerOf, put } from './shapes.js'
