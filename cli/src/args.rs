@@ -105,7 +105,7 @@ pub struct Cli {
     /// Consistency of reads from a cluster: linearizable, session, local, or a maximum staleness such as 5s. With
     /// this option, all nodes listed in --db serve reads
     #[arg(long, global = true, value_name = "LEVEL", help_heading = SERVER_HEADING)]
-    #[cfg_attr(feature = "server", arg(value_parser = parsed(str::parse::<Reads>)))]
+    #[cfg_attr(feature = "server", arg(value_parser = option_parser(str::parse::<Reads>)))]
     pub reads: Option<Reads>,
 
     /// File with the key that signs checkpoints, if the key is stored outside the database. If the file is missing

@@ -121,6 +121,10 @@ pub const ADMINISTRATION: &[Administration] = &[
     admin_op("remove_node", "/blockdb.cluster.v1.Cluster/Remove", "", "cluster remove", One(Operate)),
 ];
 
+// Programs for version 0.1 use this name.
+#[doc(hidden)]
+pub use self::OperationTarget as On;
+
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests {
@@ -140,7 +144,3 @@ mod tests {
         assert_eq!(names.len(), ADMINISTRATION.len());
     }
 }
-
-// Programs for version 0.1 use this name.
-#[doc(hidden)]
-pub use self::OperationTarget as On;

@@ -45,6 +45,10 @@ impl FeedPosition {
     }
 }
 
+// Programs for version 0.1 use this name.
+#[doc(hidden)]
+pub use self::FeedPosition as Mark;
+
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests {
@@ -67,7 +71,3 @@ mod tests {
         assert!(position < FeedPosition { time_us: 8, id: CollectionId([0; 16]), seq: 0 });
     }
 }
-
-// Programs for version 0.1 use this name.
-#[doc(hidden)]
-pub use self::FeedPosition as Mark;

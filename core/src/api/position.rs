@@ -193,6 +193,10 @@ pub struct Event {
     pub cursor: String,
 }
 
+// Programs for version 0.1 use this name.
+#[doc(hidden)]
+pub use self::LogPosition as Place;
+
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests {
@@ -244,7 +248,3 @@ mod tests {
         }
     }
 }
-
-// Programs for version 0.1 use this name.
-#[doc(hidden)]
-pub use self::LogPosition as Place;

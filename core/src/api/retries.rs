@@ -99,6 +99,10 @@ impl Retries {
     }
 }
 
+// Programs for version 0.1 use this name.
+#[doc(hidden)]
+pub use self::RetryTimer as Pace;
+
 #[cfg(test)]
 #[cfg(not(explored))]
 mod tests {
@@ -128,7 +132,3 @@ mod tests {
         assert!(slow.next(Code::Conflict).is_none());
     }
 }
-
-// Programs for version 0.1 use this name.
-#[doc(hidden)]
-pub use self::RetryTimer as Pace;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::explore;
 use super::machine::{Machine, document, only, thread};
-use crate::api::each::{Each, Insert, Inserter, Part};
+use crate::embedded::group_insert::{InsertOutcome, Insert, Inserter, InsertGroup};
 use crate::error::Code;
 use crate::{Db, Keyed, Records, TransactionOptions};
 
@@ -143,16 +143,16 @@ fn grouped_inserts_exclude_other_inserts_of_their_keys_in_any_schedule() {
                 let insert = |key| Insert { item: item(key), request: None };
                 let inserts = keys.into_iter().map(|key| Ok(insert(key)));
                 let database = machine.db.database();
-                let part = Part::new(database, "a".to_owned(), None, inserts.collect());
+                let part = InsertGroup::new(database, "a".to_owned(), None, inserts.collect());
                 let each = Inserter::new(database).insert(vec![part], &|_| Ok(())).remove(0);
                 for (key, each) in keys.into_iter().zip(each) {
                     match each {
-                        Each::Done(record) => {
+                        InsertOutcome::Done(record) => {
                             if only(record, &[Code::DuplicateKey]).is_some() {
                                 machine.note("a", key);
                             }
                         }
-                        Each::Alone(_) => {
+                        InsertOutcome::Alone(_) => {
                             only(machine.insert("a", key), &[Code::DuplicateKey]);
                         }
                     }

@@ -5,16 +5,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use super::explore;
 use super::machine::{Machine, only, open, thread};
-use crate::disk::simulated::Fault;
+use crate::disk::simulated::DiskFault;
 use crate::error::Code;
 
 #[test]
 fn all_writers_learn_of_a_log_failure_and_nothing_acknowledged_is_lost_in_any_schedule() {
     for fault in [
-        Fault::ForGood(io::ErrorKind::Other),
-        Fault::SyncErrorThenClean,
-        Fault::ShortWrite,
-        Fault::Once(io::ErrorKind::Other),
+        DiskFault::Permanent(io::ErrorKind::Other),
+        DiskFault::SyncErrorThenClean,
+        DiskFault::ShortWrite,
+        DiskFault::Once(io::ErrorKind::Other),
     ] {
         explore(120, move || {
             let machine = Machine::new(&["a"], 2);

@@ -10,7 +10,7 @@ use crate::host::simulated::SimRandom;
 use crate::host::sync::atomic::{AtomicU64, Ordering};
 use crate::host::sync::{Mutex, thread};
 use crate::host::threads::RealThreads;
-use crate::host::{Background, Clock, Host};
+use crate::host::{BackgroundMode, Clock, Host};
 use crate::{Collection, CollectionOptions, Db, Options, doc};
 
 /// The advance of the clock per read. Timers of a millisecond fire many times in a schedule,
@@ -133,7 +133,7 @@ pub fn open(disk: &Arc<SimDisk>) -> Db {
         vfs: disk.clone(),
         clock: Arc::new(Ticking::default()),
         random: Arc::new(SimRandom::new(7)),
-        background: Background::Threads,
+        background: BackgroundMode::Threads,
         threads: Arc::new(RealThreads),
     };
     Options::new().host(host).memory_mb(16).open(DIR).expect("opens")

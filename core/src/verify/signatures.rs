@@ -513,12 +513,11 @@ fn roots_of_replayed(view: &CollectionView, mut frontier: Frontier) -> Result<Ve
     let open_collection = &view.collection;
     let collection = view.collection.id.0;
     let position = open_collection.ledger.position();
-    let mut id = position.blocks;
     let mut previous_hash = position.head_hash;
     let mut roots = Vec::new();
-    for job in
-        open_collection.seal_queue.lock().iter().filter(|job| job.first_seq >= position.end_seq)
-    {
+    let seal_queue = open_collection.seal_queue.lock();
+    let jobs = seal_queue.iter().filter(|job| job.first_seq >= position.end_seq);
+    for (id, job) in (position.blocks..).zip(jobs) {
         if frontier.size() != job.first_seq {
             break;
         }
@@ -537,7 +536,6 @@ fn roots_of_replayed(view: &CollectionView, mut frontier: Frontier) -> Result<Ve
         let hash = header.hash(collection, job.first_seq + job.count);
         frontier.push(hash);
         roots.push((frontier.size(), frontier.root()));
-        id += 1;
         previous_hash = hash;
     }
     Ok(roots)

@@ -94,8 +94,8 @@ macro_rules! service {
             async fn feed(&self, request: Request<v1::FeedRequest>) -> GrpcResult<Self::FeedStream> {
                 let reads = request.metadata().get(READS);
                 let accepts_old = reads.is_some_and(|reads| reads == LOCAL);
-                let GrpcRequest { app, encoding: form, request } = self.accept_request("feed", request)?;
-                feed::feed(&app, form, accepts_old, request).await
+                let GrpcRequest { app, encoding, request } = self.accept_request("feed", request)?;
+                feed::feed(&app, encoding, accepts_old, request).await
             }
         }
     };

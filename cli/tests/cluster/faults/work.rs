@@ -10,7 +10,7 @@ use blockdb::proof::VerifierKeys;
 use blockdb::{Code, ConnectOptions, Db, Document, Record, TransactionOptions, Value, doc};
 use blockdb_test_support::wait;
 
-use super::history::Recorder;
+use super::history::HistoryRecorder;
 
 const REGISTERS: u64 = 8;
 /// The registers are spread over these collections, which can be in different groups.
@@ -26,7 +26,7 @@ pub struct Work {
     pub urls: String,
     pub key: String,
     pub is_over: AtomicBool,
-    pub recorder: Recorder,
+    pub recorder: HistoryRecorder,
     /// Number of the first record of each acknowledged batch, by writer.
     acknowledged: Mutex<BTreeMap<u64, Vec<u64>>>,
     receipts: Mutex<Vec<Vec<u8>>>,
@@ -72,7 +72,7 @@ impl Work {
             urls,
             key,
             is_over: AtomicBool::new(false),
-            recorder: Recorder::new(),
+            recorder: HistoryRecorder::new(),
             acknowledged: Mutex::default(),
             receipts: Mutex::default(),
             unanswered: AtomicU64::new(0),

@@ -40,7 +40,7 @@ struct LastContact {
 
 impl LeaderContact {
     /// Starts with the contact present.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let last = LastContact { at: Instant::now(), round_trip: Duration::ZERO };
         LeaderContact { last: Arc::new(Mutex::new(last)), retirement: Arc::default() }
     }

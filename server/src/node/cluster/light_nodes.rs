@@ -34,7 +34,7 @@ pub async fn watch_for_promotion(
         {
             // The channel is full if the node is about to copy the data.
             Ok(Some(local_node)) if local_node.role == NodeRole::Promoting => {
-                drop(restart_requests.try_send(RestartRequest::BecomeFullNode))
+                let _ = restart_requests.try_send(RestartRequest::BecomeFullNode);
             }
             Ok(_) => {}
             Err(error) => tracing::debug!(%error, "the role of this node cannot be read"),

@@ -12,9 +12,9 @@ use crate::collection::CollectionId;
 use crate::doc;
 use crate::document::Document;
 use crate::error::{Code, Result};
-use crate::host::{Background, Clock};
+use crate::host::{BackgroundMode, Clock};
 use crate::schedules::explore;
-use Mode::{Exclusive, Shared};
+use LockMode::{Exclusive, Shared};
 
 const COLLECTION: CollectionId = CollectionId([1; 16]);
 
@@ -33,7 +33,7 @@ impl Clock for TickingClock {
 }
 
 fn manager() -> LockManager {
-    LockManager::new(Arc::new(TickingClock::default()), Background::Threads)
+    LockManager::new(Arc::new(TickingClock::default()), BackgroundMode::Threads)
 }
 
 /// Runs all threads of one schedule to their end, and checks that no locks remain.
@@ -49,7 +49,7 @@ fn run<T: Send + 'static>(
         })
         .collect();
     let results = started.into_iter().map(|thread| thread.join().expect("no panic")).collect();
-    assert_eq!(manager.figures(), LockFigures::default());
+    assert_eq!(manager.stats(), LockStats::default());
     results
 }
 
@@ -58,7 +58,7 @@ fn run<T: Send + 'static>(
 struct CriticalSection(Arc<AtomicI64>);
 
 impl CriticalSection {
-    fn visit(&self, mode: Mode) {
+    fn visit(&self, mode: LockMode) {
         let weight = if mode == Exclusive { 1000 } else { 1 };
         let before = self.0.fetch_add(weight, Ordering::SeqCst);
         assert!(before == 0 || (mode == Shared && before < 1000), "{mode} with {before}");
@@ -72,7 +72,7 @@ fn readers_writers_and_upgrades_exclude_each_other_in_every_schedule() {
     explore(2000, || {
         let manager = manager();
         let section = CriticalSection::default();
-        let visit = |mode: Mode, then: Option<Mode>| {
+        let visit = |mode: LockMode, then: Option<LockMode>| {
             let section = section.clone();
             let work = move |manager: LockManager| {
                 let mut owner = manager.begin();
@@ -97,9 +97,9 @@ fn readers_writers_and_upgrades_exclude_each_other_in_every_schedule() {
     });
 }
 
-/// Each owner takes two locks of a ring. Returns which of them were aborted.
+/// InsertOutcome owner takes two locks of a ring. Returns which of them were aborted.
 fn ring(manager: &LockManager, parties: u64) -> Vec<(OwnerId, bool)> {
-    let owners: Vec<Owner> = (0..parties).map(|_| manager.begin()).collect();
+    let owners: Vec<LockOwner> = (0..parties).map(|_| manager.begin()).collect();
     let threads = (0..).zip(owners).map(|(position, mut owner)| {
         let work = move |_: LockManager| {
             let taken = owner
@@ -158,7 +158,7 @@ fn everything() -> Arc<dyn Predicate> {
 }
 
 /// Registers a predicate and reads while holding the gate, as a scan does.
-fn scan(owner: &mut Owner, gate: &shuttle::sync::RwLock<()>, read: impl FnOnce()) -> Result<()> {
+fn scan(owner: &mut LockOwner, gate: &shuttle::sync::RwLock<()>, read: impl FnOnce()) -> Result<()> {
     let mut read = Some(read);
     loop {
         let guard = gate.write().expect("no panic");
@@ -176,7 +176,7 @@ fn scan(owner: &mut Owner, gate: &shuttle::sync::RwLock<()>, read: impl FnOnce()
 }
 
 /// Checks and writes while holding the gate, as a commit does.
-fn write(owner: &mut Owner, gate: &shuttle::sync::RwLock<()>, commit: impl FnOnce()) -> Result<()> {
+fn write(owner: &mut LockOwner, gate: &shuttle::sync::RwLock<()>, commit: impl FnOnce()) -> Result<()> {
     let guard = checked(owner, gate)?;
     commit();
     drop(guard);
@@ -184,15 +184,15 @@ fn write(owner: &mut Owner, gate: &shuttle::sync::RwLock<()>, commit: impl FnOnc
 }
 
 /// Checks and registers writes while holding the gate, as a prepare does.
-fn prepare(owner: &mut Owner, gate: &shuttle::sync::RwLock<()>) -> Result<()> {
+fn prepare(owner: &mut LockOwner, gate: &shuttle::sync::RwLock<()>) -> Result<()> {
     let guard = checked(owner, gate)?;
-    owner.hold_writes(COLLECTION, [(&b"k"[..], &doc! {})]);
+    owner.register_prepared_writes(COLLECTION, [(&b"k"[..], &doc! {})]);
     drop(guard);
     Ok(())
 }
 
 fn checked<'a>(
-    owner: &mut Owner,
+    owner: &mut LockOwner,
     gate: &'a shuttle::sync::RwLock<()>,
 ) -> Result<shuttle::sync::RwLockReadGuard<'a, ()>> {
     let document = doc! {};
@@ -279,7 +279,7 @@ fn a_transaction_that_retries_with_its_original_age_succeeds_in_every_schedule()
             let section = section.clone();
             let work = move |manager: LockManager| {
                 let mut owner = manager.begin();
-                let transaction = |owner: &mut Owner| -> Result<()> {
+                let transaction = |owner: &mut LockOwner| -> Result<()> {
                     for lock in locks {
                         owner.lock(lock, Exclusive, Deadline::NEVER)?;
                     }
@@ -378,17 +378,17 @@ fn transactions_of_every_kind_end_and_leave_nothing_in_every_schedule() {
 
 #[test]
 fn a_suspended_call_that_is_cancelled_while_its_lock_is_released_never_hangs() {
-    use crate::host::suspension::{self, Resumable, repeatable};
+    use crate::host::suspension::{self, ResumableCall, repeatable};
     explore(500, || {
         let manager = manager();
         let mut holder = manager.begin();
         holder.lock(7, Exclusive, Deadline::NEVER).unwrap();
         // Like a write outside of transactions, the call keeps its owner while it waits.
-        let call = Resumable::new(thread::yield_now);
+        let call = ResumableCall::new(thread::yield_now);
         let wait = || {
             let mut owner = manager.begin();
             owner.lock(7, Exclusive, Deadline::NEVER).unwrap_err();
-            suspension::keep(owner);
+            suspension::stash(owner);
         };
         assert!(call.run(|| repeatable(wait)).is_none());
         let cancel = move |_| {
