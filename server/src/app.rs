@@ -102,7 +102,7 @@ impl App {
         App::with_access(db, Arc::new(access), None, &limits)
     }
 
-    /// Serves `db` as `access` allows it. A node of a cluster has a `contact` with the others.
+    /// Serves `db` as `access` allows it. A node of a cluster has a `cluster_contact` with the others.
     pub fn with_access(
         db: Db,
         access: Arc<Authenticator>,

@@ -2,13 +2,13 @@
 //! explains them. If none does, it reports the cycle of dependencies that rules one out.
 //!
 //! ```text
-//!   Recorder ──► History ──► versions: order of changes per key; reads that no order explains
+//!   recorder ──► history ──► versions: order of changes per key; reads that no order explains
 //!   notation ──►    │            │
 //!                   │            ▼
 //!                   └──────► graph: which transaction must precede which, and why
 //!                                │
 //!                                ▼
-//!                            cycles: the shortest of each kind ──► Report
+//!                            cycles: the shortest of each kind ──► AnomalyReport
 //! ```
 //!
 //! The theory is Adya's ("Weak Consistency: A Generalized Theory and Optimistic Implementations for Distributed

@@ -42,8 +42,9 @@ struct PredicateRuns<'h> {
     leaves: HashMap<&'h str, usize>,
     /// Keys with several runs.
     multi_run_keys: Vec<(&'h str, Vec<Run>)>,
-    /// Offset of the tree over `single_run_keys` in the graph: tree node `n` is graph node `tree + n`. The root is node 1, and
-    /// the children of node `n` are `2n` and `2n + 1`. Nodes from `entering.len()` on are the leaves.
+    /// Offset of the tree over `single_run_keys` in the graph: tree node `n` is graph node `tree_offset + n`. The root
+    /// is node 1, and the children of node `n` are `2n` and `2n + 1`. Nodes from `single_run_keys.len()` on are the
+    /// leaves.
     tree_offset: usize,
 }
 

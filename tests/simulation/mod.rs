@@ -1,16 +1,17 @@
 //! A database on a simulated disk. Its whole environment is deterministic and follows from one seed.
 //!
 //! ```text
-//!   Script ──steps──▶ Session ──calls──▶ Db on SimDisk ──before every operation──▶ Moment
+//!   Script ──steps──▶ SimSession ─calls─▶ Db on SimDisk ──before every operation──▶ CrashPoint
 //!                        │                                                           │
-//!                        └── History: acknowledged effects, calls in doubt ──────────┤
+//!                        └── AckHistory: acknowledged effects, calls in doubt ───────┤
 //!                                                                                    ▼
-//!                     oracle: opens the crash image of that moment, compares it with the History
+//!                     oracle: opens the crash image of that moment, compares it with the AckHistory
 //! ```
 //!
-//! A [`Session`](session::Session) runs steps one after the other on a single thread. Next to the engine it maintains a
-//! simple [`Model`](model::Model) of the expected content. A [`Moment`](crash_points::CrashPoint) is the state of the disk
-//! before one operation, together with the history up to then. Any number of crash images can be made from it.
+//! A [`SimSession`](session::SimSession) runs steps one after the other on a single thread. Next to the engine it
+//! maintains a simple [`DatabaseModel`](model::DatabaseModel) of the expected content. A
+//! [`CrashPoint`](crash_points::CrashPoint) is the state of the disk before one operation, together with the history
+//! up to then. Any number of crash images can be made from it.
 //!
 //! The [`oracle`] alone decides whether a recovered state is valid. With A for the acknowledged effects, U for the
 //! unacknowledged ones and R for the recovered ones, it requires:

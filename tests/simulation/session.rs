@@ -204,7 +204,7 @@ impl SimSession {
         }
     }
 
-    /// Compares a response with the plan. The first `known` effects are already acknowledged.
+    /// Compares a response with the plan. The first `acknowledged` effects are already acknowledged.
     fn check_result(
         &mut self,
         db: &Db,

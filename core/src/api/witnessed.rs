@@ -31,7 +31,7 @@ pub struct WitnessWait {
 }
 
 impl WitnessWait {
-    /// Begins the time limit. `is_served` is false if no server runs that would ask the witnesses.
+    /// Begins the time limit. `has_server` is false if no server runs that would ask the witnesses.
     pub fn begin(has_server: bool) -> Self {
         let host = Host::real();
         let deadline_us =

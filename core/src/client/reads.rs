@@ -128,7 +128,7 @@ impl ReadBalancer {
         }
     }
 
-    /// Returns the headers for reads that ask for `reads`.
+    /// Returns the headers for reads that ask for `consistency`.
     pub fn read_headers(&self, consistency: Reads) -> Result<ReadHeaders> {
         let consistency = consistency.to_string().parse();
         let consistency =

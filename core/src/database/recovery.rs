@@ -162,7 +162,7 @@ pub(super) fn open(dir: &Path, options: &Options) -> Result<RecoveredShard> {
             let position = restart.collections.get(&descriptor.id);
             descriptor.truncate_indexes(position.map_or(0, |position| position.end_seq));
             if restart.lost_erasures.get(&descriptor.id).is_some_and(Positions::is_all) {
-                // It was purged after the restored state. `begin_incarnation` logs this.
+                // It was purged after the restored state. `begin_log_generation` logs this.
                 descriptor.status = CollectionStatus::Purged;
             }
         }

@@ -33,7 +33,7 @@ struct LeafEntry {
 #[derive(Debug)]
 pub(super) struct BlockInspection {
     /// The readable leaves, without the header leaf. A leaf with an unreadable body has
-    /// [`super::Slot::Skipped`].
+    /// [`super::BodySlot::Skipped`].
     pub leaves: Vec<StoredLeaf>,
     /// Leaf hashes by position in the block; `None` for unreadable leaves.
     pub hashes: Vec<Option<Hash>>,

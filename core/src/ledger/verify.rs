@@ -109,7 +109,7 @@ type FaultSink<'a> = &'a mut dyn FnMut(LedgerFault);
 type BlockSink<'a> = &'a mut dyn FnMut(&[StoredLeaf]) -> Result<()>;
 
 /// Verifies `ledger` up to its current end. `on_block` is called with all readable leaves in order
-/// (with [`super::Slot::Skipped`] if only the body is lost), `on_fault` with every fault, and
+/// (with [`super::BodySlot::Skipped`] if only the body is lost), `on_fault` with every fault, and
 /// `progress` with the number of processed leaves.
 ///
 /// An error means that the disk failed or that `from_block` does not exist; faults of the ledger

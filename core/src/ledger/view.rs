@@ -52,7 +52,7 @@ pub(super) struct TailSegment {
 }
 
 /// One state of the ledger.
-/// It is published through `Store::view`. A writer changes only its own copy.
+/// It is published through `LedgerFiles::view`. A writer changes only its own copy.
 #[derive(Clone, Debug)]
 pub(super) struct LedgerView {
     /// The position after the last appended block, which may not be synced yet.

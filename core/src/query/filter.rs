@@ -35,13 +35,13 @@ use crate::error::Result;
 /// A condition that selects records of a collection.
 ///
 /// ```
-/// use blockdb::hosting::collections::{Encoded, Filter};
+/// use blockdb::hosting::collections::{EncodedRecord, Filter};
 /// use blockdb::doc;
 ///
 /// let filter = Filter::parse(&doc! { "size": { "$gte": 1000 }, "tags": "new" }.to_object())?;
 /// let document = doc! { "size": 1200, "tags": ["new", "red"] };
 /// let provenance = Default::default();
-/// assert!(filter.check(&Encoded { key: "k", seq: 1, time_us: 0, provenance, document: &document })?);
+/// assert!(filter.check(&EncodedRecord { key: "k", seq: 1, time_us: 0, provenance, document: &document })?);
 /// # Ok::<(), blockdb::Error>(())
 /// ```
 #[derive(Clone, Debug, PartialEq)]

@@ -270,7 +270,7 @@ impl IndexFields {
         Ok(key)
     }
 
-    /// One key for each element of the array at field `at`, and one for the whole array.
+    /// One key for each element of the array at field `array_index`, and one for the whole array.
     fn array_keys(&self, mut values: Vec<&Value>, array_index: usize) -> Result<Vec<Vec<u8>>> {
         let array = values[array_index];
         let elements = array.as_array().unwrap_or(&[]);

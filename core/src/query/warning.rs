@@ -68,9 +68,9 @@ impl Warning {
 /// ```
 /// # let db = blockdb::Db::open(":memory:")?;
 /// # let payments = db.create_collection("payments", Default::default())?;
-/// use blockdb::{Tally, doc};
+/// use blockdb::{QueryWarnings, doc};
 /// payments.insert_many([doc! { "amount": "30.00" }, doc! { "amount": "1,200.00" }])?;
-/// let tally = Tally::default();
+/// let tally = QueryWarnings::default();
 /// assert_eq!(payments.find(doc! { "amount": { "$gt": 20 } })?.tallying(&tally).count()?, 1);
 /// assert_eq!(tally.take()[0].count, 1);
 /// # Ok::<(), blockdb::Error>(())

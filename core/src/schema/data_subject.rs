@@ -185,7 +185,7 @@ impl<'s> SubjectMarks<'s> {
     }
 
     /// Follows the declared names along the words between the dots of `name`, from an object with the subschemas
-    /// `applied`. Returns the subschemas of the names that end with it, and the names that continue in its value.
+    /// `applicable`. Returns the subschemas of the names that end with it, and the names that continue in its value.
     fn match_dotted_name<'m>(
         &'m self,
         applicable: &[SubschemaId],

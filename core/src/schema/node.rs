@@ -27,7 +27,7 @@ pub(super) struct SchemaNode {
     pub(super) types: TypeSet,
     /// The types that `type` alone accepts. String then includes binary and timestamp.
     pub(super) declared_types: TypeSet,
-    /// Whether `format` affects `kinds`.
+    /// Whether `format` affects `types`.
     pub(super) has_format: bool,
     /// The length of strings in code points, and of binary data in bytes.
     pub(super) length: CountRange,
@@ -105,7 +105,7 @@ pub(super) struct DefaultValue {
 }
 
 impl SchemaNode {
-    /// A node that accepts all values of `kinds`.
+    /// A node that accepts all values of `types`.
     pub(super) fn with_types(types: TypeSet) -> SchemaNode {
         SchemaNode { types, declared_types: types, ..SchemaNode::default() }
     }
@@ -115,7 +115,7 @@ impl SchemaNode {
         vec![SchemaNode::with_types(TypeSet::ALL), SchemaNode::with_types(TypeSet::NONE)]
     }
 
-    /// The violated keyword for a value whose type `kind` is not in `kinds`.
+    /// The violated keyword for a value whose type `kind` is not in `types`.
     pub(super) fn type_keyword(&self, kind: TypeSet) -> &'static str {
         if self.has_format && self.declared_types.intersects(kind) { "format" } else { "type" }
     }

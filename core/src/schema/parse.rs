@@ -53,7 +53,7 @@ struct SchemaParser<'s, 'f> {
 
 impl<'s> SchemaParser<'s, '_> {
     fn read(&mut self, id: SubschemaId, source: &'s Object) {
-        // Store each keyword in the subschema `at`. An invalid value is recorded as a fault, and the
+        // Store each keyword in the subschema `id`. An invalid value is recorded as a fault, and the
         // loop continues.
         for (word, value) in source.iter() {
             match word {

@@ -60,7 +60,7 @@ pub(super) struct Subschema<'s> {
     pub(super) declared_types: TypeSet,
     /// The types that `type` and `format` accept together.
     pub(super) types: TypeSet,
-    /// Whether `format` affects `kinds`.
+    /// Whether `format` affects `types`.
     pub(super) has_format: bool,
     pub(super) length: CountRange,
     pub(super) minimum: Option<NumberBound>,

@@ -44,7 +44,7 @@
 //! Lock order:
 //! 1. key locks (`transaction::locks`)
 //! 2. `admin_lock` or `access_admin_lock`
-//! 3. a collection's lock (`gate`)
+//! 3. a collection's lock (`collection_lock`)
 //! 4. the committer's queue, then the commit state
 //! 5. a collection's `progress`
 //! 6. `sealing`, `pending_records` and `lsm_state`

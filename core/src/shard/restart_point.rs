@@ -5,7 +5,7 @@
 //! collection `id 16` and its ledger position. Optional sections follow. Each has a flag among the incompatible
 //! features in the header. They are stored in this order:
 //! - feature 2, signed checkpoints: `count u32`, then per collection `id 16, size u64, root 32`;
-//! - feature 4, results of requests: see `encode_requests`;
+//! - feature 4, results of requests: see `RequestResults`;
 //! - feature 8, the folder is a copy: `state u8, incarnation u64`;
 //! - feature 16, the node belongs to a cluster: see `shard/member.rs`;
 //! - feature 32, there are erased records: `count u32`, then per collection `id 16, removed_seq u64, runs u32`, and

@@ -14,8 +14,8 @@ pub(crate) const AMAZON: &str = "amazon";
 /// A file of credentials has a few lines.
 const CREDENTIALS_BYTES_MAX: usize = 64 << 10;
 
-/// Options of [`Place::open`](crate::Place::open). Each is for buckets. The variables of AWS in the environment
-/// replace those that are `None`.
+/// Options of [`ObjectStorage::open`](crate::ObjectStorage::open). Each is for buckets. The variables of AWS in the
+/// environment replace those that are `None`.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct PlaceOptions {
     /// The URL of an S3-compatible service. Otherwise `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL` or that of Amazon.

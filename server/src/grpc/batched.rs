@@ -141,7 +141,7 @@ fn cbor_of(item: &v1::Item) -> Option<Bytes> {
     }
 }
 
-/// Converts the result of an insert. The client has the document `sent`, so it is returned only if the defaults of the
+/// Converts the result of an insert. The client has `sent_document`, so it is returned only if the defaults of the
 /// schema were added to it.
 fn encode_result(
     outcome: InsertOutcome,

@@ -169,7 +169,7 @@ pub fn strict_object(fields: Value) -> Value {
     schema
 }
 
-/// A page with a list of `of` in `field`.
+/// A page with a list of `item` in `field`.
 pub fn page(field: &str, item: Value) -> Value {
     let mut fields = json!({ "next_cursor": optional_text() });
     fields[field] = list(item);

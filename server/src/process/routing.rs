@@ -46,7 +46,7 @@ struct Dispatcher {
 }
 
 impl ServerRouter {
-    /// The routes of `running`. A node of a cluster has `groups`.
+    /// The routes of `server`. A node of a cluster has `groups`.
     pub fn new(server: &Arc<ServerContext>, groups: Option<Arc<GroupManager>>) -> Self {
         let dispatcher = Arc::new(Dispatcher::new(server.clone(), groups));
         let http_dispatcher = dispatcher.clone();

@@ -54,8 +54,8 @@ impl CommitNotifier {
         Ok(listener)
     }
 
-    /// Waits for a commit after the one with the number `seen`, for a limited time. Returns the number of the newest
-    /// one.
+    /// Waits for a commit after the one with the number `last_seen`, for a limited time. Returns the number of the
+    /// newest one.
     #[allow(clippy::disallowed_methods)] // Servers use the real clock.
     fn wait_for_commit(&self, last_seen: u64) -> u64 {
         let Some(signal) = &self.signal else {

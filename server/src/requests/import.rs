@@ -18,7 +18,7 @@ const DECODE_ERRORS_MAX: usize = 100;
 
 /// Decodes the items of a request.
 pub trait ImportDecoder {
-    /// Returns the next element, or `None` at the end. An error ends the import. `patience` returns how long the
+    /// Returns the next element, or `None` at the end. An error ends the import. `wait_max` returns how long the
     /// decoder may wait for the client before it must return a pause.
     fn decode(&mut self, wait_max: impl Fn() -> Option<Duration>) -> Result<Option<ImportElement>>;
 }

@@ -222,7 +222,7 @@ fn has_ended(process: &mut Child) -> bool {
     process.try_wait().unwrap().is_some()
 }
 
-/// Whether the file `postmaster.pid` at `path` belongs to the process `id`, and reports that it is ready.
+/// Whether the file `postmaster.pid` at `path` belongs to the process `pid`, and reports that it is ready.
 fn accepts_connections(path: &Path, pid: u32) -> bool {
     let state = fs::read_to_string(path).unwrap_or_default();
     let lines: Vec<&str> = state.lines().map(str::trim).collect();

@@ -117,7 +117,7 @@ fn compile(target: &Path, rustc: &Path, mut args: Vec<OsString>) -> anyhow::Resu
     Ok(ExitCode::SUCCESS)
 }
 
-/// The commands that do what `rustc` would do with `words`, and run all checks of this crate.
+/// The commands that do what `rustc` would do with `args`, and run all checks of this crate.
 pub fn commands_with_lints(
     target: &Path,
     rustc: &Path,

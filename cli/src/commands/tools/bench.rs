@@ -156,7 +156,7 @@ fn document(number: u64) -> Document {
     }
 }
 
-/// Calls `call` repeatedly for `time` on each of `threads` threads. `call` returns the number of records it
+/// Calls `call` repeatedly for `duration` on each of `threads` threads. `call` returns the number of records it
 /// processed.
 fn measure_calls(
     test: &'static str,

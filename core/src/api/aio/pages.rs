@@ -104,7 +104,7 @@ pub(super) struct Pages<T> {
 }
 
 impl<T: Send + 'static> Pages<T> {
-    /// Reads nothing until the first poll. `read` runs again from its beginning after a wait without a thread.
+    /// Reads nothing until the first poll. `read_page` runs again from its beginning after a wait without a thread.
     pub fn new(read_page: impl FnMut(usize) -> Result<StreamPage<T>> + Send + 'static) -> Self {
         let read_page: ReadPageFn<T> = Box::new(read_page);
         let read_page = Some(Arc::new(Mutex::new(read_page)));

@@ -15,8 +15,8 @@ fn time_us(bound: LogBound) -> Option<i64> {
 
 impl Collection {
     /// Returns the reasons why the state at an earlier time can differ from the table that the collection follows.
-    /// Call it before [`Collection::get_as_of`] or a scan; queries put the same into their [`Tally`](crate::Tally).
-    /// Other collections, and other moments than times, have no warnings.
+    /// Call it before [`Collection::get_as_of`] or a scan; queries put the same into their
+    /// [`QueryWarnings`](crate::QueryWarnings). Other collections, and other moments than times, have no warnings.
     ///
     /// ```
     /// # let db = blockdb::Db::open(":memory:")?;

@@ -1,7 +1,7 @@
 //! What changed between two revisions of a key, or between two moments of a collection.
 //!
 //! ```text
-//!   revisions, by key ──▶ Comparison (one per key) ──▶ Change: added, changed or ended
+//!   revisions, by key ──▶ comparison (one per key) ──▶ Change: added, changed or ended
 //!   erasures in the log ─────────────────────────────▶ Change: erased
 //! ```
 //!

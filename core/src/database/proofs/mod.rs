@@ -75,7 +75,7 @@ pub struct LeafInclusion {
 }
 
 impl LeafInclusion {
-    /// Reads the path of `leaf` in the tree of `note`, without verifying it.
+    /// Reads the path of `leaf` in the tree of `checkpoint`, without verifying it.
     fn new(
         view: CollectionView,
         leaf: StoredLeaf,

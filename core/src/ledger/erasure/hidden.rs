@@ -1,5 +1,6 @@
 //! Erased records whose documents are still in files. From the moment of the erasure, every reader gets
-//! [`Slot::Erased`](crate::ledger::format::leaf::BodySlot::Erased) for them, as if the files had been rewritten already.
+//! [`BodySlot::Erased`](crate::ledger::format::leaf::BodySlot::Erased) for them, as if the files had been rewritten
+//! already.
 //!
 //! ```text
 //!   hide ──▶ readers see no document ──▶ `rewrite.rs` rewrites the segments ──▶ unhide

@@ -1,6 +1,6 @@
-//! Removes the documents of hidden records ([`Hidden`](super::hidden::HiddenRecords)) from the segments. A segment that
-//! contains some is written again, with their slots erased. Leaf frames and all other blocks are copied as they are,
-//! so every leaf, root and proof stays valid. The new file replaces the old one by a rename.
+//! Removes the documents of hidden records ([`HiddenRecords`](super::hidden::HiddenRecords)) from the segments. A
+//! segment that contains some is written again, with their slots erased. Leaf frames and all other blocks are copied
+//! as they are, so every leaf, root and proof stays valid. The new file replaces the old one by a rename.
 //!
 //! ```text
 //!   blocks so far ──▶ blockchain_000002.dat.tmp ──sync──▶ │ lock appender │ later blocks, footer, sync, rename │ publish
@@ -10,8 +10,9 @@
 //! waiting.
 //!
 //! The blocks have other offsets in the new file. A restart point from before names an offset of the old one. So the
-//! file header says that the segment was written again, and `Store::resolve_end_offset` finds the end by the hash of the
-//! last block. Thus neither the restart point nor the segment depends on the order in which they are replaced.
+//! file header says that the segment was written again, and `LedgerFiles::resolve_end_offset` finds the end by the
+//! hash of the last block. Thus neither the restart point nor the segment depends on the order in which they are
+//! replaced.
 //!
 //! Before a block loses a document, it is hashed and compared with the tree (`purge.rs` explains why).
 

@@ -191,7 +191,7 @@ impl ValueTest {
     }
 
     /// Whether each of `rows` is accepted. Appends the positions of those that only their records can decide to
-    /// `unsure`.
+    /// `undecided_positions`.
     fn evaluate_stripe(
         &self,
         stripe: &Stripe,

@@ -6,7 +6,7 @@
 //!                                                           ▼
 //!   raft/wal_0000000008.log  [entry 6][entry 7][vote][truncate at 6][entry 6']…
 //!                                                           │
-//!   replication, applying ◄── LogReader ◄── newest entries: memory; older entries: disk
+//!   replication, applying ◄── RaftLogReadHandle ◄── newest entries: memory; older entries: disk
 //! ```
 //!
 //! Guarantees of the log:

@@ -33,7 +33,7 @@ pub(super) struct LeafBytes {
 }
 
 /// The use of the fields of a collection since the database was opened.
-/// The mutex `Columns::demand` guards it.
+/// The mutex `CollectionColumns::demand` guards it.
 #[derive(Debug, Default)]
 pub(super) struct ColumnDemand {
     /// The remembered fields. From `TRACKED_FIELDS_MAX` on, a new one replaces the least recently used

@@ -12,8 +12,8 @@ use crate::shard::entry::idempotency::{IdempotencyKey, RequestResult};
 use crate::shard::prepared::TxnId;
 
 impl IdempotencyKey {
-    /// Executes the request with this id. If it was executed before, calls `on_duplicate` with the stored result.
-    /// Otherwise calls `execute`, which has to commit a batch with this id. Waits up to `wait_ms` while another
+    /// Executes the request with this id. If it was executed before, calls `again` with the stored result.
+    /// Otherwise calls `act`, which has to commit a batch with this id. Waits up to `wait_ms` while another
     /// request is in progress on the request slot, then fails with `conflict`. Errors are not stored, so a repeated
     /// request is executed again after an error.
     pub fn execute_once<T>(

@@ -47,7 +47,7 @@ impl Proposal {
     }
 
     /// Returns the numbers of records of this batch and its successors, in the order of
-    /// [`Committed::first_seqs`](crate::shard::commit::committer::CommitOutcome::first_seqs).
+    /// [`CommitOutcome::first_seqs`](crate::shard::commit::committer::CommitOutcome::first_seqs).
     pub fn record_counts(&self) -> Vec<u64> {
         let all = std::iter::once(self).chain(&self.successors).flat_map(Proposal::parts);
         all.map(|(_, records)| records as u64).collect()

@@ -35,7 +35,7 @@ pub struct WorkerHealth {
 struct Worker {
     /// The name of its thread, for errors.
     name: &'static str,
-    /// True from `register` until `ended`, also while the worker is idle.
+    /// True from `register` until `mark_stopped`, also while the worker is idle.
     is_running: bool,
     /// When the worker began its current work, in monotonic microseconds. `None` if it is idle.
     busy_since_us: Option<u64>,

@@ -101,7 +101,7 @@ pub struct PrepareParams {
     pub primary: u32,
     /// The participant that this shard is.
     pub local_shard: u32,
-    /// All participants in ascending order, including `home` and `own`.
+    /// All participants in ascending order, including `primary` and `local_shard`.
     pub participants: Vec<u32>,
 }
 

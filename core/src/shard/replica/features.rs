@@ -1,5 +1,5 @@
 //! The parts of a descriptor that earlier programs cannot apply. Each is refused until all nodes can read its level
-//! (`level.rs`).
+//! (`shard/environment/feature_level.rs`).
 
 use crate::collection::Descriptor;
 use crate::error::Result;

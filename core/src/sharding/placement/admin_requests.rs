@@ -27,9 +27,9 @@ pub struct NewGroups {
     pub count: u32,
     /// The number of replicas of each. By default 3, or as many as there are nodes.
     pub replicas: Option<u32>,
-    /// See [`Group::leader_region`].
+    /// See [`LayoutGroup::leader_region`].
     pub leader_region: Option<String>,
-    /// See [`Group::election_ms`].
+    /// See [`LayoutGroup::election_ms`].
     pub election_ms: Option<u32>,
 }
 

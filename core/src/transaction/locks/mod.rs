@@ -5,13 +5,13 @@
 //!
 //! ```text
 //!                 ┌── free or compatible ──► table: 64 stripes of small maps
-//!   Owner.lock ───┤
-//!                 └── busy ──► waits (one mutex): queue, search for a cycle ──► sleep ◄─ outcome
+//!   LockOwner ────┤
+//!                 └── busy ──► wait_queues (one mutex): search for a cycle ───► sleep ◄─ outcome
 //!                                                        │ found                           ▲
 //!                                                        └─► abort the youngest            │
-//!   Owner dropped ──► table: remove the lock; if others wait: grant it to the next ────────┘
+//!   owner dropped ──► table: remove the lock; if others wait: grant it to the next ────────┘
 //!
-//!   add_predicate ──► slot of the collection ◄── check_writes ──► Blocked ──► wait_for
+//!   add_predicate ──► slot of the collection ◄── check_writes ──► PredicateConflict ──► wait_for
 //! ```
 //!
 //! Properties:
@@ -50,7 +50,7 @@
 //! - Register a predicate while holding the gate exclusively, and take the snapshot to read from
 //!   before releasing the gate. A writer holds the gate shared from its check until its commit is
 //!   visible. So each write is either in the snapshot or checked against the predicate. Then wait
-//!   for the transactions that are prepared in this snapshot (`Readers::wait_for_range`), because they
+//!   for the transactions that are prepared in this snapshot (`PreparedBarrier::wait_for_range`), because they
 //!   may be committed already.
 //! - If a transaction over several shards releases its gates between the check of its writes and its
 //!   prepare, it registers the writes with [`LockOwner::register_prepared_writes`] before. From the prepare on, scans

@@ -57,7 +57,7 @@ struct SavedProgress {
 }
 
 impl BlockingBucket {
-    /// Opens the storage at `address`. See [`Place::open`].
+    /// Opens the storage at `address`. See [`ObjectStorage::open`].
     pub fn open(address: &str, options: &PlaceOptions) -> Result<BlockingBucket> {
         let storage = ObjectStorage::open(address, options)?;
         let address = storage.to_string();

@@ -98,14 +98,14 @@ struct HourExpectation {
 /// The state of one series.
 ///
 /// ```
-/// use blockdb_unusual::{Detector, Quantity};
+/// use blockdb_unusual::{Detector, SeriesKind};
 ///
-/// let mut logins = Detector::new(Quantity::Count { step_s: 3600, rise_min: 100.0 }, 0);
+/// let mut logins = Detector::new(SeriesKind::Count { step_s: 3600, rise_min: 100.0 }, 0);
 /// for hour in 0..240 {
 ///     assert_eq!(logins.observe(hour * 3600, 500.0), None);
 /// }
 /// let silence = logins.observe(240 * 3600, 0.0).unwrap();
-/// assert_eq!((silence.seen, silence.usual, silence.is_strong), (0.0, 500.0, true));
+/// assert_eq!((silence.observed, silence.baseline, silence.is_strong), (0.0, 500.0, true));
 /// ```
 #[derive(Clone, Debug)]
 pub struct Detector {

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!   checks ──┐                      ┌─▶ /health/ready
-//!   sample ──┼─▶ Report ──▶ alerts ─┼─▶ /metrics
+//!   sample ──┼─▶ report ──▶ alerts ─┼─▶ /metrics
 //!   counts ──┘                      └─▶ the log, when an alert is raised or cleared
 //! ```
 

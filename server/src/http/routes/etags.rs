@@ -92,7 +92,7 @@ pub fn parse_precondition(
     })
 }
 
-/// The revisions that the value `held` of `If-Match` or `If-None-Match` names.
+/// The revisions that the `value` of `If-Match` or `If-None-Match` names.
 fn parse_revisions(header: &HeaderName, value: &str) -> Result<Vec<KnownRevision>> {
     if let Some(revision) = parse_revision(value) {
         return Ok(vec![KnownRevision::Revision(revision)]);

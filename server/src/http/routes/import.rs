@@ -213,7 +213,7 @@ struct LineReader {
     bytes_max: usize,
     /// The memory of the current line.
     quota: BodyQuota,
-    /// The limits at the start of the request, against which `room` is checked.
+    /// The limits at the start of the request, against which `quota` is checked.
     limits: Limits,
     /// Why the rest of the body was not read.
     fatal_error: Option<Error>,

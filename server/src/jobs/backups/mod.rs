@@ -69,8 +69,8 @@ pub struct BackupScheduler {
 /// The results of backups so far. Times are microseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BackupStatus {
-    /// The settings that this state belongs to. Other ones reset everything except `made` and
-    /// `failed`.
+    /// The settings that this state belongs to. Other ones reset everything except `success_count` and
+    /// `failure_count`.
     settings: BackupSettings,
     /// When these settings came into force.
     configured_us: i64,

@@ -59,7 +59,7 @@ pub struct BackupPlan {
 }
 
 /// What this process knows about the local copy, so that unchanged files are not read again.
-/// The mutex `Backups::run_lock` guards it.
+/// The mutex `BackupScheduler::run_lock` guards it.
 #[derive(Debug, Default)]
 pub struct LocalCopyCache {
     /// The number of the backup that the copy equals, or continues if storing the next one has failed.
@@ -108,7 +108,7 @@ impl BackupPlan {
         }))
     }
 
-    /// Backups in `place`, as if it were a bucket.
+    /// Backups in `object_store`, as if it were a bucket.
     #[cfg(test)]
     pub fn for_test(object_store: ObjectStorage, local_copy: std::path::PathBuf) -> BackupPlan {
         let schedule = BackupCadence::Every(3_600_000_000);

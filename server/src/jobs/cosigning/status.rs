@@ -91,7 +91,7 @@ impl WitnessStatus {
         self.address.key.name()
     }
 
-    /// Whether to ask the witness now about the checkpoint `signed` of the collection `id`.
+    /// Whether to ask the witness now about the checkpoint `head` of the collection `id`.
     pub fn is_due(&self, id: CollectionId, head: TreeHead, now: Instant) -> bool {
         let is_due = |log: &CosignProgress| {
             let refused = log.failure.as_ref().and_then(|failure| failure.refused);
@@ -107,7 +107,7 @@ impl WitnessStatus {
         self.logs().get(&id).is_some_and(|log| log.is_in_flight)
     }
 
-    /// Whether the witness has cosigned the checkpoint `signed` of the collection `id`.
+    /// Whether the witness has cosigned the checkpoint `head` of the collection `id`.
     pub fn has_cosigned(&self, id: CollectionId, head: TreeHead) -> bool {
         self.logs().get(&id).is_some_and(|log| log.last_cosigned == Some(head))
     }
@@ -123,7 +123,7 @@ impl WitnessStatus {
         CosignGuard { witness: self.clone(), id }
     }
 
-    /// Records that the database has its cosignature of the checkpoint `signed`.
+    /// Records that the database has its cosignature of the checkpoint `head`.
     pub fn record_stored(&self, id: CollectionId, head: TreeHead) {
         let mut logs = self.logs();
         let log = logs.entry(id).or_default();
@@ -133,14 +133,14 @@ impl WitnessStatus {
         }
     }
 
-    /// Records that it has cosigned the checkpoint `signed` of the collection `id`.
+    /// Records that it has cosigned the checkpoint `head` of the collection `id`.
     pub fn record_cosigned(&self, id: CollectionId, head: TreeHead) {
         self.status.count_success();
         self.record_stored(id, head);
         self.status.resume();
     }
 
-    /// Records that it has not cosigned the checkpoint `signed` of the collection `id`, which is called `collection`.
+    /// Records that it has not cosigned the checkpoint `head` of the collection `id`, which is called `collection`.
     pub fn record_failure(
         &self,
         id: CollectionId,

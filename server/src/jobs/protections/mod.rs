@@ -88,7 +88,7 @@ pub struct NodeProtections {
 }
 
 impl ProtectionState {
-    /// The protections of a server with the settings `own`, before its first round.
+    /// The protections of a server with the settings `local`, before its first round.
     pub fn new(local: Arc<Config>) -> ProtectionState {
         let settings = Mutex::new(SettingSources { local, inherited: InheritedSettings::new() });
         ProtectionState {
@@ -134,7 +134,7 @@ fn parse(record: Option<&Document>) -> Result<RequiredProtections> {
     record.map_or_else(|| Ok(RequiredProtections::default()), Document::deserialize)
 }
 
-/// Whether a server of `database` with the settings `own` demands tokens.
+/// Whether a server of `database` with the settings `local` demands tokens.
 pub fn demands_tokens(database: &Database, local: &Config) -> Result<bool> {
     let is_waived = local.server.give_up.contains(&Protection::Tokens);
     Ok(local.auth.required || !is_waived && required_by(database)?.enforces_tokens)

@@ -162,7 +162,7 @@ fn unpublished_checkpoints(db: &Db, published: &mut PublishedHeads) -> Vec<Newes
     all.filter(|newest| published.get(&newest.id) != Some(&newest.head)).collect()
 }
 
-/// Publishes the checkpoint `signed` or a newer one. Returns false if none of them can be read yet.
+/// Publishes the checkpoint `head` or a newer one. Returns false if none of them can be read yet.
 async fn publish_checkpoint(
     db: Db,
     object_store: &ObjectStorage,

@@ -209,7 +209,7 @@ pub enum BodyStage {
 /// The bytes of one request body. They count for the caller's tenant until this is dropped.
 #[derive(Debug)]
 pub struct TenantBodyQuota {
-    /// The pool whose `bodies` count these bytes. `None` if the caller has no tenant.
+    /// The pool whose `bodies_bytes` count these bytes. `None` if the caller has no tenant.
     tenant: Option<Arc<PermitPool>>,
     /// Selects the counter in `PermitPool::bodies_bytes`.
     stage: BodyStage,

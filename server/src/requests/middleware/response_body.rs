@@ -54,8 +54,8 @@ pub struct GuardedBody {
 }
 
 impl GuardedBody {
-    /// Wraps `body`, the response to a request. For a feed, `ending` completes when the server stops. After `deadline`
-    /// the client no longer waits.
+    /// Wraps `body`, the response to a request. For a feed, `shutdown` completes when the server stops. After
+    /// `deadline` the client no longer waits.
     pub fn new(
         body: Body,
         mut in_flight: InFlightRequest,

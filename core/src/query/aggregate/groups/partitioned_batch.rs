@@ -58,7 +58,7 @@ impl PartitionedBatch {
         self.by_partition.iter_mut().for_each(Vec::clear);
     }
 
-    /// Calls `visit` for each partition of `share` that has strings: with its number, its locked content, and the
+    /// Calls `visit` for each partition of `range` that has strings: with its number, its locked content, and the
     /// positions of these strings. Partitions that other workers have locked come last.
     pub fn for_each_locked<T>(
         &self,

@@ -77,7 +77,7 @@ pub(super) struct BatchBuffers {
 }
 
 /// The groups and pairs of the current pass. A partition is `None` while it is empty. The fields without a lock or
-/// an atomic change only with exclusive access to `Groups::partitions`.
+/// an atomic change only with exclusive access to `Aggregator::partitions`.
 pub(super) struct GroupPartitions {
     /// The partitions of `tables` that this pass covers.
     pub group_range: PartitionRange,

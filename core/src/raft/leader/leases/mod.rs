@@ -139,7 +139,7 @@ impl<C: GroupTypes> ReadLeases<C> {
         view: &LeaderView,
     ) -> Option<ReadLease> {
         let lease = self.grants.lock().grant(node, length, view, self.now())?;
-        // In this order: a change that is not in the log yet comes after `lease.from`, and waits for the holder.
+        // In this order: a change that is not in the log yet comes after `lease.start_index`, and waits for the holder.
         let (_, last_membership_index) = self.log.last_entry_and_membership();
         (last_membership_index <= view.membership_index).then_some(lease)
     }

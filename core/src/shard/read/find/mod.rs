@@ -5,9 +5,9 @@
 //! index provides the order, the sort keys.
 //!
 //! ```text
-//!   Plan ──► index entries ────────► records in batches, by position ──► newest? ──► filter ─┐
+//!   plan ──► index entries ────────► records in batches, by position ──► newest? ──► filter ─┐
 //!            or records themselves  ─────────────────────────────────────────────────────────┤
-//!            or columns (`column_scan.rs`) ──► rows that match, and records that may ──────────────┤
+//!            or columns (`column_scan.rs`) ──► rows that match, and records that may ────────┤
 //!                                                       ◄── order, limit, cursor ◄───────────┘
 //! ```
 //!

@@ -14,7 +14,7 @@ pub const BLOCK_BYTES: u32 = 4 << 10;
 #[derive(Clone, Copy)]
 pub enum Admission {
     Always,
-    /// A record: `BlockCache::is_wanted`.
+    /// A record: `BlockCache::should_admit`.
     IfWanted,
     /// A frame that was among this many misses.
     IfMissedAgain(u32),
