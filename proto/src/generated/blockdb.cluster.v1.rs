@@ -349,7 +349,7 @@ pub struct RecallRequest {
     /// The entry that set the members which the node knows.
     #[prost(message, optional, tag = "2")]
     pub members: ::core::option::Option<LogId>,
-    /// What the program of the node can read (`core/src/shard/replica/level.rs`). Nodes of earlier versions send 0. A node below
+    /// What the program of the node can read (`core/src/shard/environment/feature_level.rs`). Nodes of earlier versions send 0. A node below
     /// the level of the cluster is refused with `INVALID_ARGUMENT`.
     #[prost(uint64, tag = "3")]
     pub level: u64,
@@ -498,7 +498,7 @@ pub struct CallRequest {
     /// The cluster, the number of the node, and the group.
     #[prost(message, optional, tag = "1")]
     pub target: ::core::option::Option<Target>,
-    /// The name of the call, and its arguments (`core/src/groups/messages/calls.rs`).
+    /// The name of the call, and its arguments (`core/src/sharding/rpc/calls.rs`).
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
     #[prost(bytes = "bytes", tag = "3")]

@@ -53,6 +53,8 @@ fn of_rust(root: &Path, found: &mut BTreeSet<String>) {
         offered.extend(exported(&read(&verifier.join(module).join("mod.rs"))));
     }
     found.extend(offered.iter().map(|name| format!("rust {name}")));
+    let aliases: Vec<(&str, &str)> = offered.iter().filter_map(|it| it.split_once(" as ")).collect();
+    found.extend(aliases.iter().map(|(_, alias)| format!("rust {alias}")));
     for file in files(&source, "rs").into_iter().chain(files(&verifier, "rs")) {
         let is_of_aio =
             file.starts_with(source.join("api/aio")) || file.ends_with("api/aio/mod.rs");
@@ -85,6 +87,9 @@ fn of_rust(root: &Path, found: &mut BTreeSet<String>) {
             let variant = Some(name(inner)).filter(|it| it.starts_with(char::is_uppercase));
             if let Some(member) = public.or(variant).filter(|_| !is_hidden) {
                 found.insert(format!("rust {prefix}{owner}::{member}"));
+                for (_, alias) in aliases.iter().filter(|(name, _)| name == owner) {
+                    found.insert(format!("rust {prefix}{alias}::{member}"));
+                }
             }
             is_hidden = false;
         }
