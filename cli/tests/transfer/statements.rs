@@ -175,6 +175,17 @@ fn only_the_payments_of_a_statement_become_records() {
         "Date,Text,Amount\n2026-03-14,a,\"5.00\" \n2026-03-15,b,-1.50\n\n\"Date downloaded\" 04/06/2026, 6:29 PM\n",
         "Date,Text,Amount\n2026-03-14,a,5.00\n2026-03-15,b,-1.50\n,Total card bookings,3.50\n",
         "Start date,End date,Balance\n2026-03-01,2026-03-31,1.00\nDate,Text,Amount\n2026-03-14,a,5.00\n2026-03-15,b,-1.50\n",
+        "Date,Text,Amount,Balance\n2026-02-28,Money brought forward,,1.00\n2026-03-14,Balance transfer,5.00,6.00\n2026-03-15,b,-1.50,4.50\n2026-04-01,Saldo do przeniesienia,,4.50\n",
+        "No,Date,Text,Amount,Running Bal.\n1,2026-02-28,Beginning balance as of 02/28/2026,0.00,1.00\n2,2026-03-14,a,3.50,4.50\n3,2026-03-15,Balance inquiry,,4.50\n",
+        "Date,Text,Amount,Balance\n2026-03-01,Opening balance,5.00,5.00\n2026-03-15,b,-1.50,3.50\n",
+        "Date;Text;Amount\n2026-03-01;Saldo anterior;1,00\n2026-03-14;a;5,00\n2026-03-14;SALDO DO DIA;6,00\n2026-03-15;b;-1,50\n2026-03-15;SALDO DO DIA;4,50\n",
+        "# Columns: date,text,sum\nDate,Text,Amount\n2026-03-14,a,5.00(Cr)\n2026-03-15,b,1.50 Dr.\n",
+        "Date,Text,Amount\n2026-03-14,a,€5.00\n2026-03-15,b,-1.50 EUR\n",
+        "Date,Text,Amount\n2026/3/14 下午3:04:05,a,$5.00 CAD\n2026/3/15 上午9:00:00,b,-$1.50 CAD\n",
+        "Date acquired,Date sold,Amount\n2020-01-14,2026-03-14,5.00\n2021-01-14,2026-03-14,-1.50\n",
+        "Fecha,Text,Amount\n04/03/2026,a,5.00\n05/03/2026,b,-1.50\n",
+        "Kind,Fund,Date,Amount\nSummary,x,,3.50\nSell,x,2026-03-14,5.00\nSell,x,2026-03-15,-1.50\nUpdated:,2026-04-01,,\n",
+        "Date,Text,Code,Amount\n2026-03-14,a,x,5.00\n2026-03-15,b,y,-1.50\n,,,\n1,Rates can change,,\n",
         r#"{"account":7,"data":{"transactions":[{"date":"2026-03-14","Amount":"$1,005.00"},{"date":"2026-03-15","Amount":"-$1,001.50"}]}}"#,
     ];
     for (number, text) in files.into_iter().enumerate() {
@@ -185,6 +196,65 @@ fn only_the_payments_of_a_statement_become_records() {
     }
     let texts: Vec<Value> = documents(&shell, "c3").iter().map(|it| it["Text"].clone()).collect();
     assert_eq!(texts, ["a goes on", "Inn \"Sun\""]);
+}
+
+#[test]
+fn one_answer_decides_all_columns_with_several_currencies() {
+    let shell = Shell::new();
+    shell.write("a.csv", "Price,Value,Fees\n$1.50,$3.00,$0.10\n6.00 PLN,12.00 PLN,0.40 PLN\n");
+    choose(&shell, "c a.csv", 0);
+    assert_eq!(documents(&shell, "c")[1], json!({ "Price": 6.0, "Value": 12.0, "Fees": 0.4 }));
+}
+
+#[test]
+fn a_balance_above_the_table_or_the_language_shows_that_a_point_separates_thousands() {
+    let shell = Shell::new();
+    shell.write("a.csv", "Stand:;3.600,00 €\n\nDate;Text;Amount\n14.03.2026;a;1.000\n");
+    shell.write("b.csv", "Text;Betrag\na;1.000\n");
+    shell.ok("blockdb import a a.csv && blockdb import b b.csv");
+    assert_eq!(documents(&shell, "a")[0]["Amount"], 1000);
+    assert_eq!(documents(&shell, "b")[0]["Betrag"], 1000);
+}
+
+#[test]
+fn different_payments_show_the_order_of_a_date_but_a_regular_one_does_not() {
+    let shell = Shell::new();
+    for (number, notation) in ["0N/03/2026", "03/0N/2026", "26-03-1N"].into_iter().enumerate() {
+        let table = |texts: [&str; 3]| {
+            let rows = ["1", "2", "3"]
+                .into_iter()
+                .zip(texts)
+                .map(|(day, text)| format!("{},{text},1.50\n", notation.replace('N', day)));
+            format!("Date,Text,Amount\n{}", String::from_iter(rows))
+        };
+        shell.write("a.csv", table(["Rent January", "Rent February", "Rent March"]));
+        choose(&shell, &format!("regular{number} a.csv"), 0);
+        shell.write("a.csv", table(["Tea", "Bus", "Rent"]));
+        shell.ok(&format!("blockdb import c{number} a.csv"));
+        assert_eq!(
+            shell.ok(&format!("blockdb aggregate c{number} --per month")),
+            "time,count\n2026-03,3\n"
+        );
+    }
+}
+
+#[test]
+fn a_note_has_the_command_that_chooses_the_other_date() {
+    let shell = Shell::new();
+    shell.write("a.csv", "Date,Post date,Amount\n03/31/2026,04/13/2026,1.50\n");
+    let notes = shell.run("blockdb import c a.csv").stderr;
+    shell.ok(notes.split_once("instead: ").unwrap().1.lines().next().unwrap());
+    assert_eq!(shell.ok("blockdb aggregate c --per month"), "time,count\n2026-04,1\n");
+}
+
+#[test]
+fn a_log_has_the_time_of_its_logger_and_keeps_floats_with_another_last_digit() {
+    let shell = Shell::new();
+    shell.write("log", r#"{"@t":"2026-03-14T09:00:00Z","OrderDate":"2025-01-01","ms":204.45250000000002,"id":"\"12345678901234567.89"}"#);
+    assert_eq!(shell.json("import c log", 0)[0]["rounded"], 1);
+    assert_eq!(shell.ok("blockdb aggregate c --per month"), "time,count\n2026-03,1\n");
+    shell.write("money", "{\"n\":999999999999999.01}\n{\"n\":0.1234567890123456789}\n{\"n\":1}\n");
+    assert_eq!(shell.json("import d money", 1)[0]["rejected"], 2);
 }
 
 #[test]

@@ -39,11 +39,16 @@ const NAMES: [&str; 14] = [
     "stamp",
 ];
 /// Whole names that are too short to be looked for as parts.
-const SHORT_NAMES: [&str; 6] = ["at", "@t", "dt", "ts", "t", "when"];
+const SHORT_NAMES: [&str; 10] =
+    ["at", "@t", "dt", "ts", "t", "when", "msec", "tsms", "tsns", "start"];
+/// The names under which loggers write the time of a line. Its other times belong to the message.
+const LOGGED: [&str; 8] =
+    ["eventtime", "@timestamp", "timestamp", "time", "asctime", "ts", "@t", "t"];
 /// Parts of the names of dates that follow or accompany an event.
-const SECONDARY: &str = "valu valeur valor wertstellung settle update modif ingest stage observed enddate endtime initialdate finaldate statement period fromdate";
+const SECONDARY: &str = "valu valeur valor wertstellung settle update modif ingest stage observed enddate endtime initialdate finaldate statement period fromdate \
+    acquir acquisition nabycia";
 /// Parts of the names of dates on which no event was recorded, and of durations.
-const UNRELATED: &str = "birth born geburt naissance due expir deadline maturity version duration elapsed uptime responsetime timeout monotonic";
+const UNRELATED: &str = "birth born geburt naissance due expir deadline maturity version duration elapsed uptime responsetime timeout monotonic exdividend";
 
 /// A field whose values are times.
 #[derive(Clone, Debug, PartialEq)]
@@ -72,8 +77,8 @@ fn has_part(field: &str, parts: &str) -> bool {
 /// Lower for a name that is more likely to be that of the event time. `None` if it says nothing.
 fn rank(field: &str) -> Option<usize> {
     let letters = letters(field);
-    let is_short =
-        SHORT_NAMES.contains(&letters.as_str()) || field.ends_with("_at") || field.ends_with("At");
+    let is_short = SHORT_NAMES.contains(&letters.as_str())
+        || ["_at", "At", "_ts", ".ts"].iter().any(|it| field.ends_with(it));
     let place = NAMES.iter().position(|part| letters.contains(part));
     place.or(is_short.then_some(NAMES.len())).filter(|_| !letters.ends_with("id"))
 }
@@ -145,6 +150,7 @@ impl<'d> Candidates<'d> {
                 is_shortened,
                 column,
                 field.matches('.').count(),
+                !LOGGED.contains(&letters(field).as_str()),
                 rank(field),
                 field.len(),
             )
@@ -152,6 +158,22 @@ impl<'d> Candidates<'d> {
         fields.into_iter().take(FIELDS_MAX).filter_map(move |(field, values)| {
             notation::find(field, values, needed, format).transpose()
         })
+    }
+
+    /// Another column with other times in the same notation, whose name does not make it less likely.
+    pub fn rival_of(&self, chosen: &Guess, columns: &[String]) -> Result<Option<String>> {
+        for column in columns.iter().filter(|it| {
+            words::names_date(it) && !has_part(it, SECONDARY) && !has_part(it, UNRELATED)
+        }) {
+            let values =
+                self.fields.get(column).filter(|it| Some(*it) != self.fields.get(&chosen.field));
+            let Some(values) = values else { continue };
+            let guess = notation::find(column, values, self.documents / 2 + 1, None)?;
+            if guess.is_some_and(|it| !it.is_loose && it.notation == chosen.notation) {
+                return Ok(Some(column.clone()));
+            }
+        }
+        Ok(None)
     }
 
     /// The field with the times of day for the days in `date`. It is the next column, or the only such field.

@@ -10,6 +10,10 @@ use super::{TEXT_BYTES_MAX, words};
 /// Other years were misread.
 const YEARS: std::ops::Range<u32> = 1980..2100;
 
+/// The words before a time of day in Chinese, Japanese and Korean, with the first hour of their half of the day.
+const HALVES_BEFORE: [(&str, i8); 6] =
+    [("上午", 0), ("下午", 12), ("午前", 0), ("午後", 12), ("오전", 0), ("오후", 12)];
+
 /// The first of the three numbers of a date such as `03/04/26`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
@@ -256,6 +260,12 @@ impl<'t> Scanner<'t> {
     fn clock_and_zone(&mut self) -> Option<()> {
         if self.digits() > 0 {
             self.clock = Some(self.time_of_day()?);
+        } else if let Some((word, hours)) =
+            HALVES_BEFORE.iter().find(|(word, _)| self.rest.starts_with(word))
+        {
+            self.rest = self.rest[word.len()..].trim_start();
+            let clock = self.time_of_day()?;
+            self.clock = Some(clock.with().hour(clock.hour() % 12 + hours).build().ok()?);
         }
         // OFX writes `[-5:EST]`.
         if let Some((hours, _)) = self.rest.strip_prefix('[').and_then(|it| it.split_once(':')) {
@@ -298,7 +308,9 @@ impl<'t> Scanner<'t> {
             nanos = self.number(9)? * 10_u32.pow(9 - digits as u32);
         }
         self.rest = self.rest.trim_start();
-        for (mark, hours) in [("am", 0), ("pm", 12), ("a.m.", 0), ("p.m.", 12)] {
+        for (mark, hours) in
+            [("am", 0), ("pm", 12), ("a.m.", 0), ("p.m.", 12), ("a. m.", 0), ("p. m.", 12)]
+        {
             if let Some((word, rest)) = self.rest.split_at_checked(mark.len())
                 && word.eq_ignore_ascii_case(mark)
                 && !rest.starts_with(char::is_alphabetic)

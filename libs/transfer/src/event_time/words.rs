@@ -2,18 +2,18 @@
 
 /// The names of each month. An abbreviation has their first three or more letters.
 const MONTHS: [&str; 12] = [
-    "january januari jänner janvier enero gennaio janeiro ianuarie stycznia ocak января",
-    "february februari février fevrier febrero febbraio fevereiro februarie lutego şubat февраля",
-    "march märz mrz maart mrt mars marzo março martie marts marca марта",
-    "april aprile aprilie avril abril kwietnia nisan апреля",
-    "may mai maio mayo mei maggio maja mayıs мая май",
-    "june juni junio junho juin giugno iunie czerwca haziran июня",
-    "july juli julio julho juillet luglio iulie lipca temmuz июля",
-    "august augustus augusti août aout agosto sierpnia ağustos августа",
-    "september septembre septiembre settembre setembro septembrie września eylül сентября",
-    "october oktober octobre octubre ottobre outubro octombrie października ekim октября",
-    "november novembre noviembre novembro noiembrie listopada kasım ноября",
-    "december dezember desember décembre decembre diciembre dicembre dezembro decembrie grudnia aralık декабря",
+    "january januari jänner janvier enero gennaio janeiro ianuarie stycznia ocak ledna января",
+    "february februari février fevrier febrero febbraio fevereiro februarie lutego şubat února февраля",
+    "march märz mrz maart mrt mars marzo março martie marts marca března maret марта",
+    "april aprile aprilie avril abril kwietnia nisan dubna апреля",
+    "may mai maio mayo mei maggio maja mayıs května мая май",
+    "june juni junio junho juin giugno iunie czerwca haziran června июня",
+    "july juli julio julho juillet luglio iulie lipca temmuz července июля",
+    "august augustus augusti août aout agosto sierpnia ağustos srpna agustus августа",
+    "september septembre septiembre settembre setembro septembrie września eylül září сентября",
+    "october oktober octobre octubre ottobre outubro octombrie października ekim října октября",
+    "november novembre noviembre novembro noiembrie listopada kasım listopadu ноября",
+    "december dezember desember décembre decembre diciembre dicembre dezembro decembrie grudnia aralık prosince декабря",
 ];
 /// Words that add nothing to a date.
 const FILLERS: &str = "t at um à de of st nd rd th г kl uhr mo di mi do fr sa so mon tue tues wed thu thur thurs fri sat sun \
@@ -37,7 +37,7 @@ const fn abbreviation(letters: &'static str, offset_hours: i8, zone: &'static st
     Abbreviation { letters, offset_hours, zone }
 }
 
-static ABBREVIATIONS: [Abbreviation; 17] = [
+static ABBREVIATIONS: [Abbreviation; 25] = [
     abbreviation("Z", 0, "UTC"),
     abbreviation("UTC", 0, "UTC"),
     abbreviation("GMT", 0, "UTC"),
@@ -49,6 +49,14 @@ static ABBREVIATIONS: [Abbreviation; 17] = [
     abbreviation("EET", 2, "Europe/Athens"),
     abbreviation("EEST", 3, "Europe/Athens"),
     abbreviation("JST", 9, "Asia/Tokyo"),
+    abbreviation("KST", 9, "Asia/Seoul"),
+    abbreviation("MSK", 3, "Europe/Moscow"),
+    abbreviation("WIB", 7, "Asia/Jakarta"),
+    abbreviation("SGT", 8, "Asia/Singapore"),
+    abbreviation("HKT", 8, "Asia/Hong_Kong"),
+    abbreviation("SAST", 2, "Africa/Johannesburg"),
+    abbreviation("AEST", 10, "Australia/Sydney"),
+    abbreviation("AEDT", 11, "Australia/Sydney"),
     abbreviation("EST", -5, "America/New_York"),
     abbreviation("EDT", -4, "America/New_York"),
     abbreviation("MST", -7, "America/Denver"),
@@ -64,8 +72,9 @@ pub fn zone(word: &str) -> Option<&'static Abbreviation> {
 /// The number of a month, from 1.
 pub fn month(word: &str) -> Option<u32> {
     word.chars().nth(2)?;
-    // In French, this begins both June and July.
-    let word = Some(word.to_lowercase()).filter(|it| it != "jui")?;
+    // In French and Czech, these begin both June and July.
+    let word =
+        Some(word.to_lowercase()).filter(|it| !["jui", "čer", "červ"].contains(&it.as_str()))?;
     (1..)
         .zip(MONTHS)
         .find(|(_, names)| names.split(' ').any(|it| it.starts_with(&word)))

@@ -3,6 +3,7 @@
 mod batch;
 mod content;
 mod dates;
+mod floats;
 mod keep;
 
 use std::sync::{Arc, OnceLock};
@@ -11,6 +12,7 @@ use blockdb::{Document, Error, Object, Result};
 
 pub use self::batch::{Batch, Item, Mark};
 pub use self::dates::DateRewrite;
+pub use self::floats::read_document;
 use super::batches::Open;
 use super::exports::Kind;
 use super::identity::{ContentKeys, Hasher, compared_columns};

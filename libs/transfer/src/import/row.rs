@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use blockdb::{Document, Error, Object, Result, Value};
 
-use super::parse::Parse;
+use super::parse::{Parse, read_document};
 use super::times::Times;
 use crate::advice::for_command_or;
 use crate::event_time::DerivedTime;
@@ -116,10 +116,7 @@ impl Sheet {
     /// Parses one value in JSON.
     fn parse(&self, json: &[u8]) -> Result<Value> {
         let json = [&b"{\"cell\":"[..], json, &b"}"[..]].concat();
-        let document = match self.rounds {
-            true => Document::from_json_rounded(&json)?.0,
-            false => Document::from_json_slice(&json)?,
-        };
+        let (document, _) = read_document(&json, self.rounds)?;
         Ok(document.try_to_object()?.remove("cell").unwrap_or_default())
     }
 

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use blockdb::{Code, Error, InsertMany, Result, Value};
+use blockdb::{Code, Error, InsertMany, Object, Result, Value};
 use jiff::civil::Date;
 
 use super::time::Beginning;
 use crate::event_time::loose::{self, Order};
+use crate::event_time::words;
 use crate::import::run::Request;
-use crate::input::Decimal;
+use crate::input::{Decimal, number};
 use crate::spreadsheet::text;
 
 /// The days that a monthly statement spans at most.
@@ -18,6 +19,10 @@ const SORTED_DAYS_MIN: usize = 5;
 const SORTED_DAYS_SURE: usize = 8;
 /// Currencies of countries that write the day first.
 const DAY_FIRST: [&str; 7] = ["£", "GBP", "₹", "INR", "Rs", "AUD", "NZD"];
+/// Words in the headers of such countries. Portuguese is missing, because a large bank of Brazil has written the month first.
+const DAY_FIRST_WORDS: &str = "datum buchungstag betrag bedrag dato fecha importo libellé montant tarih tanggal narration chq дата";
+/// So many days with different payments are not those of one regular payment.
+const VARIED_DAYS_MIN: usize = 3;
 
 fn day(value: &Value, order: Order) -> Option<Date> {
     loose::read(&text(value), Some(order)).map(|it| it.date)
@@ -43,6 +48,12 @@ struct Days {
 }
 
 impl Days {
+    fn of(values: &[Value], order: Order) -> Self {
+        let mut days = Days::default();
+        values.iter().for_each(|it| days.add(it, order));
+        days
+    }
+
     fn add(&mut self, value: &Value, order: Order) {
         let Some(day) = day(value, order) else { return };
         let last = self.last.replace(day).unwrap_or(day);
@@ -68,6 +79,12 @@ impl Days {
         are_enough && self.span() <= STATEMENT_DAYS && gaps.iter().any(|gap| *gap != gaps[0])
     }
 
+    /// Whether all are the same day of their months, in enough months.
+    fn are_monthly(&self) -> bool {
+        self.all.len() >= VARIED_DAYS_MIN
+            && self.all.iter().all(|it| Some(it.day()) == self.last.map(Date::day))
+    }
+
     /// Whether these days are sorted and close together, and the others are not.
     fn are_neater_than(&self, other: &Days) -> bool {
         self.all.len() >= SORTED_DAYS_MIN
@@ -80,17 +97,33 @@ impl Days {
 
 /// Whether dates with three short numbers span years, but less than one if the year is first.
 pub fn may_begin_with_year(values: &[Value]) -> bool {
-    let span = |order| {
-        let mut days = Days::default();
-        values.iter().for_each(|it| days.add(it, order));
-        days.span()
-    };
+    let span = |order| Days::of(values, order).span();
     values.iter().all(|it| day(it, Order::Year).is_some())
         && span(Order::Year) < 365
         && span(Order::Day) >= 365
 }
 
-/// Whether the currency or the zone in a table shows a country that writes the day first.
+/// Whether such dates begin with the year for certain: otherwise unrelated payments would be years apart, and on one day of the month.
+pub fn begins_with_year(input: &Beginning<'_>, values: &[Value]) -> bool {
+    let by_year = Days::of(values, Order::Year);
+    by_year.rises != by_year.falls
+        && Days::of(values, Order::Day).are_monthly()
+        && has_varied_payments(input)
+}
+
+/// Whether a table has amounts, and most rows have words of their own. A rent or a monthly report repeats its words, except for the month.
+fn has_varied_payments(input: &Beginning<'_>) -> bool {
+    let has_amounts = input.columns.iter().any(|it| number::names_money(it) || it == "Change");
+    let wording = |document: &Object| {
+        let texts = document.iter().filter_map(|(_, value)| value.as_str());
+        let is_word = |it: &&str| it.chars().all(char::is_alphabetic) && words::month(it).is_none();
+        texts.flat_map(str::split_whitespace).filter(is_word).collect::<String>()
+    };
+    let count = BTreeSet::from_iter(input.documents.iter().map(wording)).len();
+    has_amounts && count >= VARIED_DAYS_MIN && count * 2 > input.documents.len()
+}
+
+/// Whether the language, the currency or the zone in a table shows a country that writes the day first.
 fn shown_by_country(input: &Beginning<'_>, dates: &[Value]) -> Option<bool> {
     // A program with American settings writes 4/2/19, whatever the currency is.
     if dates
@@ -115,8 +148,15 @@ fn shown_by_country(input: &Beginning<'_>, dates: &[Value]) -> Option<bool> {
     if is_in_each_row(&["USD"]) {
         return is_in_each_row(&["PST", "PDT", "EST", "EDT"]).then_some(false);
     }
-    (!has_dollars && (DAY_FIRST.iter().any(|it| signs.contains(it)) || is_in_each_row(&DAY_FIRST)))
-        .then_some(true)
+    let has_words = input
+        .columns
+        .iter()
+        .any(|it| number::has_word(it, DAY_FIRST_WORDS) || it.eq_ignore_ascii_case("sort code"));
+    (!has_dollars
+        && (has_words
+            || DAY_FIRST.iter().any(|it| signs.contains(it))
+            || is_in_each_row(&DAY_FIRST)))
+    .then_some(true)
 }
 
 impl Request {
@@ -160,6 +200,11 @@ impl Request {
         let fits_day = by_day.are_of_statement() || by_day.are_neater_than(&by_month);
         let fits_month = by_month.are_of_statement() || by_month.are_neater_than(&by_day);
         let by_days = (fits_day != fits_month).then_some(fits_day);
+        // Unrelated payments hardly fall on the same day of each month.
+        let is_one_monthly = by_day.are_monthly() != by_month.are_monthly()
+            && by_day.span().min(by_month.span()) <= STATEMENT_DAYS;
+        let by_days = by_days
+            .or((is_one_monthly && has_varied_payments(input)).then_some(by_month.are_monthly()));
         Ok(match (by_days, by_country) {
             (Some(one), Some(other)) if one != other => None,
             (one, other) => one.or(other),

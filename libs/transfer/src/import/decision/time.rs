@@ -224,7 +224,25 @@ impl Request {
             )));
         }
         let is_derived = may_derive && (named.len() > 1 || guess.is_loose);
-        self.report_time(input, info, DerivedTime { fields: named, format }, is_derived)
+        let decision =
+            self.report_time(input, info, DerivedTime { fields: named, format }, is_derived)?;
+        if field.is_none() && input.table.is_some() && !is_derived {
+            self.note_rival(input, &candidates, &guess)?;
+        }
+        Ok(decision)
+    }
+
+    /// Reports the call that chooses the next best column, if only its place has spoken against it.
+    fn note_rival(
+        &self,
+        input: &Beginning<'_>,
+        candidates: &Candidates<'_>,
+        chosen: &Guess,
+    ) -> Result<()> {
+        let Some(rival) = candidates.rival_of(chosen, input.columns)? else { return Ok(()) };
+        let call = configure(&self.name, &[("time_field", rival.as_str().into())]);
+        self.messages.note(&format!("to use {rival:?} as the event time instead: {call}"));
+        Ok(())
     }
 
     /// The notation of a guess, with the order of its numbers if the input shows it. For a table, an open order is a doubt.
@@ -250,6 +268,9 @@ impl Request {
                     && order::may_begin_with_year(&values) =>
             {
                 let year_first = format.replace("%y", "%d").replacen("%d", "%y", 1);
+                if order::begins_with_year(input, &values) {
+                    return Ok(Notation::Format(year_first));
+                }
                 Some([choice("year", &year_first), choice("day", format)])
             }
             _ => None,

@@ -15,21 +15,21 @@ use blockdb::hosting::limits::DOCUMENT_DEPTH_MAX;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::Parse;
-use crate::advice::KEEP_ALL;
+use super::{Parse, read_document};
+use crate::advice::{KEEP_ALL, ROUND_DECIMALS};
 
 const RESERVED: [&str; 2] = ["$timestamp", "$binary"];
 
 /// Reads a document, and counts its rounded decimals. If only the option for keeping it is missing, the error names it.
 pub fn read(text: &[u8], parse: &Parse) -> blockdb::Result<(Document, u64)> {
-    let read = |text: &[u8]| match parse.rounds {
-        true => Document::from_json_rounded(text),
-        false => Ok((Document::from_json_slice(text)?, 0)),
-    };
+    let read = |text: &[u8]| read_document(text, parse.rounds);
     read(text).or_else(|error| {
         let rewritten = rewritten(text, &|json| read(json.as_bytes()).is_ok());
         match rewritten.map(|json| read(json.as_bytes())) {
             Some(kept) if parse.keeps_all => kept,
+            Some(Ok(_)) if Document::from_json_rounded(text).is_ok() => {
+                Err(error.note(format!("{ROUND_DECIMALS} or {KEEP_ALL} stores the document")))
+            }
             Some(Ok(_)) => Err(error.note(format!("{KEEP_ALL} stores the document"))),
             _ => Err(error),
         }

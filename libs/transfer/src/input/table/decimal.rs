@@ -1,5 +1,5 @@
 //! Determines the character before the decimals of each column. Its own numbers decide first, then those of the other columns,
-//! and then the earlier files of the collection.
+//! the earlier files of the collection, the balances above the table, and the name of the column.
 
 use blockdb::{Error, Result};
 
@@ -11,6 +11,10 @@ use super::options::TableOptions;
 use super::rows::{Dialect, Notation};
 use super::types::Type;
 use crate::doubt::{Choice, Setting};
+
+/// Names of sums of money in languages that write points between thousands.
+const COMMA_MONEY: &str =
+    "betrag umsatz soll haben saldo importe monto importo bedrag belopp beløp beløb tutar";
 
 /// What the numbers of one column show.
 #[derive(Clone, Copy, PartialEq)]
@@ -51,6 +55,7 @@ fn verdict<'e>(column: &Candidate<'e>, dialect: Dialect) -> Verdict<'e> {
 pub fn find(
     columns: &[Candidate<'_>],
     dialect: Dialect,
+    above: Option<Decimal>,
     options: &TableOptions,
 ) -> Result<Vec<Decimal>> {
     // PostgreSQL and MySQL always write a point.
@@ -67,7 +72,7 @@ pub fn find(
         (true, false) => Some(Point),
         (false, true) => Some(Comma),
         (true, true) => None,
-        (false, false) => remembered,
+        (false, false) => remembered.or(above),
     };
     let decide = |(column, verdict): (&Candidate<'_>, Verdict<'_>)| match verdict {
         Verdict::Open => Ok(usual.unwrap_or(Point)),
@@ -87,6 +92,12 @@ pub fn find(
                     && number::names_money(column.name) =>
                 {
                     Some(Point)
+                }
+                None if !has_point
+                    && value.contains('.')
+                    && number::has_word(column.name, COMMA_MONEY) =>
+                {
+                    Some(Comma)
                 }
                 usual => usual,
             }

@@ -124,8 +124,9 @@ impl Evidence {
         }
         if let Some(amount) = amount {
             self.currencies.extend(amount.currency);
-            self.credits += u64::from(value.ends_with("CR") || value.ends_with("Cr"));
-            self.debits += u64::from(value.ends_with("DR") || value.ends_with("Dr"));
+            let side = number::without_side(value).map(|(_, sign)| sign);
+            self.credits += u64::from(side == Some("+"));
+            self.debits += u64::from(side == Some("-"));
         }
     }
 

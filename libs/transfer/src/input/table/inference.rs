@@ -12,6 +12,9 @@ use super::rows::{Dialect, Notation};
 use super::types::{Column, Findings, Places, Type, type_option};
 use crate::doubt::{Choice, Setting};
 
+/// The ends of the names of columns with currencies.
+const CURRENCY_NAMES: &str = "currency ccy währung devise moneda moeda waluta měna валюта 币种";
+
 /// A column whose type is being determined.
 pub struct Candidate<'e> {
     pub name: &'e str,
@@ -87,17 +90,18 @@ impl Candidate<'_> {
         let mut currencies: Vec<&str> = self.evidence.currencies.iter().copied().collect();
         let earlier = self.options.remembered.currencies.get(self.name).map(String::as_str);
         currencies.extend(earlier.filter(|it| !self.evidence.currencies.contains(it)));
-        if currencies.len() > 1 && !self.has_currency_column {
+        if currencies.iter().any(|it| !number::is_same_currency(it, currencies[0]))
+            && !self.has_currency_column
+        {
             return Some(format!("several currencies ({})", currencies.join(", ")));
         }
         (credits > 0 && debits == 0 && credits < self.evidence.numbers(decimal).count)
             .then(|| "amounts with CR and without a sign".to_owned())
     }
 
-    /// The type. In a pipe, which cannot be read again, a doubtful new column is text.
-    fn decide(&self, decimal: Decimal, notes: &mut Vec<String>) -> Result<Type> {
-        let name = self.name;
-        let kind = match self.kind {
+    /// The type, unless there is a doubt.
+    fn likely_kind(&self, decimal: Decimal) -> Type {
+        match self.kind {
             Some(kind) => kind,
             None if self.has_only_numbers(decimal) || self.mixes_decimals() => Type::Number,
             // Dashes in a column such as Fees must not make the amounts of later files text.
@@ -107,36 +111,64 @@ impl Candidate<'_> {
                 Type::Number
             }
             None if self.evidence.bools == self.evidence.values.max(1) => Type::Bool,
+            None if self.options.keeps_all && self.exception(decimal).is_some() => Type::Number,
             None => Type::Text,
-        };
-        let declare = |kind| Setting::Type(name.to_owned(), kind);
-        let mut choices = Vec::new();
-        let cause = if let Some(loss) = self.loss(decimal).filter(|_| is_number(kind)) {
-            choices.push(Choice::new("store only the numbers", [declare(Type::Float)]));
-            format!("the column {name:?} has {loss}")
-        } else if let Some(Example { line, text }) =
-            self.exception(decimal).filter(|_| self.kind.is_none() && kind == Type::Text)
-        {
-            choices
-                .push(Choice::new("store numbers, and reject such rows", [declare(Type::Float)]));
-            if self.options.keeps_all {
-                return Ok(Type::Number);
-            }
-            choices.push(Choice::new("store numbers, and such values as text", [Setting::KeepAll]));
-            format!("the column {name:?} has amounts, but {text:?} in line {line}")
-        } else {
-            return Ok(kind);
-        };
-        if !self.is_declared && self.options.whole.is_some() {
-            choices.push(Choice::new("store the column as text", [declare(Type::Text)]));
-            return Err(self.options.doubts.raise(cause, choices));
         }
+    }
+
+    /// Why the column could have numbers as well as texts.
+    fn doubt(&self, decimal: Decimal) -> Option<String> {
+        let name = self.name;
+        if is_number(self.likely_kind(decimal)) {
+            return self.loss(decimal).map(|loss| format!("the column {name:?} has {loss}"));
+        }
+        let Example { line, text } = self.exception(decimal).filter(|_| self.kind.is_none())?;
+        Some(format!("the column {name:?} has amounts, but {text:?} in line {line}"))
+    }
+
+    /// The type. In a pipe, which cannot be read again, a doubtful new column is text.
+    fn decide(&self, decimal: Decimal, notes: &mut Vec<String>) -> Type {
+        let Some(cause) = self.doubt(decimal) else { return self.likely_kind(decimal) };
         notes.push(match self.kind {
             Some(_) => format!("{cause}, but only the numbers are stored"),
             None => format!("{cause}, so it is stored as text"),
         });
-        Ok(self.kind.unwrap_or(Type::Text))
+        self.kind.unwrap_or(Type::Text)
     }
+}
+
+/// Returns one doubt for all columns of a file that could have numbers as well as texts, so that one answer is enough.
+fn check_amounts(
+    columns: &[Candidate<'_>],
+    decimals: &[Decimal],
+    options: &TableOptions,
+) -> Result<()> {
+    let mut causes = Vec::new();
+    let mut names = Vec::new();
+    let mut has_words = false;
+    for (column, decimal) in columns.iter().zip(decimals).filter(|(it, _)| !it.is_declared) {
+        let Some(cause) = column.doubt(*decimal) else { continue };
+        causes.push(cause);
+        names.push(column.name);
+        has_words |= column.exception(*decimal).is_some() && !options.keeps_all;
+    }
+    if causes.is_empty() || options.whole.is_none() {
+        return Ok(());
+    }
+    let declare =
+        |kind| Vec::from_iter(names.iter().map(|it| Setting::Type((*it).to_owned(), kind)));
+    let mut choices = match has_words {
+        true => vec![
+            Choice::new("store numbers, and reject such rows", declare(Type::Float)),
+            Choice::new(
+                "store numbers, and such values as text",
+                [declare(Type::Float), vec![Setting::KeepAll]].concat(),
+            ),
+        ],
+        false => vec![Choice::new("store only the numbers", declare(Type::Float))],
+    };
+    choices.push(Choice::new("store the amounts as text", declare(Type::Text)));
+    Err(options.doubts.raise(causes.join("; "), choices))
 }
 
 /// Determines the types of the columns `names`, which have these values. `created` has the types from the statement that
@@ -145,6 +177,7 @@ pub fn infer(
     names: Vec<Option<String>>,
     evidence: &[Evidence],
     dialect: Dialect,
+    decimal_above: Option<Decimal>,
     options: &TableOptions,
     created: Option<&Types>,
     notes: &mut Vec<String>,
@@ -152,7 +185,9 @@ pub fn infer(
     let known = options.known.types();
     let reads_amounts = options.interprets() && dialect.notation != Notation::Escaped;
     let has_currency_column = names.iter().zip(evidence).any(|(name, evidence)| {
-        let is_named = name.as_ref().is_some_and(|it| it.to_lowercase().ends_with("currency"));
+        let is_named = name.as_ref().is_some_and(|it| {
+            CURRENCY_NAMES.split(' ').any(|name| it.to_lowercase().ends_with(name))
+        });
         is_named && !evidence.is_empty() && evidence.currencies.is_empty()
     });
     let mut candidates = Vec::new();
@@ -172,12 +207,13 @@ pub fn infer(
             options,
         });
     }
-    let decimals = decimal::find(&candidates, dialect, options)?;
+    let decimals = decimal::find(&candidates, dialect, decimal_above, options)?;
+    check_amounts(&candidates, &decimals, options)?;
     let mut columns = Vec::new();
     let mut amounts = Vec::new();
     for ((candidate, decimal), name) in candidates.iter().zip(decimals).zip(&names) {
         let Candidate { name: field, evidence, is_declared, .. } = *candidate;
-        let kind = candidate.decide(decimal, notes)?;
+        let kind = candidate.decide(decimal, notes);
         let numbers = evidence.numbers(decimal);
         // A column without values says nothing about later files.
         let mut findings =
@@ -261,7 +297,7 @@ mod tests {
         let notation = Notation::Quoted;
         let dialect = Dialect { separator, line_end: b'\n', notation, skips_space: false };
         let mut notes = Vec::new();
-        Ok((infer(names, &evidence, dialect, options, None, &mut notes)?, notes))
+        Ok((infer(names, &evidence, dialect, None, options, None, &mut notes)?, notes))
     }
 
     fn kinds(columns: &[&[&str]]) -> Vec<Type> {

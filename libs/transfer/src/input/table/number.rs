@@ -2,6 +2,7 @@
 //! `+49 30`, and digits beyond 64 bits, are not numbers.
 
 mod cents;
+mod currency;
 
 use std::borrow::Cow;
 
@@ -9,135 +10,43 @@ use blockdb::{Document, Value};
 use serde::{Deserialize, Serialize};
 
 pub use self::cents::cents;
+pub use self::currency::is_same_currency;
+use self::currency::{YEN_IN_SHIFT_JIS, without_currency};
 
 /// Significant digits that every 64-bit float preserves (IEEE 754, DBL_DIG).
 const DIGITS_KEPT: usize = 15;
 /// Number of digits between two marks of thousands.
 const GROUP_DIGITS: usize = 3;
-/// Characters that separate thousands in addition to the comma or point: spaces of three widths, and apostrophes.
-const GROUP_MARKS: [char; 5] = [' ', '\u{A0}', '\u{202F}', '\'', '\u{2019}'];
+/// Characters that separate thousands in addition to the comma or point: spaces of four widths, and apostrophes.
+const GROUP_MARKS: [char; 6] = [' ', '\u{2009}', '\u{A0}', '\u{202F}', '\'', '\u{2019}'];
 
 /// Invisible characters around numbers in Hebrew and Arabic text.
 const DIRECTION_MARKS: [char; 2] = ['\u{200E}', '\u{200F}'];
 /// Number of letters in the code of a currency and a mark such as `CR`.
 const CODE_LETTERS: usize = 5;
-/// Japanese fonts show this byte as the sign of the yen.
-const YEN_IN_SHIFT_JIS: &str = "\\";
-/// Signs and codes (ISO 4217) of common currencies. Other letters next to a number could change its value, like `MIO`.
-const CURRENCIES: &[&str] = &[
-    "$",
-    "€",
-    "£",
-    "US$",
-    "CA$",
-    "AU$",
-    "NZ$",
-    "HK$",
-    "A$",
-    "C$",
-    "R$",
-    "S$",
-    "¥",
-    "￥",
-    "₹",
-    "₩",
-    "₽",
-    "₺",
-    "₪",
-    "₴",
-    "₦",
-    "₱",
-    "฿",
-    "₫",
-    "zł",
-    "Kč",
-    "kr",
-    "USD",
-    "EUR",
-    "GBP",
-    "CHF",
-    "JPY",
-    "CNY",
-    "INR",
-    "CAD",
-    "AUD",
-    "NZD",
-    "SEK",
-    "NOK",
-    "DKK",
-    "PLN",
-    "CZK",
-    "BRL",
-    "MXN",
-    "HKD",
-    "SGD",
-    "ZAR",
-    "HUF",
-    "RON",
-    "RUB",
-    "TRY",
-    "UAH",
-    "KRW",
-    "ILS",
-    "AED",
-    "THB",
-    "IDR",
-    "MYR",
-    "Ft",
-    "円",
-    "元",
-    "원",
-    YEN_IN_SHIFT_JIS,
-    "Rs",
-    "Rp",
-    "RM",
-    "TL",
-    "Fr",
-    "lei",
-    "Ksh",
-    "NT$",
-    "MX$",
-    "руб",
-    "грн",
-    "лв",
-    "RUR",
-    "RMB",
-    "TWD",
-    "PHP",
-    "VND",
-    "PKR",
-    "NGN",
-    "KES",
-    "EGP",
-    "SAR",
-    "ARS",
-    "CLP",
-    "COP",
-    "BGN",
-    "ISK",
-    "BTC",
-    "ETH",
-    "USDT",
-    "USDC",
-];
 /// Words in the names of columns with sums of money.
-const MONEY_WORDS: &str = "amount amt balance debit debits credit credits withdrawal withdrawals deposit deposits inflow outflow betrag umsatz soll haben \
+const MONEY_WORDS: &str = "amount amt money balance debit debits credit credits withdrawal withdrawals deposit deposits inflow outflow betrag umsatz soll haben \
     belastung gutschrift saldo montant débit crédit solde importe monto importo bedrag belopp beløp beløb summa suma kwota částka összeg tutar сумма";
 /// Parts of such names in languages without spaces.
 const MONEY_PARTS: &str = "金额 金額 余额 残高 入金 出金 支出 收入 금액 잔액 입금 출금";
 /// Words in the names of other columns whose numbers are not versions or codes.
 const QUANTITY_WORDS: &str = "price total cost fee fees gross quantity preis valor";
 
-fn has_word(name: &str, words: &str) -> bool {
+/// Whether a name has one of these words, which have spaces between them.
+pub fn has_word(name: &str, words: &str) -> bool {
     name.to_lowercase()
         .split(|it: char| !it.is_alphabetic())
         .any(|word| words.split(' ').any(|it| it == word))
 }
 
+/// Whether the numbers in a field with this name identify something.
+pub fn names_code(name: &str) -> bool {
+    name == "#" || has_word(name, "account card id no number code konto")
+}
+
 /// Whether a field with this name has sums of money.
 pub fn names_money(name: &str) -> bool {
-    let is_code = has_word(name, "account card id no number code konto");
-    (has_word(name, MONEY_WORDS) && !is_code)
+    (has_word(name, MONEY_WORDS) && !names_code(name))
         || name.ends_with("Amount")
         || name.ends_with("Balance")
         || MONEY_PARTS.split(' ').any(|it| name.contains(it))
@@ -367,47 +276,39 @@ pub fn amount(text: &str) -> Amount<'_> {
     }
 }
 
-fn without_currency(text: &str) -> Option<(&str, &'static str)> {
-    let is_symbol = |it: char| {
-        matches!(it, '$' | '\\')
-            || it.is_ascii_alphabetic()
-            || !(it.is_ascii()
-                || it.is_whitespace()
-                || matches!(it, '\u{2212}' | '–')
-                || DIRECTION_MARKS.contains(&it))
-    };
-    let find = |symbol: &str| match symbol {
-        "" => None,
-        _ => CURRENCIES.iter().copied().find(|currency| *currency == symbol),
-    };
-    let after = text.trim_start_matches(is_symbol);
-    if let Some(currency) = find(&text[..text.len() - after.len()]) {
-        let is_abbreviated = matches!(currency, "Rs" | "Rp" | "Fr" | "kr");
-        return Some((
-            after.strip_prefix('.').filter(|_| is_abbreviated).unwrap_or(after),
-            currency,
-        ));
-    }
-    let text = text.strip_suffix('.').unwrap_or(text);
-    let before = text.trim_end_matches(is_symbol);
-    Some((before, find(&text[before.len()..])?))
-}
-
+/// Removes a sign, or a mark for a debit or a credit. Returns the rest, and `-` or `+`.
 fn without_sign(text: &str) -> Option<(&str, &'static str)> {
-    // Banks in Brazil and Germany write one letter after the cents.
-    if let [.., b',', b'0'..=b'9', b'0'..=b'9', b' ', letter @ (b'D' | b'C' | b'S' | b'H')] =
-        text.as_bytes()
-    {
-        return Some((&text[..text.len() - 1], if b"DS".contains(letter) { "-" } else { "+" }));
+    if let Some((rest, sign)) = without_side(text) {
+        return Some((rest, sign));
+    }
+    // In India and Switzerland, such a dash stands for the cents.
+    if let Some(rest) = ["/-", ".–", ",–"].iter().find_map(|it| text.strip_suffix(it)) {
+        return Some(rest.strip_prefix('-').map_or((rest, "+"), |rest| (rest, "-")));
     }
     let negative = (text.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')))
         .or_else(|| text.strip_prefix(['-', '\u{2212}', '–']))
-        .or_else(|| ["-", "DR", "Dr"].iter().find_map(|mark| text.strip_suffix(mark)));
-    let positive = || {
-        text.strip_prefix('+')
-            .or_else(|| ["+", "CR", "Cr"].iter().find_map(|mark| text.strip_suffix(mark)))
-    };
+        .or_else(|| text.strip_suffix('-'));
+    let positive = || text.strip_prefix('+').or_else(|| text.strip_suffix('+'));
     negative.map(|rest| (rest, "-")).or_else(|| Some((positive()?, "+")))
+}
+
+/// Removes a mark for a debit or a credit, such as `DR` or `(Cr)`. Returns the rest, and `-` or `+`.
+pub fn without_side(text: &str) -> Option<(&str, &'static str)> {
+    match text.as_bytes() {
+        [.., b'0'..=b'9'] => None,
+        // Banks in Brazil and Germany write one letter after the cents.
+        [.., b',', b'0'..=b'9', b'0'..=b'9', b' ', letter @ (b'D' | b'C' | b'S' | b'H')]
+        | [.., b',', b'0'..=b'9', b'0'..=b'9', letter @ (b'D' | b'C')] => {
+            Some((&text[..text.len() - 1], if b"DS".contains(letter) { "-" } else { "+" }))
+        }
+        // Without cents, this could be a code.
+        [.., b'.', _, _, b' ', b'D', b'B' | b'b'] => Some((&text[..text.len() - 2], "-")),
+        _ => {
+            let without = |marks: [&str; 5]| marks.iter().find_map(|it| text.strip_suffix(it));
+            let debit = without(["DR", "Dr", "Dr.", "(DR)", "(Dr)"]).map(|rest| (rest, "-"));
+            debit.or_else(|| Some((without(["CR", "Cr", "Cr.", "(CR)", "(Cr)"])?, "+")))
+        }
+    }
 }
 
 /// A number such as `6,718.50` without the marks between its thousands. Returns `None` for any other text. Digits with only

@@ -1,6 +1,7 @@
 //! Finds where the table of a statement begins. Banks write the account, the period and balances above the header, or no header.
 
 use super::header::ROWS_COMPARED;
+use super::number::{self, Decimal};
 use super::rows::{Dialect, Sample, TextRow};
 use super::sections::{STATEMENT_BYTES_MAX, is_dated_header};
 use super::values::{begins_with_date, is_value, names_payments};
@@ -51,6 +52,14 @@ pub fn find(sample: Sample<'_>, dialect: Dialect, separators: &[u8]) -> Option<S
             Sample { text: &sample.text[..length], ..sample }.cells(dialect).collect();
         let header =
             dated_header(&rows).or_else(|| header(&rows)).or_else(|| header_without_rows(&rows));
+        // A comment can describe the header below it.
+        let is_comment = |at: usize| {
+            let is_header = |next: &TextRow| next.filled() == rows[at].filled() && !has_value(next);
+            rows[at].cells[0].starts_with("# ")
+                && rows[at].cells[0].contains(':')
+                && rows.get(at + 1).is_some_and(is_header)
+        };
+        let header = header.map(|at| at + usize::from(is_comment(at)));
         let at = header.or_else(|| first_record(&rows))?;
         let columns = if header.is_some() { rows[at].filled() } else { usual_length(&rows[at..]) };
         // A line with wrong quotes could be the header.
@@ -156,4 +165,14 @@ fn first_record(rows: &[TextRow]) -> Option<usize> {
     };
     let has_number = first.iter().any(|cell| is_value(cell) && !begins_with_date(cell));
     (has_number && rows.iter().filter(is_alike).count() * 2 > rows.len() - at).then_some(at)
+}
+
+/// The character before the cents of the balances above a table, if all of them have the same.
+pub fn decimal(above: Sample<'_>, dialect: Dialect) -> Option<Decimal> {
+    let cells = above.cells(dialect).flat_map(|row| row.cells);
+    let mut marks = cells.filter_map(|cell| {
+        let amount = number::amount(cell.rsplit(':').next()?.trim());
+        Some(number::cents(amount.number.trim_start_matches('+'))?.decimal)
+    });
+    marks.next().filter(|first| marks.all(|it| it == *first))
 }

@@ -150,7 +150,9 @@ impl Structure {
             gather(rows, &table, options)?;
         name_columns(&mut names, &evidence, header.filter(|_| options.columns.is_empty()))?;
         let types = statement.map(|statement| &statement.types);
-        let columns = infer(names, &evidence, dialect, options, types, notes)?;
+        let decimal_above =
+            super::preamble::decimal(Sample { text: &sample.text[..start], ..sample }, dialect);
+        let columns = infer(names, &evidence, dialect, decimal_above, options, types, notes)?;
         let is_text = columns.iter().all(|column| column.kind == Type::Text);
         if dialect.notation == Notation::Escaped && options.header.is_none() && is_text {
             // With a number in the first row, the header was refused before. Numbers below a name prove the header.
@@ -162,9 +164,8 @@ impl Structure {
                 )));
             }
         }
-        let has_payments = columns.iter().any(|it| {
-            it.findings.decimals.is_some() && it.name.as_deref().is_some_and(number::names_amount)
-        });
+        let has_payments = columns.iter().any(|it| it.findings.decimals.is_some())
+            && columns.iter().any(|it| it.name.as_deref().is_some_and(number::names_amount));
         let date = summaries
             .date_column
             .filter(|_| has_payments && options.is_statement(rows) && options.tables.is_none());

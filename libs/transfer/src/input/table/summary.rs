@@ -1,9 +1,12 @@
 //! Recognises the rows of a table that are not records: totals, and remarks below the last row. In a table with a column of
-//! dates, they have no date. In other tables, only a last row that is called a total counts.
+//! dates, they have no date, except for those of `summary/balances.rs`. In other tables, only a last row that is called a total counts.
+
+mod balances;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::balances::DailyBalance;
 use super::header::ROWS_COMPARED;
 use super::number::{self, Decimal};
 use super::rows::{Dialect, Fields, Mistake, Row, Sample, Splitter, TextRow};
@@ -18,9 +21,8 @@ pub const FOOTER_ROWS_MAX: usize = 64;
 const TOTALS: &str = "total totals subtotal sum gesamt gesamtsumme gesamtbetrag summe zwischensumme somme totale somma suma summa \
     totaal totalt totaux razem celkem итого 合計 合计 总计 合计金额 합계";
 /// Words for a balance. Without a column of dates, such a row can be data.
-const BALANCES: &str = "balance saldo solde kontostand anfangssaldo endsaldo saldovortrag schlusssaldo остаток 余额 残高";
-/// Words for the balance at the end of a period.
-const CLOSING: &str = "closing ending end final finale neuer endsaldo schlusssaldo";
+const BALANCES: &str = "balance saldo solde kontostand anfangssaldo endsaldo saldovortrag schlusssaldo \
+    eröffnungssaldo tagessaldo anfangsbestand endbestand beginsaldo eindsaldo startsaldo zůstatek zostatok egyenleg bakiye likutis atlikums остаток 余额 残高";
 /// Other words of such labels.
 const QUALIFIERS: &str = "grand sub account transactions amount opening closing beginning ending final initial alter neuer brought carried forward previous \
     available current start starting end anterior inicial iniziale finale";
@@ -35,6 +37,8 @@ pub struct Summaries {
     /// The columns in which no payment has a value, if one of them is for balances.
     #[serde(default)]
     balance_columns: Vec<usize>,
+    #[serde(default)]
+    daily_balance: Option<DailyBalance>,
 }
 
 fn words(label: &str) -> impl Iterator<Item = String> {
@@ -136,12 +140,19 @@ impl Summaries {
             .take_while(|row| row.line <= end)
             .map(|row| xxh3_64(row.text))
             .collect();
-        Summaries { date_column: Some(date), footer, balance_columns }
+        Summaries {
+            date_column: Some(date),
+            footer,
+            balance_columns,
+            daily_balance: DailyBalance::find(&first),
+        }
     }
 
     /// Whether a row is left out.
     pub fn has(&self, row: &[u8], fields: &Fields) -> bool {
-        self.is_subtotal(fields) || self.is_footer(row)
+        self.is_subtotal(fields)
+            || self.is_footer(row)
+            || self.daily_balance.as_ref().is_some_and(|it| it.is_in(fields))
     }
 
     pub fn is_footer(&self, row: &[u8]) -> bool {
@@ -182,41 +193,10 @@ impl Summaries {
         let is_evident = |label: &str| {
             has_only_figures || label.contains(' ') || label.to_lowercase().contains("total")
         };
-        let is_labelled = filled.iter().take(3).any(|it| is_label(it, &lists) && is_evident(it));
+        let is_labelled = filled.iter().take(3).any(|it| is_label(it, &lists) && is_evident(it))
+            || filled.first() == Some(&"Summary");
         cells.iter().enumerate().all(is_balance)
             || (is_labelled && !filled.iter().any(|it| begins_with_date(it)))
-    }
-
-    /// Finds balances that have a date, and their figure among the amounts. An opening balance alone belongs to the sum.
-    pub fn find_balances(&mut self, last: &[Row<'_>], rows: Sample<'_>, table: &Shape<'_>) {
-        let has_own_column =
-            table.names.iter().flatten().any(|name| words(name).any(|it| is_in(&[BALANCES], &it)));
-        if self.date_column.is_none() || has_own_column {
-            return;
-        }
-        let is_open = |row: &Row<'_>| {
-            row.mistake.is_none()
-                && row.text.iter().any(u8::is_ascii_digit)
-                && !self.is_footer(row.text)
-        };
-        let first = rows.rows(table.dialect).filter(is_open).take(2);
-        let mut splitter = Splitter::new(table.dialect);
-        let mut balances = Vec::new();
-        let mut has_closing = false;
-        for row in first.chain(last.iter().copied().rev().filter(is_open).take(2)) {
-            let cells =
-                splitter.split(row.text).map(|()| splitter.fields.texts()).unwrap_or_default();
-            if let Some(label) = cells
-                .iter()
-                .find(|it| is_label(it, &[BALANCES]) && !it.eq_ignore_ascii_case("balance"))
-            {
-                has_closing |= words(label).any(|it| is_in(&[CLOSING], &it));
-                balances.push(xxh3_64(row.text));
-            }
-        }
-        if has_closing {
-            self.footer.extend(balances);
-        }
     }
 
     /// Finds the footer among the `last` rows of a table that begins with `table`.
@@ -304,7 +284,10 @@ fn is_remark(cells: &[String], place: usize, columns: usize, is_apart: bool) -> 
             || is_prose
             || (filled.len() <= 2 && columns > 3)
             || (is_apart && filled.len() * 2 <= columns));
-    if is_labelled {
+    let is_numbered =
+        is_apart && filled.len() * 2 <= columns && date.trim_end_matches('.').parse::<u8>().is_ok();
+    let is_caption = date.is_empty() && first.ends_with(':') && filled.len() <= 2 && columns > 3;
+    if is_labelled || is_numbered || is_caption {
         return true;
     }
     if cells.len() != columns {
