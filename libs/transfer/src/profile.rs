@@ -8,7 +8,7 @@ use blockdb::hosting::text::hex;
 use blockdb::{Code, Collection, Error, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::import::{Conversions, FileEntry};
+use crate::import::{Conversions, FileEntry, ReadingChanges};
 use crate::input::Remembered;
 
 /// An attempt to change the profile fails only if another import has succeeded.
@@ -24,6 +24,9 @@ pub struct Profile {
     /// The columns of each kind of table. Rows are compared by these, also if a later file has more.
     pub compared: Vec<Vec<String>>,
     pub reading: Remembered,
+    pub reading_changes: ReadingChanges,
+    /// Whether the dates of the last table began with two short numbers, like `03/04/2026`.
+    pub has_numeric_dates: Option<bool>,
     pub records_at: Option<String>,
     /// The last `time_format` that an import has named.
     pub time_format: Option<String>,

@@ -50,7 +50,7 @@ use crate::failure::Outcome;
 
 pub use conversions::Conversions;
 pub use existing::OnExisting;
-pub use identity::FileEntry;
+pub use identity::{FileEntry, ReadingChanges};
 pub use options::ImportOptions;
 pub use preview::{ImportPreview, PreviewField, PreviewRecord};
 pub use run::{Import, Sources};

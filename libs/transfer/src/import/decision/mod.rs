@@ -2,6 +2,7 @@
 //! the file wins over the profile. The reader decides about encodings and tables (`input/`).
 
 mod changed_columns;
+mod changed_reading;
 mod glance;
 mod later_times;
 mod order;
@@ -21,7 +22,7 @@ use super::identity::common_columns;
 use super::inputs::Inputs;
 use super::parse::{Batch, Item};
 use super::run::Request;
-use super::{Conversions, OnExisting, keys};
+use super::{Conversions, OnExisting, ReadingChanges, keys};
 use crate::ImportOptions;
 use crate::advice::{
     AS_IS, EXPAND_DOTS, KEEP_ALL, KEY_FIELD, ON_EXISTING, RECORDS_AT, ROUND_DECIMALS,
@@ -47,6 +48,9 @@ pub struct Decision {
     /// The field with the dates, and the notation in which the collection has read them so far, or will.
     pub date_field: Option<String>,
     pub date_format: Option<String>,
+    has_numeric_dates: Option<bool>,
+    /// How the reading of a table differs from that of earlier ones.
+    pub changes: ReadingChanges,
     /// Whether the collection has no records yet.
     is_first: bool,
     /// Whether keys are hashes of values.
@@ -204,6 +208,14 @@ impl Request {
                 .map(str::to_owned)
                 .or(info.and_then(|it| it.settings.time_format.clone())),
         };
+        let new_field =
+            time.settings.iter().find(|it| it.0 == "time_field").and_then(|it| it.1.as_str());
+        let source = time.derived.as_ref().and_then(|it| it.fields.first()).map(String::as_str);
+        let has_numeric_dates = match source.or(new_field).or(date_field.as_deref()) {
+            Some(field) => changed_reading::has_numeric_dates(&input, field)?,
+            None => None,
+        };
+        let changes = self.reading_changes(has_numeric_dates, info.map_or(0, |it| it.size));
 
         let mut conversions = Conversions { time: time.derived, amounts: Vec::new() };
         // Other databases and a schema have their own types.
@@ -237,6 +249,8 @@ impl Request {
             conversions,
             date_field,
             date_format,
+            has_numeric_dates,
+            changes,
             is_first,
             has_content_keys: first.has_content_keys,
             list,
@@ -302,6 +316,11 @@ impl Decision {
             profile.records_at.clone_from(&self.list);
             return;
         };
+        profile.has_numeric_dates = self.has_numeric_dates.or(profile.has_numeric_dates);
+        let changes = &mut profile.reading_changes;
+        changes.before_seq = changes.before_seq.max(self.changes.before_seq);
+        changes.numbers |= self.changes.numbers;
+        changes.letters |= self.changes.letters;
         if self.is_first {
             profile.compared.clear();
         }

@@ -4,12 +4,14 @@
 //! |---|---|---|
 //! | with a key of several fields, or compared as a whole | a keyed hash of the values | `content.rs` |
 //! | others | a keyed hash of the file, and the place in it | `journal.rs` |
+//! | compared as a whole, after options or notations have changed | their event time, and the lasting parts of their values | `reread.rs` |
 //! | others, after the file was edited | their values, among the records of the unfinished import | `corrected.rs` |
 
 mod content;
 mod corrected;
 mod journal;
 mod others;
+mod reread;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -27,12 +29,15 @@ pub use content::{ContentKeys, common_columns, compared_columns};
 pub use journal::FileEntry;
 use journal::Journal;
 use others::OtherRecords;
+pub use reread::ReadingChanges;
+use reread::RereadRows;
 
 /// Recognises the stored rows of one import.
 #[derive(Default)]
 pub struct Identity {
     journal: Option<Journal>,
     others: OtherRecords,
+    reread: Option<RereadRows>,
     /// Whether rows can be stored already. Otherwise each batch keeps its size.
     pub knows_rows: bool,
 }
@@ -44,7 +49,12 @@ impl Identity {
         if let Some(journal) = self.journal.as_mut().filter(|_| self.knows_rows) {
             journal.remove_stored(batch)?;
         }
+        // Both comparisons count equal rows, so both have to see all items.
+        let reread = self.reread.as_mut().map(|it| it.find(&batch.items)).transpose()?;
         self.others.remove_from(batch);
+        if let Some(stored) = reread {
+            batch.items.retain(|item| item.key.as_ref().is_none_or(|key| !stored.contains(key)));
+        }
         Ok((count - batch.len()) as u64)
     }
 
@@ -97,8 +107,28 @@ impl Request {
             }
             updated => updated?,
         }
-        let knows_rows = !others.is_empty() || journal.as_ref().is_some_and(Journal::knows_rows);
-        Ok(Identity { journal, others, knows_rows })
+        let reread = self.reread_rows(collection, begun)?;
+        let knows_rows = reread.is_some()
+            || !others.is_empty()
+            || journal.as_ref().is_some_and(Journal::knows_rows);
+        Ok(Identity { journal, others, reread, knows_rows })
+    }
+
+    /// Reads the records that were stored with other options or notations, if the rows of a table are compared as a whole.
+    fn reread_rows(&self, collection: &Collection, begun: &Begun) -> Result<Option<RereadRows>> {
+        let Request { options, stored, .. } = self;
+        let decision = &begun.decision;
+        let changes = stored.profile.reading_changes;
+        let compares_rows = decision.has_content_keys
+            && options.key_field.is_none()
+            && options.on_existing == OnExisting::Skip;
+        let is_needed = compares_rows && changes.before_seq > 0 && !options.expand_dots;
+        let Some(table) = decision.table.as_ref().filter(|_| is_needed) else { return Ok(None) };
+        if decision.changes.numbers || decision.changes.letters {
+            self.messages.note("rows that were stored with other options are left out, and their records keep their values");
+        }
+        RereadRows::read(collection, &stored.profile, table.names(), decision.date_field.as_deref())
+            .map(Some)
     }
 
     /// Reads the records that were stored before rows got keys from their values.

@@ -3,16 +3,22 @@
 use blockdb::{Object, Value};
 
 use crate::event_time::DERIVED_FIELD;
+use crate::event_time::loose::{self, Order, WrittenTime};
 use crate::input::{Decimal, begins_with_date, is_placeholder, number, time};
 use crate::spreadsheet::text;
 
 /// Separates names and values. UTF-8 does not have this byte.
 const END: u8 = 0xFF;
 
+/// The lengths of `3/4/26`, and of a date with microseconds.
+const DATE_BYTES: std::ops::RangeInclusive<usize> = 6..=26;
+/// The letters of a short month, and of `PM`.
+const DATE_LETTERS_MAX: usize = 5;
+
 /// Which spellings count as the same value. Each kind includes the earlier ones.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Sameness {
-    /// `7` and `"7"`, or `1200.5` and `"$1,200.50"`. The versions `"1.1"` and `"1.10"` differ.
+    /// `7` and `"7"`, `3/4/26` and `03/04/2026`, or `1200.5` and `"$1,200.50"`. The versions `"1.1"` and `"1.10"` differ.
     Key,
     /// All spellings of a number, and of a missing value.
     Row,
@@ -70,5 +76,42 @@ fn meaning(text: &str, sameness: Sameness) -> Option<String> {
         numbers.sort_unstable();
         return Some(format!("{numbers:?}"));
     }
+    // In a key, a short text with points could be a version.
+    let may_be_date = sameness != Sameness::Key
+        || text.contains('/')
+        || text.split(['.', ' ']).any(|it| it.len() >= "2026".len());
+    if may_be_date && let Some([by_day, by_month]) = readings(text) {
+        return Some(format!("{by_day} {by_month}"));
+    }
+    if matches!(
+        text.as_bytes(),
+        [b'0'..=b'9', b':', _, _] | [b'0'..=b'9', b':', _, _, b':' | b' ', ..]
+    ) && loose::is_clock(text)
+    {
+        return Some(format!("0{text}"));
+    }
     ["true", "false"].into_iter().find(|it| text.eq_ignore_ascii_case(it)).map(str::to_owned)
+}
+
+/// The time in a text if its day is first, and if its month is. Both are equal if it has one reading. Returns `None` if the
+/// text has more than a date and a time of day, because the readings would lose that.
+pub fn readings(text: &str) -> Option<[WrittenTime; 2]> {
+    let ends_like_time = text.ends_with(|it: char| it.is_ascii_digit() || it == 'M');
+    let has_words = || {
+        text.bytes().filter(u8::is_ascii_alphabetic).count() > DATE_LETTERS_MAX
+            || text.contains(" of ")
+    };
+    if !DATE_BYTES.contains(&text.len()) || !ends_like_time || has_words() {
+        return None;
+    }
+    let read = |order| {
+        let time = loose::read(text, Some(order))?;
+        let is_plain = time.offset_seconds.is_none() && time.clock.is_some() == text.contains(':');
+        is_plain.then_some(WrittenTime {
+            clock: time.clock.filter(|it| *it != jiff::civil::Time::midnight()),
+            ..time
+        })
+    };
+    let [by_day, by_month] = [Order::Day, Order::Month].map(read);
+    Some([by_day.or(by_month)?, by_month.or(by_day)?])
 }
