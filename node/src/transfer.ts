@@ -41,6 +41,8 @@ export interface ImportOptions {
   timeZone?: string
   /** Convert field names that contain a dot to nested objects. */
   expandDots?: boolean
+  /** A field whose text is a JSON object, such as `log` of Docker. It is stored as an object. */
+  unpack?: string
   /** The encoding, such as `windows-1252`, if it is neither UTF-8 nor UTF-16. */
   encoding?: string
   /** The format of the input, if it is not detected. */

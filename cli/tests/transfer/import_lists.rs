@@ -29,3 +29,16 @@ fn a_scan_of_dynamodb_without_texts_is_recognised() {
     let scan = json!({ "Items": [{ "id": { "N": "1" } }, { "id": { "N": "2" } }], "Count": 2 });
     assert_eq!(stored(&scan, 1), [json!({ "id": 1 }), json!({ "id": 2 })]);
 }
+
+#[test]
+fn json_in_a_field_is_unpacked_also_in_later_files() {
+    let shell = Shell::new();
+    shell.write(
+        "a",
+        r#"{"log":"{\"status\":500}\n","stream":"stdout"}{"log":"{started\n","stream":"stdout"}"#,
+    );
+    assert_eq!(shell.run("blockdb import c a --unpack lgo").status, 2);
+    shell.ok("blockdb import c a --unpack log && blockdb import c a");
+    assert_eq!(shell.ok("blockdb count c --query log.status=500"), "2\n");
+    assert_eq!(shell.ok(r#"blockdb count c '{"log":"{started\n"}'"#), "2\n");
+}

@@ -88,6 +88,7 @@ pub const STATE: Opt = Opt("state", Kind::Other);
 pub const TIME_FIELD: Opt = Opt("time_field", Kind::Text);
 pub const TIME_FORMAT: Opt = Opt("time_format", Kind::Text);
 pub const TYPES: Opt = Opt("types", Kind::Other);
+pub const UNPACK: Opt = Opt("unpack", Kind::Text);
 
 pub const AFTER: Opt = Opt("after", Kind::Other);
 pub const AS_OF: Opt = Opt("as_of", Kind::Other);

@@ -92,6 +92,7 @@ impl Call {
             round_decimals: given.switch(advice::ROUND_DECIMALS)?,
             keep_all: given.switch(advice::KEEP_ALL)?,
             expand_dots: given.switch(advice::EXPAND_DOTS)?,
+            unpack: given.text(advice::UNPACK)?,
             encoding: given.parsed(advice::ENCODING, Encoding::parse)?,
             format: given.choice(advice::FORMAT, &formats)?,
             types: given.take(advice::TYPES, expected_types, types)?.unwrap_or_default(),

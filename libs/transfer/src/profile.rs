@@ -33,6 +33,7 @@ pub struct Profile {
     pub keep_all: bool,
     pub round_decimals: bool,
     pub expand_dots: bool,
+    pub unpack: Option<String>,
     /// The fields of a key that has several, with commas between them.
     pub key_fields: Option<String>,
     /// Whether documents without a key are compared with the stored ones.

@@ -53,6 +53,8 @@ class ImportOptions(TypedDict, total=False):
     """Store values that would be rejected in another form, mostly as text."""
     expand_dots: bool
     """Convert field names that contain a dot to nested objects."""
+    unpack: str
+    """A field whose text is a JSON object, such as `log` of Docker. It is stored as an object."""
     encoding: str | None
     """The encoding, such as `windows-1252`, if it is neither UTF-8 nor UTF-16."""
     format: Literal["json", "csv", "tsv", "copy"] | None

@@ -139,6 +139,9 @@ pub struct Import {
     /// Convert field names that contain a dot to nested objects
     #[arg(long)]
     expand_dots: bool,
+    /// Store the JSON object in the text of this field as an object, such as "log" in the files of Docker
+    #[arg(long, value_name = "FIELD")]
+    unpack: Option<String>,
     /// Encoding of the input, if it is neither UTF-8 nor UTF-16, such as windows-1252, gbk or shift_jis
     #[arg(long, value_name = "NAME", value_parser = Encoding::parse)]
     encoding: Option<Encoding>,
@@ -272,6 +275,7 @@ impl Import {
             round_decimals: self.round_decimals,
             keep_all: self.keep_all,
             expand_dots: self.expand_dots,
+            unpack: self.unpack.clone(),
             encoding: self.encoding,
             acks: self.acks,
             caller: Caller::Command,

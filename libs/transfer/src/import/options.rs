@@ -58,6 +58,8 @@ pub struct ImportOptions {
     pub keep_all: bool,
     /// Converts field names that contain a dot to nested objects.
     pub expand_dots: bool,
+    /// A top-level field whose text is a JSON object, such as `log` of Docker. It is stored as an object.
+    pub unpack: Option<String>,
     /// The encoding of the input, if it is neither UTF-8 nor UTF-16.
     pub encoding: Option<Encoding>,
     /// The format of the input, if it is not detected.
@@ -102,6 +104,7 @@ impl Default for ImportOptions {
             round_decimals: false,
             keep_all: false,
             expand_dots: false,
+            unpack: None,
             encoding: None,
             format: None,
             types: Vec::new(),

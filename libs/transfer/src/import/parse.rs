@@ -40,6 +40,8 @@ pub struct Parse {
     pub keeps_all: bool,
     /// Whether field names that contain a dot are converted to nested objects.
     pub expands_dots: bool,
+    /// The field whose text is stored as an object if it is one in JSON.
+    pub unpack: Option<String>,
     /// Where the schema of the collection asks for timestamps.
     pub times: Option<Arc<Times>>,
     pub dates: Option<DateRewrite>,

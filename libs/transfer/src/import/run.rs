@@ -256,6 +256,7 @@ impl Request {
             rounds: options.round_decimals,
             keeps_all: options.keep_all,
             expands_dots: options.expand_dots,
+            unpack: options.unpack.clone(),
             times: schema.and_then(|schema| Times::of(&schema.source)).map(Arc::new),
             dates: DateRewrite::of(options, info),
             derived_time: Arc::default(),

@@ -25,7 +25,7 @@ use super::run::Request;
 use super::{Conversions, OnExisting, ReadingChanges, keys};
 use crate::ImportOptions;
 use crate::advice::{
-    AS_IS, EXPAND_DOTS, KEEP_ALL, KEY_FIELD, ON_EXISTING, RECORDS_AT, ROUND_DECIMALS,
+    AS_IS, EXPAND_DOTS, KEEP_ALL, KEY_FIELD, ON_EXISTING, RECORDS_AT, ROUND_DECIMALS, UNPACK,
 };
 use crate::input::{NamedLayout, Place, Structure, type_option};
 use crate::profile::Profile;
@@ -83,6 +83,10 @@ impl Request {
             }
         }
         if self.is_on_disk && !options.as_is && !options.records {
+            if options.unpack.is_none() {
+                options.unpack.clone_from(&profile.unpack);
+                recalled.extend(profile.unpack.as_ref().map(|field| UNPACK.with(field)));
+            }
             for (name, option, is_remembered) in [
                 (KEEP_ALL, &mut options.keep_all, profile.keep_all),
                 (ROUND_DECIMALS, &mut options.round_decimals, profile.round_decimals),
@@ -191,6 +195,18 @@ impl Request {
             }
         }
         let documents: Vec<_> = items.iter().map(|it| it.document.to_object()).collect();
+        if let Some(field) = self
+            .options
+            .unpack
+            .as_ref()
+            .filter(|_| glance.is_some() && self.options.unpack != profile.unpack)
+            && !documents.iter().any(|it| it.contains(field))
+            && !documents.is_empty()
+        {
+            return Err(Error::invalid(format!(
+                "none of the first documents has the field {field:?}; check {UNPACK}"
+            )));
+        }
         let input = Beginning {
             items,
             documents: &documents,
@@ -299,6 +315,7 @@ impl Decision {
         profile.keep_all = options.keep_all;
         profile.round_decimals = options.round_decimals;
         profile.expand_dots = options.expand_dots;
+        profile.unpack.clone_from(&options.unpack);
         for name in &self.order {
             if profile.order.len() < FIELDS_MAX && !profile.order.contains(name) {
                 profile.order.push(name.clone());

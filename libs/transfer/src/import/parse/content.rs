@@ -1,7 +1,7 @@
 //! Converts one text of an input to a document. This changes no state, so workers can do it ahead of the reader.
 
 use blockdb::document::mistake::explain;
-use blockdb::{Document, Error, Result};
+use blockdb::{Document, Error, Result, Value};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -97,8 +97,23 @@ impl Reading {
         Ok(Parsed { kind: Kind::Table, content, is_escaped: false, row: None })
     }
 
-    /// Nests names with dots on request, and converts times if the schema of the collection asks for timestamps.
+    /// The document with an object instead of the JSON in `field`. Returns `None` if the field has to stay as it is, because
+    /// a program can also print plain lines.
+    fn unpacked(&self, document: &Document, field: &str) -> Option<Document> {
+        let mut object = document.to_object();
+        let value = object.get_mut(field)?;
+        let json = value.as_str().map(str::trim).filter(|it| it.starts_with('{'))?;
+        let (inner, _) = keep::read(json.as_bytes(), &self.parse).ok()?;
+        *value = Value::Object(inner.to_object());
+        Document::from_value(&object).ok()
+    }
+
+    /// Unpacks a field and nests names with dots on request, and converts times if the schema of the collection asks for timestamps.
     fn adapted(&self, document: Document) -> Result<Document> {
+        let document = match &self.parse.unpack {
+            Some(field) => self.unpacked(&document, field).unwrap_or(document),
+            None => document,
+        };
         let document = match self.parse.expands_dots {
             true => dots::expand(document.try_to_object()?)?.try_into()?,
             false => document,
