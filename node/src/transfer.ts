@@ -23,7 +23,7 @@ export interface ImportOptions {
   state?: string
   /** Number of documents per commit (default: 1,000). */
   batch?: number
-  /** The field with the list of documents, if the input is an object around it. */
+  /** The field with the list of documents, if the input is an object around it, or a sheet. */
   recordsAt?: string
   /** Read the input as an export of BlockDB, even if it is not detected as one. */
   records?: boolean

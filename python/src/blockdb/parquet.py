@@ -110,6 +110,16 @@ def _mixed(error: Exception) -> InvalidArgument:
     )
 
 
+def _values(name: str, column: Any) -> list[Any]:
+    try:
+        return list(column.to_pylist())
+    except OverflowError as error:
+        raise InvalidArgument(
+            f"the column {name!r} has a time outside of the years 1 to 9999; "
+            "write it as text, or as null"
+        ) from error
+
+
 def read_parquet(path: str | os.PathLike[str], *, time_zone: tzinfo | None = None) -> Iterator[Row]:
     """Reads the rows of a Parquet file as keys and documents, for `insert_many`.
 
@@ -125,5 +135,5 @@ def read_parquet(path: str | os.PathLike[str], *, time_zone: tzinfo | None = Non
     # As nanoseconds, the INT96 times of Spark overflow after the year 2262.
     with pyarrow.parquet.ParquetFile(path, coerce_int96_timestamp_unit="us") as file:
         for batch in file.iter_batches(batch_size=CHUNK_ROWS):
-            columns = [column.to_pylist() for column in batch.columns]
+            columns = map(_values, batch.schema.names, batch.columns)
             yield from documents(batch.schema.names, zip(*columns, strict=True), time_zone)

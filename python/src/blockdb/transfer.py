@@ -36,7 +36,7 @@ class ImportOptions(TypedDict, total=False):
     batch: int | None
     """Number of documents per commit (default: 1,000)."""
     records_at: str | None
-    """The field with the list of documents, if the input is an object around it."""
+    """The field with the list of documents, if the input is an object around it, or a sheet."""
     records: bool
     """Read the input as an export of BlockDB, even if it is not detected as one."""
     as_is: bool
@@ -53,7 +53,7 @@ class ImportOptions(TypedDict, total=False):
     """Store values that would be rejected in another form, mostly as text."""
     expand_dots: bool
     """Convert field names that contain a dot to nested objects."""
-    unpack: str
+    unpack: str | None
     """A field whose text is a JSON object, such as `log` of Docker. It is stored as an object."""
     encoding: str | None
     """The encoding, such as `windows-1252`, if it is neither UTF-8 nor UTF-16."""

@@ -108,7 +108,7 @@ pub struct Import {
     /// File that remembers how far each file is stored. The next import with it continues there
     #[arg(long, value_name = "FILE")]
     state: Option<PathBuf>,
-    /// Field with the list that contains the documents, if the input is an object around it
+    /// Field with the list that contains the documents, if the input is an object around it, or a sheet of a workbook
     #[arg(long, value_name = "FIELD", conflicts_with = "as_is")]
     records_at: Option<String>,
     /// Number of documents per commit (at most 8 MiB). If you set it, documents from a slow pipe wait until their batch is

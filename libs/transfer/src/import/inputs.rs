@@ -141,8 +141,11 @@ impl Inputs {
     }
 
     fn tables_of(&self, path: &Path) -> TableOptions {
-        let whole =
-            is_on_disk(path).then(|| WholeFile { path: path.to_owned(), encoding: self.encoding });
+        let whole = is_on_disk(path).then(|| WholeFile {
+            path: path.to_owned(),
+            encoding: self.encoding,
+            sheet: None,
+        });
         TableOptions { whole, ..self.tables.clone() }
     }
 

@@ -45,7 +45,7 @@ pub struct ImportOptions {
     pub state: Option<PathBuf>,
     /// Number of documents per commit, from 1 to 100,000 (default: 1,000). A batch also ends at 8 MiB.
     pub batch: usize,
-    /// The field with the list of documents, if the input is an object around it. For a dump, the name of a table.
+    /// The field with the list of documents, if the input is an object around it. For a dump or a workbook, the name of a table or sheet.
     pub records_at: Option<String>,
     /// Reads the input as an export of BlockDB, even if it is not detected as one.
     pub records: bool,

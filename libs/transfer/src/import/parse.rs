@@ -55,6 +55,8 @@ pub struct Parse {
     pub is_tracked: bool,
     /// Whether a file that has changed since its import is imported again.
     pub repeats: bool,
+    /// Whether documents replace stored ones.
+    pub revises: bool,
     /// Makes keys from several fields, or from whole documents. `None` if the collection has a key field.
     pub hasher: Option<Hasher>,
     /// Whether documents without a key get one from their content.

@@ -1,7 +1,7 @@
 //! One pass through an input: its texts, parsed, and the position after each.
 
-use blockdb::Result;
 use blockdb::hosting::system::{Host, Workers};
+use blockdb::{Error, Result};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::batches::Open;
@@ -9,6 +9,7 @@ use super::exports::Kind;
 use super::parse::{Parse, Parsed, Reading};
 use super::rejected::InputLine;
 use super::state::position::{HEAD_DOCUMENTS, Position};
+use crate::advice::{FILE_FORMAT, ON_EXISTING};
 use crate::input::{Documents, ReadAhead};
 
 /// A text of the input: the line in which it begins, and its content or the reason why it is rejected.
@@ -28,6 +29,12 @@ pub struct Pass {
 
 impl Pass {
     pub fn new(mut documents: Documents, parse: &Parse) -> Result<Self> {
+        if documents.is_parquet_export && parse.revises {
+            return Err(Error::invalid(format!(
+                "an export in Parquet can lack fields and types, so it cannot revise records; use {}, or export the collection again without {FILE_FORMAT}",
+                ON_EXISTING.with("skip")
+            )));
+        }
         let mut reading = Reading::new(parse);
         if documents.is_table()? {
             reading.begin_table(documents.has_keys(), &documents.column_names())?;

@@ -265,6 +265,7 @@ impl Request {
             skips_inputs: inputs.are_several && options.on_error == OnError::Skip,
             is_tracked: options.state.is_some(),
             repeats: options.on_existing != OnExisting::Reject,
+            revises: options.on_existing == OnExisting::Revise,
             hasher: own_key_field().is_none().then(|| Hasher::new(&self.stored.secret)),
             compares_rows: options.on_existing == OnExisting::Skip
                 || (options.on_existing == OnExisting::Reject && self.stored.profile.compares_rows),

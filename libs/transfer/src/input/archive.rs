@@ -14,7 +14,7 @@ const NAMES_SHOWN: usize = 5;
 /// Files that only Office documents contain (ISO/IEC 29500-2 and 26300-3).
 const OFFICE: [&str; 2] = ["[Content_Types].xml", "mimetype"];
 
-/// Returns the content of the only file in the archive `source`.
+/// Returns the content of the only file in the archive `source`. An Office document is returned as it is.
 pub fn open(mut source: impl Read, name: &Path) -> Result<Box<dyn Read + Send>> {
     let failed = |error| Error::storage("copying the archive to a temporary file", name, error);
     let unreadable = |error: ZipError| {
@@ -30,6 +30,11 @@ pub fn open(mut source: impl Read, name: &Path) -> Result<Box<dyn Read + Send>> 
         if entry.is_file() && !is_of_system(&name) {
             files.push((index, name));
         }
+    }
+    if files.iter().any(|(_, file)| OFFICE.contains(&file.as_str())) {
+        let mut whole = archive.into_inner();
+        whole.rewind().map_err(failed)?;
+        return Ok(Box::new(whole));
     }
     let index = only_file(&files, name)?;
 
@@ -60,11 +65,6 @@ fn is_of_system(name: &str) -> bool {
 /// The index of the only file.
 fn only_file(files: &[(usize, String)], name: &Path) -> Result<usize> {
     let name = name.display();
-    if files.iter().any(|(_, file)| OFFICE.contains(&file.as_str())) {
-        return Err(Error::invalid(format!(
-            "{name} is an Office document; save the sheet as CSV, and import that"
-        )));
-    }
     match files {
         [(index, _)] => Ok(*index),
         [] => Err(Error::invalid(format!("the archive {name} has no file"))),

@@ -2,11 +2,11 @@
 
 use blockdb::Error;
 
-use crate::advice::{FILE_FORMAT, FORMAT, pipe};
+use crate::advice::{FORMAT, pipe};
 
 /// Compressed and binary formats by their magic bytes (file(1), and the specification of each format). In the advice,
-/// `PIPE` and `OPTION` stand for words that depend on the caller.
-const BINARY: [(&[u8], &str, &str); 14] = [
+/// `PIPE` stands for words that depend on the caller.
+const BINARY: [(&[u8], &str, &str); 13] = [
     (b"7z\xBC\xAF\x27\x1C", "packed with 7-Zip", "unpack it first: 7z e -so FILE PIPE"),
     (b"\x04\x22\x4D\x18", "packed with lz4", "unpack it first: lz4 -dc FILE PIPE"),
     (b"\xFF\x06\0\0sNaPpY", "packed with snappy", "unpack it first with snzip -dc"),
@@ -15,8 +15,7 @@ const BINARY: [(&[u8], &str, &str); 14] = [
     (
         b"PAR1",
         "a Parquet file",
-        "if BlockDB has written it, export the collection again without OPTION, or use read_parquet in Python; \
-         write another file as JSON lines, with DuckDB: COPY 'FILE' TO 'out.jsonl' (FORMAT json)",
+        "this build lacks the feature parquet, so write it as JSON lines first",
     ),
     (b"ARROW1", "an Arrow file", "write it as JSON lines first"),
     (b"Obj\x01", "an Avro file", "write it as JSON lines first, with avro-tools tojson"),
@@ -32,7 +31,6 @@ const BINARY: [(&[u8], &str, &str); 14] = [
         "write it as JSON lines first, with ion-cli",
     ),
     (b"\x6D\xE2\x99\x81", "an archive of mongodump", "use mongoexport, which writes JSON"),
-    (b"\xD0\xCF\x11\xE0", "an old Office file", "save the sheet as CSV"),
     (b"%PDF-", "a PDF file", "write its data as CSV first"),
 ];
 
@@ -131,7 +129,7 @@ pub fn lone_header(input: &[u8]) -> Option<Error> {
 }
 
 fn refused(name: &str, advice: &str) -> Error {
-    let advice = advice.replace("PIPE", pipe()).replace("OPTION", &FILE_FORMAT.name());
+    let advice = advice.replace("PIPE", pipe());
     Error::invalid(format!("the input is {name}, not JSON; {advice}"))
 }
 

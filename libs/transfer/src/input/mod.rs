@@ -6,6 +6,8 @@
 //!                                                ├─ table: converts rows to documents
 //!                                                └─ format, logs: name input that cannot be read
 //! ```
+//!
+//! A sheet of a `workbook` is first converted to CSV, and a `parquet` file to lines of JSON.
 
 mod archive;
 mod code_page;
@@ -13,11 +15,14 @@ mod encoding;
 mod format;
 mod logs;
 mod packing;
+#[cfg(feature = "parquet")]
+mod parquet;
 mod reader;
 mod remembered;
 mod table;
 pub mod time;
 mod watched;
+mod workbook;
 
 use std::io::Read;
 use std::path::Path;

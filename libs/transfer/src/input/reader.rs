@@ -30,6 +30,7 @@ use super::encoding::{Encoding, Transcoder};
 use super::packing::unpack;
 use super::table::{Structure, Table, TableOptions};
 use super::watched::Watched;
+use super::workbook::Workbook;
 use super::{DOCUMENT_TEXT_BYTES_MAX, READ_BYTES, format, logs};
 
 use tables::Layout;
@@ -66,6 +67,10 @@ pub struct Documents {
     /// Number of open objects around the current array.
     objects_around: usize,
     layout: Layout,
+    /// The input, until one of its sheets has become the source.
+    workbook: Option<Box<Workbook>>,
+    /// Whether the input is a Parquet file of `export`, whose records can lack fields and types.
+    pub is_parquet_export: bool,
     table_options: TableOptions,
     /// The table whose rows are read.
     table: Option<Box<Table>>,
@@ -110,6 +115,20 @@ impl Documents {
                 Err(error) => return Err(failed(error)),
             }
         }
+        if Workbook::begins(&first) {
+            let workbook = Workbook::read(Cursor::new(first).chain(source), name)?;
+            let empty = Documents::new(Box::new(std::io::empty()), name, Some(Encoding::of(b"")))?;
+            return Ok(Documents { workbook: Some(Box::new(workbook)), ..empty });
+        }
+        #[cfg(feature = "parquet")]
+        if super::parquet::begins(&first) {
+            let rows = super::parquet::JsonRows::open(Cursor::new(first).chain(source), name)?;
+            let is_parquet_export = rows.is_export;
+            return Ok(Documents {
+                is_parquet_export,
+                ..Documents::new(Box::new(rows), name, None)?
+            });
+        }
         if let Some(refusal) = format::binary(&first) {
             return Err(refusal);
         }
@@ -139,6 +158,8 @@ impl Documents {
             format: None,
             objects_around: 0,
             layout: Layout::default(),
+            workbook: None,
+            is_parquet_export: false,
             table_options: TableOptions::default(),
             table: None,
             structure: None,

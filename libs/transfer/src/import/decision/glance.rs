@@ -33,7 +33,7 @@ impl Glance {
     /// The documents of a file.
     pub fn items(&self, path: &Path) -> impl Iterator<Item = Item> + use<> {
         let tables = TableOptions {
-            whole: Some(WholeFile { path: path.to_owned(), encoding: self.encoding }),
+            whole: Some(WholeFile { path: path.to_owned(), encoding: self.encoding, sheet: None }),
             is_glance: true,
             known: self.tables.known.detached(),
             doubts: Default::default(),

@@ -321,6 +321,7 @@ impl Decision {
                 profile.order.push(name.clone());
             }
         }
+        profile.records_at.clone_from(&self.list);
         let reading = &mut profile.reading;
         if let Some(encoding) =
             options.encoding.map(|it| it.name()).filter(|it| !it.starts_with("utf-16"))
@@ -330,7 +331,6 @@ impl Decision {
         let Some(table) = &self.table else {
             // From now on, no number of invalid bytes stops the import of a log.
             reading.encoding.get_or_insert_with(|| "utf-8".to_owned());
-            profile.records_at.clone_from(&self.list);
             return;
         };
         profile.has_numeric_dates = self.has_numeric_dates.or(profile.has_numeric_dates);

@@ -98,6 +98,11 @@ impl Journal {
         let Request { stored, messages, options, .. } = request;
         let section =
             decision.table.as_ref().filter(|it| it.end.is_some()).and_then(|it| it.header);
+        let part = glance
+            .list()
+            .into_iter()
+            .chain(section.map(|it| it.to_string()))
+            .reduce(|sheet, line| format!("{sheet} {line}"));
         let hasher = Hasher::new(&stored.secret);
         let known = &stored.profile.files;
         let count = glance.paths.len();
@@ -116,14 +121,7 @@ impl Journal {
             // The documents of another list or table in the same file are other documents.
             let checksums: Vec<_> = paths.iter().map(|path| checksum(path)).collect();
             let mut entry = FileEntry {
-                hash: hasher.short(
-                    serde_json::json!([
-                        checksums,
-                        glance.list().or(section.map(|it| it.to_string()))
-                    ])
-                    .to_string()
-                    .as_bytes(),
-                ),
+                hash: hasher.short(serde_json::json!([checksums, part]).to_string().as_bytes()),
                 name: hasher.short(paths[0].file_name().unwrap_or_default().as_encoded_bytes()),
                 keys: new_keys.later(journal.files.len()),
                 earlier: Vec::new(),

@@ -16,6 +16,7 @@ use crate::input::table::copy::{self, Statement};
 use crate::input::table::{
     Extent, Format, Found, Mistake, Sample, Structure, Table, TableOptions, Types,
 };
+use crate::input::workbook::Workbook;
 
 /// Length of the text from which columns and their types are determined.
 const SAMPLE_BYTES: usize = 4 << 20;
@@ -104,6 +105,9 @@ impl Documents {
     /// Determines whether the input is a table.
     pub(super) fn find_layout(&mut self) -> Result<()> {
         self.layout = Layout::Json;
+        if let Some(workbook) = self.workbook.take() {
+            self.open_sheet(*workbook)?;
+        }
         let is_named = self.table_options.format;
         if self.first_byte()? == Some(b'`') {
             self.skip_space()?;
@@ -157,6 +161,22 @@ impl Documents {
             ))),
             _ => Ok(()),
         }
+    }
+
+    /// Makes a sheet the source, as CSV.
+    fn open_sheet(&mut self, workbook: Workbook) -> Result<()> {
+        let options = &mut self.table_options;
+        let place = std::mem::replace(&mut self.place, Place::Values);
+        let text = workbook.into_csv(&place, options, &mut self.notes)?;
+        options.format = Some(Format::Csv);
+        options.separator = Some(b',');
+        options.may_grow = false;
+        if let Some(whole) = &mut options.whole {
+            whole.sheet = Some(text.clone());
+        }
+        self.source = Box::new(std::io::Cursor::new(text));
+        self.has_ended = false;
+        Ok(())
     }
 
     /// Returns an error if the user has chosen an option for tables, although the input is JSON.

@@ -1,12 +1,14 @@
 //! Reads a file a second time, so that all rows of its table determine the types before the first row is stored.
 
+use std::io::Cursor;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use super::options::TableOptions;
 use super::rows::{Dialect, Row, Sample};
 use super::summary::FOOTER_ROWS_MAX;
-use crate::input::{self, DOCUMENT_TEXT_BYTES_MAX, Encoding};
+use crate::input::{self, DOCUMENT_TEXT_BYTES_MAX, Documents, Encoding};
 
 /// The length of the parts in which the file is examined.
 const PART_BYTES: usize = 1 << 20;
@@ -18,6 +20,17 @@ const PART_ROWS_MAX: usize = 16 << 10;
 pub struct WholeFile {
     pub path: PathBuf,
     pub encoding: Option<Encoding>,
+    /// The sheet that is read as CSV, if the file is a workbook.
+    pub sheet: Option<Arc<[u8]>>,
+}
+
+impl WholeFile {
+    fn open(&self) -> blockdb::Result<Documents> {
+        match self.sheet.clone() {
+            Some(text) => Documents::new(Box::new(Cursor::new(text)), &self.path, self.encoding),
+            None => input::open(&self.path, self.encoding, |_| {}),
+        }
+    }
 }
 
 /// Passes the rows from the start of `rows` to the end of the file to `take`, in parts. Its second argument is true for the
@@ -50,8 +63,7 @@ pub fn each_part(
     };
     // The import itself reports a file that cannot be read, with the line. So an error only ends the search here.
     let file = options.whole.as_ref().filter(|_| !rows.has_ended && !options.is_glance);
-    let Some(Ok(mut input)) = file.map(|file| input::open(&file.path, file.encoding, |_| {}))
-    else {
+    let Some(Ok(mut input)) = file.map(WholeFile::open) else {
         take_all(rows, true);
         return;
     };
