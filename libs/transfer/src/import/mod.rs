@@ -73,7 +73,7 @@ pub struct ImportReport {
     pub ended: u64,
     /// Number of rejected documents and files.
     pub rejected: u64,
-    /// Number of decimals that `round_decimals` has rounded.
+    /// Number of decimals that were rounded, by `round_decimals` or in their 17th digit.
     pub rounded: u64,
     /// The first 100 rejected lines.
     pub errors: Vec<RejectedLine>,

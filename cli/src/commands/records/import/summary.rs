@@ -29,7 +29,7 @@ impl Import {
             if self.mark_missing {
                 done["ended"] = ended.into();
             }
-            if self.round_decimals {
+            if self.round_decimals || rounded > 0 {
                 done["rounded"] = rounded.into();
             }
             return output.object(&done);
@@ -37,7 +37,8 @@ impl Import {
         let part = |is_shown: bool, text: String| if is_shown { text } else { String::new() };
         let existing = part(compares, format!("revised {revised}, unchanged {unchanged}, "));
         let marked = part(self.mark_missing, format!("ended {ended}, "));
-        let rounded = part(self.round_decimals, format!("rounded {rounded} decimals, "));
+        let rounded =
+            part(self.round_decimals || rounded > 0, format!("rounded {rounded} decimals, "));
         let sentence = format!(
             "inserted {inserted}, {existing}{marked}rejected {rejected}, {rounded}in {seconds:.1} s"
         );
