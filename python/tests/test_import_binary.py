@@ -51,9 +51,7 @@ def test_parquet_keeps_its_values(tmp_path: Path, compression: Any) -> None:
     }
     table = pyarrow.Table.from_pylist([{**row, "n": n} for n in range(600)])
     path = tmp_path / "a.parquet"
-    parquet.write_table(
-        table, path, compression=compression, use_deprecated_int96_timestamps=True
-    )
+    parquet.write_table(table, path, compression=compression, use_deprecated_int96_timestamps=True)
     stored = {"day": "2026-03-04", "price": "12.50", "periods": [{"end": "9999-12-31T00:00:00"}]}
     assert imported(path) == [{**stored, "n": n} for n in range(600)]
 

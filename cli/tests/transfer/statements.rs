@@ -186,6 +186,8 @@ fn only_the_payments_of_a_statement_become_records() {
         "Fecha,Text,Amount\n04/03/2026,a,5.00\n05/03/2026,b,-1.50\n",
         "Kind,Fund,Date,Amount\nSummary,x,,3.50\nSell,x,2026-03-14,5.00\nSell,x,2026-03-15,-1.50\nUpdated:,2026-04-01,,\n",
         "Date,Text,Code,Amount\n2026-03-14,a,x,5.00\n2026-03-15,b,y,-1.50\n,,,\n1,Rates can change,,\n",
+        "Account,,Date,Amount\nx,10,2026-03-01,1.00\nx,20,2026-03-14,5.00\nx,20,2026-03-15,-1.50\nx,82,2026-03-31,3.50\nx,86,2026-03-31,4.50\n",
+        "Date,Text,Amount\n2026-03-14,a,â‚¬5.00\n2026-03-15,b,-€1.50\n",
         r#"{"account":7,"data":{"transactions":[{"date":"2026-03-14","Amount":"$1,005.00"},{"date":"2026-03-15","Amount":"-$1,001.50"}]}}"#,
     ];
     for (number, text) in files.into_iter().enumerate() {
@@ -255,6 +257,14 @@ fn a_log_has_the_time_of_its_logger_and_keeps_floats_with_another_last_digit() {
     assert_eq!(shell.ok("blockdb aggregate c --per month"), "time,count\n2026-03,1\n");
     shell.write("money", "{\"n\":999999999999999.01}\n{\"n\":0.1234567890123456789}\n{\"n\":1}\n");
     assert_eq!(shell.json("import d money", 1)[0]["rejected"], 2);
+}
+
+#[test]
+fn the_numbers_that_pandas_writes_instead_of_names_are_a_header() {
+    let shell = Shell::new();
+    shell.write("a.csv", "0,1,2\nTea,2026-03-14,1.50\n");
+    shell.ok("blockdb import c a.csv");
+    assert_eq!(documents(&shell, "c"), [json!({ "0": "Tea", "1": "2026-03-14", "2": 1.5 })]);
 }
 
 #[test]

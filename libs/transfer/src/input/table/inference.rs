@@ -13,7 +13,8 @@ use super::types::{Column, Findings, Places, Type, type_option};
 use crate::doubt::{Choice, Setting};
 
 /// The ends of the names of columns with currencies.
-const CURRENCY_NAMES: &str = "currency ccy währung devise moneda moeda waluta měna валюта 币种";
+const CURRENCY_NAMES: [&str; 10] =
+    ["currency", "ccy", "währung", "devise", "moneda", "moeda", "waluta", "měna", "валюта", "币种"];
 
 /// A column whose type is being determined.
 pub struct Candidate<'e> {
@@ -185,9 +186,8 @@ pub fn infer(
     let known = options.known.types();
     let reads_amounts = options.interprets() && dialect.notation != Notation::Escaped;
     let has_currency_column = names.iter().zip(evidence).any(|(name, evidence)| {
-        let is_named = name.as_ref().is_some_and(|it| {
-            CURRENCY_NAMES.split(' ').any(|name| it.to_lowercase().ends_with(name))
-        });
+        let name = name.as_deref().unwrap_or_default().to_lowercase();
+        let is_named = CURRENCY_NAMES.iter().any(|it| name.ends_with(it));
         is_named && !evidence.is_empty() && evidence.currencies.is_empty()
     });
     let mut candidates = Vec::new();

@@ -50,8 +50,10 @@ pub fn find(sample: Sample<'_>, dialect: Dialect, separators: &[u8]) -> Option<S
         let length = sample.rows(dialect).take_while(|row| row.line < end_line).last()?.next;
         let rows: Vec<TextRow> =
             Sample { text: &sample.text[..length], ..sample }.cells(dialect).collect();
-        let header =
-            dated_header(&rows).or_else(|| header(&rows)).or_else(|| header_without_rows(&rows));
+        let header = dated_header(&rows)
+            .or_else(|| header(&rows))
+            .or_else(|| header_without_rows(&rows))
+            .or_else(|| has_numbered_header(&rows).then_some(0));
         // A comment can describe the header below it.
         let is_comment = |at: usize| {
             let is_header = |next: &TextRow| next.filled() == rows[at].filled() && !has_value(next);
@@ -99,6 +101,14 @@ fn dated_header(rows: &[TextRow]) -> Option<usize> {
         .filter(|at| is_dated_header(&rows[*at], &rows[at + 1..]))
         .max_by_key(|at| rows[*at].filled())?;
     rows.iter().position(|row| row.cells == rows[widest].cells)
+}
+
+/// Whether the first row counts the columns from 0, as pandas writes it for a statement without names.
+fn has_numbered_header(rows: &[TextRow]) -> bool {
+    let [first, second, ..] = rows else { return false };
+    first.cells.len() > 2
+        && first.cells.iter().enumerate().all(|(place, cell)| *cell == place.to_string())
+        && has_date(second)
 }
 
 /// The place of the header in the statement of a month without payments. Only narrower rows are around it.

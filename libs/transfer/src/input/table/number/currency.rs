@@ -7,8 +7,9 @@ pub const YEN_IN_SHIFT_JIS: &str = "\\";
 /// Signs and codes (ISO 4217) of common currencies. Those in one list mean the same.
 const CURRENCIES: &[&[&str]] = &[
     &["$"],
-    &["€", "EUR", "Eur", "eur", "Euro"],
-    &["£", "GBP"],
+    // A spreadsheet that has opened UTF-8 as a code page saves the last spellings.
+    &["€", "EUR", "Eur", "eur", "Euro", "â‚¬", "â\u{82}¬"],
+    &["£", "GBP", "Â£"],
     &["US$", "USD", "usd"],
     &["CHF", "Fr"],
     &["¥", "￥", YEN_IN_SHIFT_JIS],
@@ -65,7 +66,9 @@ pub fn without_currency(text: &str) -> Option<(&str, &'static str)> {
                 Some((after.strip_prefix('.').unwrap_or(after), currency))
             }
             // In `$12.50 CAD`, the code says which dollar is meant.
-            "$" | "€" | "£" => without_suffix(after).or(Some((after, currency))),
+            "$" | "€" | "£" => without_suffix(after)
+                .filter(|(_, code)| code.bytes().all(|it| it.is_ascii_uppercase()))
+                .or(Some((after, currency))),
             _ => Some((after, currency)),
         };
     }

@@ -112,11 +112,25 @@ impl Summaries {
         }
         let names: Vec<&str> =
             table.names.iter().map(|it| it.as_deref().unwrap_or_default()).collect();
+        self.footer.extend(by_row_type(&dated));
         self.footer.extend(match names.iter().any(|it| names_balance(it)) {
             true => in_own_column(&dated, &names),
             false => among_amounts(&dated),
         });
     }
+}
+
+/// The hashes of the rows whose type marks them, as Swedbank does in each of its languages. The second column has 10 for the opening
+/// balance, 20 for a payment, 82 for a turnover and 86 for the closing balance.
+fn by_row_type(rows: &[DatedRow]) -> Vec<u64> {
+    let types: Vec<&str> =
+        rows.iter().map(|row| row.cells.get(1).map_or("", String::as_str)).collect();
+    if !matches!(types[..], ["10", .., "82", "86"])
+        || !types.iter().all(|it| ["10", "20", "82", "86"].contains(it))
+    {
+        return Vec::new();
+    }
+    rows.iter().zip(types).filter(|(_, kind)| *kind != "20").map(|(row, _)| row.hash).collect()
 }
 
 fn names_balance(name: &str) -> bool {
