@@ -108,7 +108,7 @@ pub struct Import {
     /// File that remembers how far each file is stored. The next import with it continues there
     #[arg(long, value_name = "FILE")]
     state: Option<PathBuf>,
-    /// Field with the list that contains the documents, if the input is an object around it
+    /// Field with the list that contains the documents, if the input is an object around it, or a sheet of a workbook
     #[arg(long, value_name = "FIELD", conflicts_with = "as_is")]
     records_at: Option<String>,
     /// Number of documents per commit (at most 8 MiB). If you set it, documents from a slow pipe wait until their batch is
@@ -139,6 +139,9 @@ pub struct Import {
     /// Convert field names that contain a dot to nested objects
     #[arg(long)]
     expand_dots: bool,
+    /// Store the JSON object in the text of this field as an object, such as "log" in the files of Docker
+    #[arg(long, value_name = "FIELD")]
+    unpack: Option<String>,
     /// Encoding of the input, if it is neither UTF-8 nor UTF-16, such as windows-1252, gbk or shift_jis
     #[arg(long, value_name = "NAME", value_parser = Encoding::parse)]
     encoding: Option<Encoding>,
@@ -276,6 +279,7 @@ impl Import {
             round_decimals: self.round_decimals,
             keep_all: self.keep_all,
             expand_dots: self.expand_dots,
+            unpack: self.unpack.clone(),
             encoding: self.encoding,
             acks: self.acks,
             caller: Caller::Command,

@@ -45,7 +45,7 @@ pub struct ImportOptions {
     pub state: Option<PathBuf>,
     /// Number of documents per commit, from 1 to 100,000 (default: 1,000). A batch also ends at 8 MiB.
     pub batch: usize,
-    /// The field with the list of documents, if the input is an object around it. For a dump, the name of a table.
+    /// The field with the list of documents, if the input is an object around it. For a dump or a workbook, the name of a table or sheet.
     pub records_at: Option<String>,
     /// Reads the input as an export of BlockDB, even if it is not detected as one.
     pub records: bool,
@@ -58,6 +58,8 @@ pub struct ImportOptions {
     pub keep_all: bool,
     /// Converts field names that contain a dot to nested objects.
     pub expand_dots: bool,
+    /// A top-level field whose text is a JSON object, such as `log` of Docker. It is stored as an object.
+    pub unpack: Option<String>,
     /// The encoding of the input, if it is neither UTF-8 nor UTF-16.
     pub encoding: Option<Encoding>,
     /// The format of the input, if it is not detected.
@@ -102,6 +104,7 @@ impl Default for ImportOptions {
             round_decimals: false,
             keep_all: false,
             expand_dots: false,
+            unpack: None,
             encoding: None,
             format: None,
             types: Vec::new(),

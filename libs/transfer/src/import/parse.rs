@@ -3,6 +3,7 @@
 mod batch;
 mod content;
 mod dates;
+mod floats;
 mod keep;
 
 use std::sync::{Arc, OnceLock};
@@ -11,6 +12,7 @@ use blockdb::{Document, Error, Object, Result};
 
 pub use self::batch::{Batch, Item, Mark};
 pub use self::dates::DateRewrite;
+pub use self::floats::read_document;
 use super::batches::Open;
 use super::exports::Kind;
 use super::identity::{ContentKeys, Hasher, compared_columns};
@@ -38,6 +40,8 @@ pub struct Parse {
     pub keeps_all: bool,
     /// Whether field names that contain a dot are converted to nested objects.
     pub expands_dots: bool,
+    /// The field whose text is stored as an object if it is one in JSON.
+    pub unpack: Option<String>,
     /// Where the schema of the collection asks for timestamps.
     pub times: Option<Arc<Times>>,
     pub dates: Option<DateRewrite>,
@@ -51,6 +55,8 @@ pub struct Parse {
     pub is_tracked: bool,
     /// Whether a file that has changed since its import is imported again.
     pub repeats: bool,
+    /// Whether documents replace stored ones.
+    pub revises: bool,
     /// Makes keys from several fields, or from whole documents. `None` if the collection has a key field.
     pub hasher: Option<Hasher>,
     /// Whether documents without a key get one from their content.
