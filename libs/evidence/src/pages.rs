@@ -20,6 +20,11 @@ const KNOWN_PAGES: &str = include_str!("../pages/known-pages.txt");
 
 static CHECKER: LazyLock<String> =
     LazyLock::new(|| complete(include_str!("../pages/checker.html")));
+static EVIDENCE: LazyLock<String> =
+    LazyLock::new(|| complete(include_str!("../pages/evidence.html")));
+/// The page of an evidence file before and after [`OPENING`].
+static AROUND_BLOCK: LazyLock<(&str, &str)> =
+    LazyLock::new(|| EVIDENCE.split_once(OPENING).expect("the page has an empty data block"));
 
 /// The checker: one HTML file that checks a dropped receipt, answer or evidence file. It contains its Content-Security-Policy.
 pub fn checker_page() -> &'static str {
@@ -43,8 +48,7 @@ pub fn evidence_page(remarks: &Remarks, answer: Option<&[u8]>, receipts: &[Vec<u
         STANDARD.encode_string(bytes, &mut block);
         block.push('\n');
     }
-    let page = complete(include_str!("../pages/evidence.html"));
-    let (before, after) = page.split_once(OPENING).expect("the page has an empty data block");
+    let (before, after) = *AROUND_BLOCK;
     let period = period.map(|bytes| format!("{PERIOD_OPENING}{}\n", STANDARD.encode(bytes)));
     [before, OPENING, &block, &checksum_line(&block), &period.unwrap_or_default(), after].concat()
 }
