@@ -41,10 +41,7 @@ impl Server {
 
     /// The same with more lines for `postgresql.conf`, such as `"wal_level = replica"`.
     pub fn start_with(settings: &[&str]) -> Server {
-        let programs =
-            programs().expect("PostgreSQL is missing; install it, or set BLOCKDB_POSTGRES_BIN");
-        let mut server =
-            Server { programs, folder: private_folder(), port: ports::reserve(), process: None };
+        let mut server = Server::without_data();
         let template = template(&server.programs);
         run(as_owner("cp").arg("-Rp").arg(template).arg(server.data()));
         let sockets = format!("unix_socket_directories = '{}'", server.folder().display());
@@ -54,13 +51,27 @@ impl Server {
         server
     }
 
+    /// A server that only has its port, until [`Server::replicate`] starts it.
+    pub fn without_data() -> Server {
+        let programs =
+            programs().expect("PostgreSQL is missing; install it, or set BLOCKDB_POSTGRES_BIN");
+        Server { programs, folder: private_folder(), port: ports::reserve(), process: None }
+    }
+
+    /// The main process of a running server. It changes with each start.
+    pub fn process_id(&self) -> u32 {
+        self.process.as_ref().expect("the server runs").id()
+    }
+
     /// Replaces all data by a copy of `primary`, and starts as its standby. From version 17 on, it copies failover slots.
     pub fn replicate(&mut self, primary: &Server) {
         self.end("-QUIT");
-        fs::remove_dir_all(self.data()).unwrap();
+        if self.data().exists() {
+            fs::remove_dir_all(self.data()).unwrap();
+        }
         let mut backup = as_owner(self.programs.join("pg_basebackup"));
         run(backup
-            .args(["-NRC", "-cfast", "-Sstandby", "-d", &primary.url(), "-D"])
+            .args(["-NRC", "-cfast", "--no-manifest", "-Sstandby", "-d", &primary.url(), "-D"])
             .arg(self.data()));
         let sockets = format!("unix_socket_directories = '{}'", self.folder().display());
         self.configure(&[

@@ -25,7 +25,7 @@ impl Pair {
     /// Makes `standby` a new standby that has the slot: by PostgreSQL's own means, or else as a copy of its files.
     pub fn equip(&self, standby: &mut Server, running: &mut Running) {
         standby.replicate(&self.postgres);
-        let begin = standby.psql("SELECT pg_last_wal_replay_lsn()");
+        let begin = self.sql_on(standby, "SELECT pg_last_wal_replay_lsn()");
         let advance = |running: &mut Running| {
             self.sql("CHECKPOINT");
             self.catch_up(running);
@@ -35,7 +35,10 @@ impl Pair {
             standby.restart();
             return wait::until("the standby has the slot", || {
                 advance(running);
-                standby.psql("SELECT count(*) FROM pg_replication_slots WHERE NOT temporary") == "1"
+                self.sql_on(
+                    standby,
+                    "SELECT count(*) FROM pg_replication_slots WHERE NOT temporary",
+                ) == "1"
             });
         }
         wait::until("the slot has passed the start of the standby", || {
@@ -49,7 +52,7 @@ impl Pair {
         // The primary can rename or delete a file of the slot while it is copied.
         wait::until("the slot is copied", || copy(from.join("pg_replslot").join(SLOT), to.clone()));
         wait::until("the standby has caught up", || {
-            standby.psql(&format!("SELECT pg_last_wal_replay_lsn() >= '{end}'")) == "t"
+            self.sql_on(standby, &format!("SELECT pg_last_wal_replay_lsn() >= '{end}'")) == "t"
         });
         standby.stop();
         assert!(copy(to.join(SLOT), standby.data().join("pg_replslot")));
@@ -58,7 +61,7 @@ impl Pair {
 
     /// Promotes the standby, and exchanges the two servers. The former primary must have ended.
     pub fn promote(&mut self, standby: &mut Server) {
-        standby.psql("SELECT pg_promote()");
+        self.sql_on(standby, "SELECT pg_promote()");
         std::mem::swap(&mut self.postgres, standby);
     }
 }

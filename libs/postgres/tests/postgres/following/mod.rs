@@ -16,6 +16,7 @@ mod resuming;
 mod schemas;
 mod seeded;
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
@@ -38,6 +39,8 @@ struct Pair {
     postgres: Server,
     db: Db,
     folder: tempfile::TempDir,
+    /// If present, statements run in these sessions instead of `psql`, by the process of their server. Those of one call are then one transaction.
+    sessions: Option<Mutex<HashMap<u32, Connection>>>,
 }
 
 impl Pair {
@@ -45,11 +48,26 @@ impl Pair {
         let postgres = Server::start();
         let folder = tempfile::tempdir().unwrap();
         postgres.psql(schema);
-        Pair { postgres, db: Db::open(folder.path().join("db")).unwrap(), folder }
+        Pair { postgres, db: Db::open(folder.path().join("db")).unwrap(), folder, sessions: None }
     }
 
     fn sql(&self, statements: &str) -> String {
-        self.postgres.psql(statements)
+        self.sql_on(&self.postgres, statements)
+    }
+
+    fn sql_on(&self, server: &Server, statements: &str) -> String {
+        let Some(sessions) = &self.sessions else { return server.psql(statements) };
+        let mut sessions = sessions.lock().unwrap();
+        let session = sessions.entry(server.process_id()).or_insert_with(|| {
+            let mut session =
+                Connection::connect(&Address::parse(&server.url()).unwrap(), Mode::Sql).unwrap();
+            session.query("SET search_path = public").unwrap();
+            session
+        });
+        let line = |row: Vec<Option<String>>| {
+            Vec::from_iter(row.into_iter().map(Option::unwrap_or_default)).join("|")
+        };
+        Vec::from_iter(session.query(statements).unwrap().into_iter().map(line)).join("\n")
     }
 
     fn session(&self) -> Connection {
@@ -66,10 +84,22 @@ impl Pair {
     }
 
     fn start(&self, settings: Settings) -> Running {
+        self.start_observed(settings, |_| {})
+    }
+
+    /// Starts a follower that calls `on_note` with each note, and waits for it.
+    fn start_observed(
+        &self,
+        settings: Settings,
+        on_note: impl Fn(&str) + Send + Sync + 'static,
+    ) -> Running {
         let notes = Arc::new(Mutex::new(String::new()));
         let noted = notes.clone();
         let db = self.db.clone();
-        let progress = Progress::new(move |_, note| *noted.lock().unwrap() += &format!("{note}\n"));
+        let progress = Progress::new(move |_, note| {
+            on_note(note);
+            *noted.lock().unwrap() += &format!("{note}\n");
+        });
         let shared = Arc::new((progress, AtomicBool::new(false)));
         let own = shared.clone();
         let thread =
@@ -136,6 +166,16 @@ impl Pair {
                 return now;
             }
         }
+    }
+
+    fn warning_codes(&self, collection: &str, time: Timestamp) -> Vec<String> {
+        self.db
+            .collection(collection)
+            .warnings_at(time)
+            .unwrap()
+            .into_iter()
+            .map(|it| it.code)
+            .collect()
     }
 
     /// The newest document of a key, or null.
