@@ -72,6 +72,7 @@ pub mod collections {
     pub use crate::collection::schema::{Schema, SubjectMarks};
     pub use crate::collection::settings::{CONFIRM, Settings, parse_change};
     pub use crate::collection::{Descriptor, SYSTEM_NAME, Status};
+    pub use crate::transaction::erasure_fence_key;
 }
 
 /// The checker of signed logs that serves `verify` and the monitor, and its rules for erasures, drops and restores.

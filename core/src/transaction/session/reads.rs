@@ -21,6 +21,7 @@ use crate::limits::TRANSACTION_READINGS_MAX;
 use crate::shard::read::KeyRange;
 use crate::shard::read::find::{Query, encoded};
 use crate::shard::state::View;
+use crate::transaction::erasure_fence;
 use crate::transaction::locks::{Mode, Predicate, Scanned};
 use crate::transaction::merged::{Merged, Order};
 use crate::transaction::session::{Inner, Session, view_in};
@@ -36,10 +37,11 @@ impl Session {
             return Err(Error::new(Code::ReadOnly, detail));
         }
         self.run(|inner| {
-            if let Some(part) = inner.parts.get(view.collection.id)
-                && let Some((_, staged)) = part.newest(key)
-            {
-                return Ok(Some(self.own_leaf(part, staged)));
+            if let Some(part) = inner.parts.get(view.collection.id) {
+                erasure_fence::check(view, part, key)?;
+                if let Some((_, staged)) = part.newest(key) {
+                    return Ok(Some(self.own_leaf(part, staged)));
+                }
             }
             if self.snapshot.is_none() && !bug!("read_without_lock") {
                 self.lock(inner, view, key.as_bytes(), mode)?;

@@ -175,6 +175,7 @@ impl Copies {
         let mut examined = 0;
         // The stream can change records between two steps, so a step does not use what an earlier one has read.
         records.forget();
+        let seen_size = journal.db.collection(&followed.collection).describe()?.size;
         while examined < SWEEP_RECORDS
             && let Some(Record { key, seq, document: last, .. }) = records.next_if(|_| true)?
         {
@@ -186,6 +187,7 @@ impl Copies {
                     key,
                     document: document(fields, change.clone())?,
                     expect: None,
+                    seen_size,
                 });
             }
         }
@@ -219,6 +221,7 @@ impl Run {
         range: &Range,
     ) -> Result<Vec<Revision>> {
         let keys: Vec<&str> = range.rows.iter().map(|(key, _)| key.as_str()).collect();
+        let seen_size = db.collection(&followed.collection).describe()?.size;
         let records = db.collection(&followed.collection).get_many(&keys)?;
         let mut revisions = Vec::new();
         for ((key, row), record) in range.rows.iter().zip(records) {
@@ -253,8 +256,13 @@ impl Run {
                         .transpose()?
                 }
             };
-            let revision =
-                |document| Revision { table: range.table, key: key.clone(), document, expect };
+            let revision = |document| Revision {
+                table: range.table,
+                key: key.clone(),
+                document,
+                expect,
+                seen_size,
+            };
             revisions.extend(document.map(revision));
         }
         Ok(revisions)

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use blockdb::{Error, Result};
+use blockdb::{Error, Result, Timestamp};
 
 use super::Follower;
 use super::migration::Migration;
@@ -230,6 +230,7 @@ impl<'a> Reader<'a> {
                         before,
                         tables,
                         change: transaction.change("truncate"),
+                        time: Timestamp::from_micros(self.time_us),
                     });
                 }
             }

@@ -29,6 +29,7 @@ pub(super) enum Item {
         before: Partial,
         tables: Vec<usize>,
         change: Object,
+        time: Timestamp,
     },
     /// All transactions before `end` were passed. `last` has the position and the time of the last commit, and `committed_us` is
     /// this time on the local clock.

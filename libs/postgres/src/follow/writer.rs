@@ -34,6 +34,7 @@ const BACKLOG_US: u64 = 1_000_000;
 const WHOLE_MAX: Size = Size { rows: 50_000, bytes: 16 << 20 };
 /// While the tables are idle, the position is stored after this much WAL, so that the slot releases the WAL.
 const IDLE_BYTES: u64 = 8 << 20;
+const MOVED_BEFORE_ERASURE: &str = "a row got another key before its old key was erased; if PostgreSQL still has the row, erase its new key after the copy";
 
 #[derive(Clone, Copy, Default)]
 struct Size {
@@ -206,9 +207,10 @@ impl<'a, 'j> Writer<'a, 'j> {
                 if !self.receives(table, before) => {}
             Item::Change { before, table, ended, mut row, time, is_insert } => {
                 self.cut_if_full(before)?;
+                self.refresh_erasures(table, time)?;
                 if let Some((key, _)) = &row {
-                    let previous = ended.as_ref().map_or(key, |(old, _)| old);
-                    if self.is_erased_later(table, previous, time, is_insert)? {
+                    let old_key = ended.as_ref().map(|(old, _)| old.as_str());
+                    if self.leaves_out(table, key, old_key, time, is_insert)? {
                         row = None;
                     }
                 }
@@ -229,15 +231,25 @@ impl<'a, 'j> Writer<'a, 'j> {
                 }
                 let ended = match ended {
                     Some((key, _)) if self.is_forgotten(table, &key)? => None,
+                    // An erased row keeps only its first deletion, by which a copy recognises it.
+                    Some((key, _))
+                        if self.is_erased_after(table, &key, time)?
+                            && self.newest(table, key.clone())?.is_some() =>
+                    {
+                        None
+                    }
                     ended => ended,
                 };
                 for (key, document) in ended.into_iter().chain(row.transpose()?) {
                     self.push(table, key, document);
                 }
             }
-            Item::Truncate { before, mut tables, change } => {
+            Item::Truncate { before, mut tables, change, time } => {
                 tables.retain(|table| self.receives(*table, before));
-                tables.into_iter().try_for_each(|table| self.truncate(before, table, &change))?;
+                for table in tables {
+                    self.refresh_erasures(table, time)?;
+                    self.truncate(before, table, &change)?;
+                }
             }
             Item::Boundary { end, last, committed_us, is_urgent } => {
                 let open = std::mem::take(&mut self.open);
@@ -283,19 +295,22 @@ impl<'a, 'j> Writer<'a, 'j> {
                 // The catalog looks unchanged if the partition is gone already.
                 self.must_restart |= self.journal.source.tables[table].membership.is_some();
             }
-            Item::Lost { table, reason, .. } => {
-                let followed = &self.journal.source.tables[table];
-                if followed.rows != Rows::AfterGap || followed.copy.is_some() {
-                    let since = self.journal.reached(None)?;
-                    let note =
-                        format!("recorded a gap in {}, because {reason}", followed.collection);
-                    self.amend(table, |followed| {
-                        followed.read_again(Rows::AfterGap);
-                        vec![Event::gap(followed, &reason, since)]
-                    })?;
-                    self.follower.progress.note(&note);
-                }
-            }
+            Item::Lost { table, reason, .. } => self.record_gap(table, &reason)?,
+        }
+        Ok(())
+    }
+
+    /// Records that a change is not stored, and asks for a copy.
+    fn record_gap(&mut self, table: usize, reason: &str) -> Result<()> {
+        let followed = &self.journal.source.tables[table];
+        if followed.rows != Rows::AfterGap || followed.copy.is_some() {
+            let since = self.journal.reached(None)?;
+            let note = format!("recorded a gap in {}, because {reason}", followed.collection);
+            self.amend(table, |followed| {
+                followed.read_again(Rows::AfterGap);
+                vec![Event::gap(followed, reason, since)]
+            })?;
+            self.follower.progress.note(&note);
         }
         Ok(())
     }
@@ -303,7 +318,8 @@ impl<'a, 'j> Writer<'a, 'j> {
     fn push(&mut self, table: usize, key: String, document: Document) {
         self.open.rows += 1;
         self.open.bytes += key.len() + document.len_bytes();
-        self.pending.push(Revision { table, key, document, expect: None });
+        let seen_size = self.erasures[&table].seen_size;
+        self.pending.push(Revision { table, key, document, expect: None, seen_size });
     }
 
     /// Adds the large values that an update has not sent. If they are erased or unknown, the revision names their columns.
@@ -360,25 +376,54 @@ impl<'a, 'j> Writer<'a, 'j> {
         })
     }
 
+    /// Reads the new erasures of a table before its first change in a batch, which PostgreSQL committed at `time`.
+    fn refresh_erasures(&mut self, table: usize, time: Timestamp) -> Result<()> {
+        let erasures = self.erasures.entry(table).or_default();
+        if erasures.is_fresh {
+            return Ok(());
+        }
+        erasures.refresh(
+            &self.follower.db.collection(&self.journal.source.tables[table].collection),
+            time,
+        )
+    }
+
+    /// Whether the row with `key` was erased after `time`. This is unknown for a personal key.
+    fn is_erased_after(&self, table: usize, key: &str, time: Timestamp) -> Result<bool> {
+        let erasures = &self.erasures[&table];
+        let name = &self.journal.source.tables[table].collection;
+        Ok(!erasures.is_empty()
+            && erasures.has_row(&self.follower.db.collection(name), key, time)?)
+    }
+
     /// Whether the row was erased after PostgreSQL had committed this change of it. The journal records that it is left out.
-    fn is_erased_later(
+    fn leaves_out(
         &mut self,
         table: usize,
         key: &str,
+        old_key: Option<&str>,
         time: Timestamp,
         is_insert: bool,
     ) -> Result<bool> {
         let followed = &self.journal.source.tables[table];
-        let erasures = self.erasures.entry(table).or_default();
-        if !erasures.is_fresh {
-            erasures.refresh(&self.follower.db.collection(&followed.collection), time)?;
-        }
-        // An erasure does not name personal keys. But only an erasure explains the update of a row without a record.
-        let is_possible = match followed.has_personal_keys {
-            true => !is_insert && followed.rows == Rows::Current && erasures.follow(None, time),
-            false => erasures.follow(Some(key), time),
+        let is_erased = if followed.has_personal_keys {
+            // An erasure does not name personal keys. But only an erasure explains the update of a row without a record.
+            !is_insert
+                && followed.rows == Rows::Current
+                && self.erasures[&table].has_personal_key(time)
+                && self.newest(table, old_key.unwrap_or(key).to_owned())?.is_none()
+        } else if self.is_erased_after(table, key, time)? {
+            true
+        } else if let Some(old_key) = old_key
+            && self.is_erased_after(table, old_key, time)?
+        {
+            // No erasure explains to a reader why the new key lacks this change.
+            self.record_gap(table, MOVED_BEFORE_ERASURE)?;
+            true
+        } else {
+            false
         };
-        if !is_possible || self.newest(table, key.to_owned())?.is_some() {
+        if !is_erased {
             return Ok(false);
         }
         if !std::mem::replace(&mut self.erasures.entry(table).or_default().is_recorded, true) {

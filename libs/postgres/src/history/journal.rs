@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use blockdb::hosting::collections::erasure_fence_key;
 use blockdb::proof::answer::followed::POSITION_KEY as POSITION;
 use blockdb::{
     Code, CollectionOptions, Db, Document, Error, Object, OperationList, Record, Result, Timestamp,
@@ -294,8 +295,14 @@ impl<'a> Journal<'a> {
         loop {
             let mut writes = OperationList::default();
             let tables = &self.source.tables;
-            for Revision { table, key, document, expect } in &revisions {
+            let mut fences = BTreeMap::new();
+            for Revision { table, key, document, expect, seen_size } in &revisions {
                 writes.put(&tables[*table].collection, key, document.clone(), *expect);
+                // The first revision of a table has seen the fewest erasures.
+                fences.entry(*table).or_insert(*seen_size);
+            }
+            for (table, seen_size) in fences {
+                writes.get(&tables[table].collection, &erasure_fence_key(seen_size));
             }
             // The journal is never erased, so it must not have a personal key.
             if let Some((table, cursor)) = cursor.filter(|(at, _)| !tables[*at].has_personal_keys) {
@@ -327,6 +334,8 @@ impl<'a> Journal<'a> {
             Code::PreconditionFailed => {
                 Error::new(Code::Conflict, "another follower or --resync has changed the journal")
             }
+            // The next session reads the changes again, and knows the erasure.
+            Code::Erased => Error::new(Code::Conflict, error.detail()),
             _ => error,
         })?;
         (self.revision, self.position) = (self.revision + 1, position);

@@ -15,6 +15,8 @@ pub(crate) struct Revision {
     pub document: Document,
     /// The revision that the key must have.
     pub expect: Option<u64>,
+    /// It respects the erasures up to this size of the collection. A later erasure of its key makes the commit fail.
+    pub seen_size: u64,
 }
 
 /// Encodes a row. The largest values become hashes until it fits.

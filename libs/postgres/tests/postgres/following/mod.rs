@@ -6,6 +6,7 @@ mod checks;
 mod comparing;
 mod copying;
 mod definitions;
+mod erasing;
 mod failovers;
 mod gaps;
 mod oracle;

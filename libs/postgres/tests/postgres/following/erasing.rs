@@ -1,0 +1,67 @@
+//! Erasures that overtake the follower.
+
+use blockdb::{CollectionOptions, TransactionOptions};
+use blockdb_test_support::wait;
+use serde_json::json;
+
+use super::Pair;
+use super::reading::all_revisions;
+
+const SCHEMA: &str =
+    "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT generate_series(1, 5), 0";
+
+impl Pair {
+    /// Whether a revision of `t` has values of the row `id`.
+    fn has_values_of(&self, id: u32) -> bool {
+        self.revisions("t").iter().any(|it| it["id"] == id && !it["n"].is_null())
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_row_that_is_erased_while_its_change_is_being_stored_stays_erased() {
+    for has_personal_keys in [false, true] {
+        let pair = Pair::with(SCHEMA);
+        let options = CollectionOptions::new().revisions(true).personal_keys(has_personal_keys);
+        let t = pair.db.create_collection("t", options).unwrap();
+        let mut running = pair.follow("t");
+        let by_stream =
+            "BEGIN; UPDATE t SET n = 7 WHERE id = 1; UPDATE t SET n = 7 WHERE id = 2; COMMIT";
+        let by_copy = "ALTER TABLE t ALTER n TYPE int USING n + 1";
+        for (id, statement) in [(2, by_stream), (3, by_copy)] {
+            // The follower has decided about all rows when its commit waits for the first one.
+            let options = TransactionOptions::default().timeout_ms(3_600_000);
+            let holder = pair.db.begin(options).unwrap();
+            holder.collection("t").get_for_update("1").unwrap();
+            pair.sql(statement);
+            wait::until("the follower waits", || pair.db.stats().unwrap().waiting_for_locks == 1);
+            t.erase(&[id.to_string().as_str()], &all_revisions()).unwrap();
+            holder.rollback();
+            pair.cover(&mut running, "t");
+            assert!(!pair.has_values_of(id), "{statement}: {:?}", pair.revisions("t"));
+        }
+        assert_eq!(pair.ops("t", "1"), "snapshot update snapshot");
+        assert!(pair.gaps().is_empty());
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn waiting_deletions_and_changes_of_keys_do_not_bring_an_erased_row_back() {
+    let pair = Pair::with(SCHEMA);
+    drop(pair.follow("t"));
+    pair.sql(&"DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (1, 7);".repeat(2));
+    pair.sql(
+        "DELETE FROM t WHERE id = 2; UPDATE t SET id = 2 WHERE id = 5;
+        UPDATE t SET id = id * 10 WHERE id IN (3, 4); DELETE FROM t WHERE id = 30",
+    );
+    let moved = pair.now();
+    pair.db.collection("t").erase(&["1", "2", "3", "4"], &all_revisions()).unwrap();
+    pair.cover(&mut pair.follow("t"), "t");
+    assert_eq!([1, 2, 3, 4, 30].map(|id| pair.has_values_of(id)), [false; 5]);
+
+    // PostgreSQL still has this row, under a key that is not erased.
+    assert_eq!(pair.row("t", "40"), json!({"id": 40, "n": 0}));
+    assert_eq!(pair.warning_codes("t", moved), ["gap"]);
+    pair.assert_equal();
+}
