@@ -318,7 +318,7 @@ impl<'a> Reader<'a> {
         let current = self.definitions[&relation.oid].1.clone();
         let replaced = followed.replaced(relation, current.as_ref());
         // A migration after the last look cannot have changed a commit before it. Its warning would not cover that commit either.
-        let precedes_look = self.time_us < self.link.look.lock().time_us;
+        let precedes_look = self.time_us < self.link.completed_look().time_us;
         let latest_possible = if precedes_look && followed.membership.is_some() {
             Some(&self.catalog.of(followed).table)
         } else {

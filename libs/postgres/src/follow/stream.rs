@@ -45,6 +45,8 @@ pub(super) struct Link {
     pub confirmable: AtomicU64,
     /// The last look that found the catalog unchanged.
     pub look: Mutex<Look>,
+    /// Held from the beginning of a look until its result is known.
+    looking: Mutex<()>,
     /// Whether `compare` waits for the next one.
     pub wants_look: AtomicBool,
     /// The size of the items between reader and writer.
@@ -58,6 +60,12 @@ impl Link {
 
     pub fn end(&self) -> &AtomicBool {
         &self.has_ended
+    }
+
+    /// The last look, after the end of a running one. No later look can miss a migration that the caller has seen.
+    pub fn completed_look(&self) -> Look {
+        let _looking = self.looking.lock();
+        *self.look.lock()
     }
 
     fn ending<T>(&self, work: impl FnOnce() -> T) -> T {
@@ -208,6 +216,7 @@ fn watch(
         let is_due =
             link.wants_look.swap(false, Ordering::Relaxed) || is_last || now_us >= catalog_us;
         if let Some(known) = known.filter(|_| is_due) {
+            let looking = link.looking.lock();
             let time_us = evaluate(sql, NOW_US)?;
             if catalog.has_changed(sql, &name)?
                 || republish_us.is_some_and(|due_us| now_us >= due_us)
@@ -216,6 +225,7 @@ fn watch(
             }
             let wal_end = evaluate(sql, "pg_current_wal_insert_lsn()")?;
             *link.look.lock() = Look { time_us, wal_end };
+            drop(looking);
             known.active().try_for_each(|followed| marks::carry(follower.db, followed))?;
             catalog_us =
                 now_us + CATALOG_INTERVAL_US.max((progress.now_us() - now_us) * CATALOG_SHARE);
