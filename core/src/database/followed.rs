@@ -87,11 +87,20 @@ impl Database {
             doubts.push(Doubt::Behind(coverage.until));
         }
         let view = self.shard.snapshot().by_name(name)?.clone();
+        let has_ended = matches!(doubts.last(), Some(Doubt::Behind(_)))
+            && self
+                .scope()
+                .recorded_coverage(&view.descriptor)?
+                .is_some_and(|it| it.until.is_some());
         for time in first.into_iter().chain(last.filter(|_| last != first)) {
             doubts.extend(self.undated_erasure(&view, time)?.map(Doubt::Erased));
         }
         doubts.dedup();
-        Ok(doubts.into_iter().map(|doubt| Warning::of_doubt(doubt, name)).collect())
+        let warning = |doubt| match doubt {
+            Doubt::Behind(Some(end)) if has_ended => Warning::after_history(end, name),
+            doubt => Warning::of_doubt(doubt, name),
+        };
+        Ok(doubts.into_iter().map(warning).collect())
     }
 
     /// An erased revision that the state at `time` lacks, although PostgreSQL may have committed it before.
@@ -135,8 +144,7 @@ impl Scope<'_> {
         if let Some(journal) = &descriptor.journal {
             // The position is read first, because a follower records each doubt before its position passes it.
             until = reached(self.journal_record(journal, POSITION_KEY)?)?;
-            let record = self.journal_record(journal, &coverage_key(&descriptor.id.to_string()))?;
-            match record.and_then(|it| Coverage::of_object(&it.to_object())) {
+            match self.recorded_coverage(&descriptor)? {
                 Some(recorded) => coverage = recorded,
                 // The journal is lost, so nothing shows that the history is complete.
                 None => coverage.gaps.push(Gap { since: None, until: None }),
@@ -150,6 +158,13 @@ impl Scope<'_> {
             known => known,
         };
         Ok(Some(coverage))
+    }
+
+    /// The part of a collection's coverage that its journal records.
+    fn recorded_coverage(self, descriptor: &Descriptor) -> Result<Option<Coverage>> {
+        let Some(journal) = &descriptor.journal else { return Ok(None) };
+        let record = self.journal_record(journal, &coverage_key(&descriptor.id.to_string()))?;
+        Ok(record.and_then(|it| Coverage::of_object(&it.to_object())))
     }
 
     /// The newest document of a key in a journal, which can be in another group.

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::document::Timestamp;
 use crate::proof::answer::followed::{Doubt, GAPS};
 
 /// Why a result can differ from what the caller expects.
@@ -12,7 +13,7 @@ use crate::proof::answer::followed::{Doubt, GAPS};
 #[schemars(rename = "LeftOut")]
 pub struct Warning {
     /// `unfit_values` or `unknown_field`. For a followed table also `before_history`, `gap`, `migration`, `erased_revision`,
-    /// `follower_behind` or `unknown_coverage`. Later versions can add more, and servers of earlier ones send none.
+    /// `follower_behind`, `after_history` or `unknown_coverage`. Later versions can add more, and servers of earlier ones send none.
     #[serde(default)]
     pub code: String,
     /// The field. It is `_change.gaps` for all that a history does not cover.
@@ -60,6 +61,14 @@ impl Warning {
             until: doubt.period().until.map(|it| it.to_string()),
             ..Warning::new(doubt.code(), GAPS, doubt.about(name))
         }
+    }
+
+    /// The warning about a time after the `end` of a history that no follower continues.
+    pub(crate) fn after_history(end: Timestamp, name: &str) -> Warning {
+        let message = format!(
+            "the table of {name} was dropped or is not followed any more; its history covers no time after {end}"
+        );
+        Warning { since: Some(end.to_string()), ..Warning::new("after_history", GAPS, message) }
     }
 }
 
