@@ -1,7 +1,9 @@
 //! What reads, proofs and erasures know about the source.
 
+use std::sync::Mutex;
+
 use blockdb::proof::answer::check_answer;
-use blockdb::proof::answer::followed::{GAPS_KEY, Gap};
+use blockdb::proof::answer::followed::{GAPS_KEY, Gap, committed};
 use blockdb::proof::{Assessment, VerifierKeys};
 use blockdb::{
     Aggregate, AnswerOptions, Code, CollectionOptions, EraseOptions, ErasedRevisions,
@@ -189,4 +191,50 @@ fn a_twin_of_a_table_gets_its_exclusions_and_compare_names_a_missing_right() {
     let settings = Settings { tables: Vec::new(), exclude: Vec::new(), ..settings };
     let compared = compare(&pair.db, &settings, &Progress::new(|_, _| {}), |_| Ok(()));
     assert_has(compared.unwrap_err().detail(), &["BYPASSRLS"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_history_of_a_dropped_table_ends_until_a_table_continues_it() {
+    let pair = Pair::with(&format!("{SCHEMA}; CREATE TABLE other (id int PRIMARY KEY)"));
+    let mut running = pair.follow("public.*");
+    let covered = pair.cover(&mut running, "t");
+    let dropped = commit(&pair, "DROP TABLE t");
+    pair.cover(&mut running, "other");
+    assert!(pair.warning_codes("t", covered).is_empty());
+    assert_eq!(pair.warning_codes("t", dropped), ["after_history"]);
+    pair.sql(SCHEMA);
+    pair.cover(&mut running, "t");
+    assert_eq!(pair.warning_codes("t", dropped), ["gap"]);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_migration_after_a_look_at_the_catalog_does_not_get_an_edit_from_before_it() {
+    let pair = Pair::with(SCHEMA);
+    drop(pair.follow("t"));
+    pair.released();
+    pair.sql("UPDATE t SET n = 5 WHERE id = 1");
+
+    // The follower logs this note after it has read the catalog, and before it starts the stream.
+    let settings = Settings { exclude: vec!["*.*_secret".into()], ..pair.settings("t") };
+    let session = Mutex::new(pair.session());
+    let mut running = pair.start_observed(settings, move |note| {
+        if note.contains("matches nothing yet") {
+            session
+                .lock()
+                .unwrap()
+                .query("ALTER TABLE public.t ALTER n TYPE int USING n * 100")
+                .unwrap();
+        }
+    });
+    running.until(|_| pair.row("t", "1")["n"] == 500);
+
+    // If the next look is faster than the stream, the order is unknown, and the migration's warning must cover the edit.
+    let edit = pair.db.collection("t").get_revision("1", 2).unwrap().unwrap();
+    let is_doubtful =
+        pair.warning_codes("t", committed(&edit.document).unwrap().unwrap()) == ["migration"];
+    let edit = super::json(&edit);
+    assert_eq!(edit["n"], 5);
+    assert!(edit["_change"]["migrated"].is_null() || is_doubtful, "{edit}");
 }
