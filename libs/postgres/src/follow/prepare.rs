@@ -14,7 +14,7 @@ use crate::history::marks::Marks;
 use crate::history::{marks, target};
 use crate::lsn::Lsn;
 use crate::settings::{Settings, TableName, shown};
-use crate::source::catalog::{Described, Search};
+use crate::source::catalog::{Described, Search, mark_unused_partitions};
 use crate::source::publication::{self, Publication};
 use crate::source::server::Server;
 use crate::source::table::Table;
@@ -225,7 +225,12 @@ fn survey(
     let empty = Source::default();
     let source = known.as_ref().map_or(&empty, |journal| &journal.source);
     let search = search(&listing, source, &server);
-    let found = search.run(sql, &server)?;
+    let mut found = search.run(sql, &server)?;
+    for Described { table, .. } in found.iter_mut().filter(|it| it.table.is_partitioned) {
+        if let Some(followed) = source.active().find(|it| it.table.oid == table.oid) {
+            mark_unused_partitions(sql, &followed.table, table)?;
+        }
+    }
     let mut selection = Selection::of(settings, &listing, source, &server, &found);
     known.iter().try_for_each(|it| twins::protect(it, &server, &found, &mut selection))?;
 

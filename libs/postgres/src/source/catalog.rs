@@ -4,9 +4,9 @@
 use blockdb::Result;
 use serde::Deserialize;
 
-use super::select;
 use super::server::Server;
 use super::table::{Column, Drift, Partition, Table};
+use super::{is_locked_out, select};
 use crate::client::{Connection, identifier, literal};
 use crate::settings::TableName;
 
@@ -156,6 +156,30 @@ pub(crate) fn by_names(
 pub(crate) fn by_oid(sql: &mut Connection, oid: u32) -> Result<Option<Table>> {
     let members = members(sql, &format!("c.oid = {oid}"))?;
     Ok(members.iter().find(|member| member.oid == oid).map(|root| table(root, &members)))
+}
+
+/// Sets [`Partition::was_new`] of the partitions that were attached since the `known` definition and have never had a row, as those
+/// that pg_partman makes in advance. A file only becomes empty again by a truncation, which replaces it, or by a vacuum, which sets
+/// `reltuples`. Reading its size needs a lock, so a locked partition counts as one with rows.
+pub(crate) fn mark_unused_partitions(
+    sql: &mut Connection,
+    known: &Table,
+    table: &mut Table,
+) -> Result<()> {
+    for partition in
+        table.partitions.iter_mut().filter(|it| !it.was_new && !known.has_partition(it.oid))
+    {
+        let oid = partition.oid;
+        let query = format!(
+            "SET LOCAL lock_timeout = 1; SELECT WHERE pg_relation_size({oid}::oid) = 0; \
+             SELECT FROM pg_class WHERE oid = {oid} AND relfilenode = oid AND reltuples < 0"
+        );
+        partition.was_new = match sql.query(&query) {
+            Err(_) if is_locked_out(sql) => false,
+            rows => rows?.len() == 2,
+        };
+    }
+    Ok(())
 }
 
 /// One statement sees one state of the catalog. It locks no table, so it never waits for a migration.

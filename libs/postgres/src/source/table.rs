@@ -56,7 +56,7 @@ pub(crate) struct Partition {
     pub file: u32,
     /// The transaction that attached it.
     pub attached_by: String,
-    /// Whether it was created as a partition and not truncated since, so that the stream has all of its rows.
+    /// Whether it was empty when it became a partition and was not truncated since, so that the stream has all of its rows.
     pub was_new: bool,
 }
 

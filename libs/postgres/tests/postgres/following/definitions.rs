@@ -198,3 +198,28 @@ fn a_database_without_an_encoding_can_have_any_bytes() {
     }
     pair.assert_equal();
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn an_unused_partition_and_a_further_value_of_an_enum_need_no_copy() {
+    let pair = Pair::with(
+        "CREATE TYPE state AS ENUM ('open'); CREATE TABLE t (id int PRIMARY KEY, s state) PARTITION BY LIST (id);
+        CREATE TABLE one (LIKE t INCLUDING ALL); CREATE TABLE two (LIKE t INCLUDING ALL); INSERT INTO two VALUES (2)",
+    );
+    let mut running = pair.follow("t");
+    pair.sql(
+        "ALTER TYPE state ADD VALUE 'paid'; ALTER TABLE t ATTACH PARTITION one FOR VALUES IN (1)",
+    );
+    pair.cover(&mut running, "t");
+    pair.change(&mut running, "INSERT INTO t VALUES (1, 'paid')");
+    pair.assert_equal();
+    assert_eq!((pair.events("snapshot").len(), pair.ops("t", "1")), (1, "insert".into()));
+
+    // This partition is empty again when the follower looks at it.
+    drop(running);
+    pair.sql("ALTER TABLE t ATTACH PARTITION two FOR VALUES IN (2)");
+    let attached = pair.now();
+    pair.sql("DELETE FROM two; VACUUM two");
+    pair.cover(&mut pair.follow("t"), "t");
+    assert_eq!(pair.warning_codes("t", attached), ["migration"]);
+}
