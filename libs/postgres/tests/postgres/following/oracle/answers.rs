@@ -12,6 +12,8 @@ use super::World;
 use super::audit::Audit;
 use crate::following::json;
 
+const BLOCK_OPENING: &str = r#"<script type="application/vnd.blockdb.evidence">"#;
+
 /// The differences that the warnings of an answer cover.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Excused {
@@ -164,7 +166,9 @@ impl Answers<'_> {
         let doubts = period.coverage.unwrap().doubts(Some(first), Some(last));
         let excused = self.excused(after, until, doubts.iter().map(|it| it.code()));
         let keys = VerifierKeys::parse(&db.verifier_key().unwrap()).unwrap();
-        let checked = check(evidence.html.as_bytes(), &keys, CheckOptions::default()).unwrap();
+        // The page before the data block is the same in all files, and hashing it would take most of the time.
+        let block = &evidence.html[evidence.html.rfind(BLOCK_OPENING).unwrap()..];
+        let checked = check(block.as_bytes(), &keys, CheckOptions::default()).unwrap();
         if excused == Excused::All {
             return;
         }

@@ -10,14 +10,13 @@ use std::collections::BTreeSet;
 use blockdb::Timestamp;
 use blockdb::internals::host::simulated::Dice;
 use blockdb_postgres::Settings;
-use blockdb_postgres::client::Connection;
 use blockdb_test_support::postgres::Server;
 use blockdb_test_support::wait;
 
 use self::answers::Answers;
 use self::audit::Audit;
 use super::reading::all_revisions;
-use super::{NOW, Pair, Running, SLOT};
+use super::{JOURNAL, Pair, Running, SLOT};
 
 const ROUNDS: usize = 6;
 const KEYS: u64 = 12;
@@ -50,6 +49,26 @@ struct World {
     causes: Vec<BTreeSet<&'static str>>,
     /// The application does not write them again.
     erased: BTreeSet<String>,
+    /// The keys whose rows may have got another key in this round.
+    moved: BTreeSet<String>,
+}
+
+impl Drop for World {
+    /// A seed does not decide the timing, so a failure prints all that the follower has stored.
+    fn drop(&mut self) {
+        for name in ["t", JOURNAL].into_iter().filter(|_| std::thread::panicking()) {
+            for record in
+                self.pair.db.collection(name).changes(None, None).into_iter().flatten().flatten()
+            {
+                println!(
+                    "{name} {} {}: {}",
+                    record.timestamp,
+                    record.key,
+                    record.document.to_json()
+                );
+            }
+        }
+    }
 }
 
 impl World {
@@ -73,9 +92,12 @@ impl World {
         let n = self.moments.len();
         let statement = match self.dice.below(9) {
             0 => format!("DELETE FROM t WHERE id = {id}"),
-            1 => format!(
-                "UPDATE t SET id = {other}, n = {n} WHERE id = {id} AND NOT EXISTS (SELECT FROM t WHERE id = {other})"
-            ),
+            1 => {
+                self.moved.insert(id.to_string());
+                format!(
+                    "UPDATE t SET id = {other}, n = {n} WHERE id = {id} AND NOT EXISTS (SELECT FROM t WHERE id = {other})"
+                )
+            }
             2 => "INSERT INTO other DEFAULT VALUES".to_owned(),
             3 => format!("UPDATE t SET n = {n}, v = v + 1000 WHERE id = {id}"),
             4 | 5 => format!("UPDATE t SET n = {n} WHERE id IN ({id}, {other})"),
@@ -103,30 +125,31 @@ impl World {
         format!("ALTER TABLE t {change}; {}", audit::AFTER_MIGRATION)
     }
 
-    fn step(&mut self, session: &mut Connection, statements: &str) {
+    fn step(&mut self, statements: &str) {
         let step = self.moments.len();
-        session
-            .query(&format!("BEGIN; SET LOCAL audit.step = {step}; {statements}; COMMIT"))
-            .unwrap();
-        let time = Timestamp::from_micros(
-            session.query(NOW).unwrap()[0][0].as_ref().unwrap().parse().unwrap(),
-        );
+        self.pair.sql(&format!("BEGIN; SET LOCAL audit.step = {step}; {statements}; COMMIT"));
+        let time = self.pair.now();
         println!("step {step} before {time}: {statements}");
         self.moments.push(Moment { time, round: self.causes.len() - 1 });
     }
 
     fn work(&mut self, migrates: bool) {
-        let mut session = self.pair.session();
-        session.query("SET search_path = public").unwrap();
         for _ in 0..4 + self.dice.below(8) {
             let statements =
                 if migrates && self.dice.below(6) == 0 { self.migration() } else { self.write() };
-            self.step(&mut session, &statements);
+            self.step(&statements);
         }
     }
 
-    fn erase(&mut self) {
+    /// The erasure does not wait for the follower.
+    fn sometimes_erase(&mut self) {
+        if self.dice.below(8) != 0 {
+            return;
+        }
         let key = self.key().to_string();
+        if self.moved.contains(&key) {
+            self.allow("gap");
+        }
         let t = self.pair.db.collection("t");
         println!("erasure of {key}");
         t.erase(&[key.as_str()], &all_revisions()).unwrap();
@@ -144,22 +167,20 @@ impl World {
         };
         println!("round {}: {trouble:?}", self.causes.len());
         self.causes.push(BTreeSet::new());
+        self.moved.clear();
         if matches!(trouble, Trouble::Switchover | Trouble::LossyFailover) {
             self.pair.equip(&mut self.standby, &mut running);
         }
         let migrates = self.dice.below(2) == 0;
         self.work(migrates);
-        if self.dice.below(8) == 0 {
-            // As the guide says, an erasure first waits for the follower.
-            self.pair.cover(&mut running, "t");
-            self.erase();
-        }
+        self.sometimes_erase();
         match trouble {
             Trouble::Nothing => {}
             Trouble::Stop | Trouble::LostSlot => {
                 drop(running);
                 self.pair.released();
                 self.work(migrates);
+                self.sometimes_erase();
                 self.check_while_behind();
                 let resync = trouble == Trouble::LostSlot;
                 if resync {
@@ -191,7 +212,8 @@ impl World {
         self.allow("gap");
         let end = self.pair.sql("SELECT pg_current_wal_flush_lsn()");
         wait::until("the standby has caught up", || {
-            self.standby.psql(&format!("SELECT pg_last_wal_replay_lsn() >= '{end}'")) == "t"
+            self.pair.sql_on(&self.standby, &format!("SELECT pg_last_wal_replay_lsn() >= '{end}'"))
+                == "t"
         });
         self.standby.stop();
         self.work(migrates);
@@ -229,13 +251,14 @@ fn run(seed: u64) {
     );
     let mut world = World {
         pair: Pair::with(&format!("{SCHEMA}; {}; {rows}", audit::SCHEMA)),
-        standby: Server::start(),
+        standby: Server::without_data(),
         dice: Dice::new(seed),
         moments: Vec::new(),
         causes: vec![BTreeSet::new()],
         erased: BTreeSet::new(),
+        moved: BTreeSet::new(),
     };
-    world.standby.stop();
+    world.pair.sessions = Some(Default::default());
     let mut running = world.pair.follow_with(world.settings());
     world.moments.push(Moment { time: world.pair.cover(&mut running, "t"), round: 0 });
     for _ in 0..ROUNDS {
