@@ -210,17 +210,21 @@ impl Copier<'_> {
             Ok(())
         });
         let is_slow = progress.now_us() - begun_us > RANGE_US;
+        if is_locked_out(sql) {
+            return Ok(None);
+        }
+        // The mark precedes the check of the definition, so that the rows have all migrations before their position.
+        let time_us = evaluate(sql, NOW_US)?;
+        let mark = server::mark(sql)?;
         // Under another definition, the names can mean other columns, such as an excluded one.
         let is_same = |now: Table| {
             now.name == table.name && table.drift(&now, &Default::default()) == Drift::None
         };
-        if is_locked_out(sql) || !catalog::by_oid(sql, table.oid)?.is_some_and(is_same) {
+        if !catalog::by_oid(sql, table.oid)?.is_some_and(is_same) {
             return Ok(None);
         }
         // The cursor may have exceeded `temp_file_limit`.
         read.inspect_err(|_| task.limit = task.limit.div_ceil(8))?;
-        let time_us = evaluate(sql, NOW_US)?;
-        let mark = server::mark(sql)?;
         let is_last = rows.len() < task.limit && bytes < RANGE_BYTES;
         let fitting = (rows.len() * (RANGE_BYTES * 3 / 4) / bytes.max(1)).clamp(1, ROWS_MAX);
         task.limit =
