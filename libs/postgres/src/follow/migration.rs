@@ -65,7 +65,8 @@ impl Migration {
                 && sent.type_oid == old.type_oid;
             if !has_old_type && new.is_some_and(|new| old.is_relabelled(new)) {
                 migration.relabelled.push(sent.name.clone());
-            } else if !has_old_type && replaced.contains(&sent.name) {
+            } else if replaced.contains(&sent.name) {
+                // The old type proves nothing: the catalog shows only the last conversion, and an earlier one can have kept the type.
                 migration.converted.push(sent.name.clone());
             }
         }

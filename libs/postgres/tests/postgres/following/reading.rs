@@ -238,3 +238,14 @@ fn a_migration_after_a_look_at_the_catalog_does_not_get_an_edit_from_before_it()
     assert_eq!(edit["n"], 5);
     assert!(edit["_change"]["migrated"].is_null() || is_doubtful, "{edit}");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn no_user_is_named_for_a_conversion_that_a_later_type_hides() {
+    let pair = Pair::with(SCHEMA);
+    drop(pair.follow("t"));
+    pair.sql("ALTER TABLE t ALTER n TYPE int USING n + 1; UPDATE t SET id = id; ALTER TABLE t ALTER n TYPE bigint");
+    drop(pair.follow("t"));
+    assert_eq!(pair.ops("t", "1"), "snapshot update");
+    assert_eq!(pair.document("t", "1")["_change"]["migrated"], json!(["n"]));
+}
