@@ -74,6 +74,45 @@ fn a_server_reports_its_source_and_raises_an_alert_until_the_cause_is_removed() 
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn a_monitor_accepts_the_follower_and_reports_a_record_of_another_writer() {
+    let postgres = Postgres::start();
+    postgres.psql(TABLES);
+    let shell = Shell::new();
+    let server = Server::start_with(&shell.path(""), &[]);
+    let url = &server.url;
+    let follow = format!("--db {url} follow {} --tables orders", postgres.url());
+    let follower = Server::spawn(shell.blockdb(&follow));
+    wait_for(&shell, &format!("{url}/v1/collections/orders/records/0"), "_change");
+    postgres.psql("INSERT INTO orders VALUES (1)");
+    wait_for(&shell, &format!("{url}/v1/collections/orders/records/1"), "_change");
+    assert!(follower.terminate().success());
+    let db = Db::connect(url).unwrap();
+    shell.write("log.key", db.verifier_key().unwrap());
+    let monitor = format!("blockdb monitor {url} --verifier-key log.key --once --folder");
+    shell.ok(&format!("{monitor} earlier"));
+
+    // The engine accepts a transaction that revises the position.
+    let journal = "postgres.blockdb_postgres";
+    let position = db.collection(journal).get("position").unwrap().unwrap();
+    let mut writes = blockdb::OperationList::default();
+    writes.put("orders", "2", blockdb::doc! { "id": 2 }, None);
+    writes.put(journal, "position", position.document, None);
+    db.run(&writes, Default::default()).unwrap();
+
+    // The earlier monitor reads only the new leaves, so it must remember the owner.
+    for folder in ["earlier", "new"] {
+        let ran = shell.run(&format!("{monitor} {folder}"));
+        assert_eq!(ran.status, 3, "{ran:?}");
+        assert!(
+            format!("{ran:?}").contains("a record that the follower has not written"),
+            "{ran:?}"
+        );
+    }
+    assert!(server.terminate().success());
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn another_node_continues_when_the_leader_is_killed_also_with_several_groups() {
     let postgres = Postgres::start();
     postgres.psql(TABLES);
