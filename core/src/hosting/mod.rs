@@ -72,6 +72,7 @@ pub mod collections {
     };
     pub use crate::schema::similar::is_similar_name;
     pub use crate::schema::{Schema, SubjectMarks};
+    pub use crate::transaction::erasure_fence_key;
 }
 
 /// The checker of signed logs that serves `verify` and the monitor, and its rules for erasures, drops and restores.

@@ -16,6 +16,7 @@ mod bulk_insert;
 mod commit;
 mod duplicates;
 mod erase;
+mod erasure_fence;
 mod grouped_inserts;
 pub mod locks;
 mod merged_reads;
@@ -35,6 +36,7 @@ pub use bulk_insert::{
 };
 pub use commit::{CommittedRecord, CommittedTransaction};
 pub use erase::{ErasedRevisions, ErasureSelection, LoggedErasure, erase, plan_erasure};
+pub use erasure_fence::erasure_fence_key;
 pub use grouped_inserts::{GroupedInsert, GroupedInsertResult, ValidatedInserts};
 pub use locks::LockManager;
 pub use merged_reads::MergedRecords;

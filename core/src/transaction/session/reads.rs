@@ -21,6 +21,7 @@ use crate::limits::TRANSACTION_PREDICATES_MAX;
 use crate::shard::read::KeyRange;
 use crate::shard::read::find::{ShardQuery, query_record};
 use crate::shard::state::CollectionView;
+use crate::transaction::erasure_fence;
 use crate::transaction::locks::{LockMode, Predicate, ScanPredicate};
 use crate::transaction::merged_reads::{MergeOrder, MergedRecords};
 use crate::transaction::session::{SessionInner, TransactionSession, view_in};
@@ -41,10 +42,11 @@ impl TransactionSession {
             return Err(Error::new(Code::ReadOnly, detail));
         }
         self.run(|inner| {
-            if let Some(part) = inner.write_set.get(view.collection.id)
-                && let Some((_, staged)) = part.newest(key)
-            {
-                return Ok(Some(self.uncommitted_leaf(part, staged)));
+            if let Some(part) = inner.write_set.get(view.collection.id) {
+                erasure_fence::check(view, part, key)?;
+                if let Some((_, staged)) = part.newest(key) {
+                    return Ok(Some(self.uncommitted_leaf(part, staged)));
+                }
             }
             if self.snapshot.is_none() && !bug!("read_without_lock") {
                 self.lock(inner, view, key.as_bytes(), mode)?;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use blockdb::{Error, Result};
+use blockdb::{Error, Result, Timestamp};
 
 use super::Follower;
 use super::migration::Migration;
@@ -230,6 +230,7 @@ impl<'a> Reader<'a> {
                         before,
                         tables,
                         change: transaction.change("truncate"),
+                        time: Timestamp::from_micros(self.time_us),
                     });
                 }
             }
@@ -317,7 +318,7 @@ impl<'a> Reader<'a> {
         let current = self.definitions[&relation.oid].1.clone();
         let replaced = followed.replaced(relation, current.as_ref());
         // A migration after the last look cannot have changed a commit before it. Its warning would not cover that commit either.
-        let precedes_look = self.time_us < self.link.look.lock().time_us;
+        let precedes_look = self.time_us < self.link.completed_look().time_us;
         let latest_possible = if precedes_look && followed.membership.is_some() {
             Some(&self.catalog.of(followed).table)
         } else {
