@@ -89,8 +89,10 @@ impl Request {
         let choices = formats.into_iter().map(|it| {
             Choice::new(format!("read them as {it}, and rewrite them"), [Setting::TimeFormat(it)])
         });
-        let choices: Vec<Choice> =
-            choices.chain([Choice::new("store them unchanged", [Setting::AsIs])]).collect();
+        // Unchanged dates would hide the rows that are stored already.
+        let unchanged =
+            (!compares_rows).then(|| Choice::new("store them unchanged", [Setting::AsIs]));
+        let choices: Vec<Choice> = choices.chain(unchanged).collect();
         let cause = format!(
             "dates such as \"{:.40}\" in {field:?} do not fit the collection's time_format",
             text(example)
