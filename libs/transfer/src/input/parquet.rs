@@ -139,7 +139,11 @@ fn value(column: &dyn Array, row: usize) -> Result<Value, String> {
         DataType::Utf8 => column.as_string::<i32>().value(row).into(),
         DataType::Binary => binary(column.as_binary::<i32>().value(row)),
         DataType::FixedSizeBinary(_) => binary(column.as_fixed_size_binary().value(row)),
-        DataType::Float32 => float(column.as_primitive::<types::Float32Type>().value(row).into()),
+        DataType::Float32 => {
+            // Its shortest digits are meant: 0.1, and not 0.10000000149011612.
+            let short: f32 = column.as_primitive::<types::Float32Type>().value(row);
+            float(short.to_string().parse().unwrap_or(f64::from(short)))
+        }
         DataType::Float64 => float(column.as_primitive::<types::Float64Type>().value(row)),
         DataType::Decimal128(..) => {
             column.as_primitive::<types::Decimal128Type>().value_as_string(row).into()

@@ -109,7 +109,24 @@ impl Workbook {
         }
         let Some(grid) = last else { return Ok(Arc::default()) };
         notes.push(format!("the sheet {:?} of the workbook is read", grid.name));
+        if let Some(row) = self.row_without_result(&grid)? {
+            notes.push(format!("formulas without a saved result are empty cells, first in row {row}; Excel or LibreOffice adds the results when it saves the file"));
+        }
         grid.to_csv(options)
+    }
+
+    /// The number of the first row with a formula that has no value. Libraries write such formulas.
+    fn row_without_result(&mut self, grid: &Grid) -> Result<Option<u32>> {
+        let Sheets::Xlsx(workbook) = &mut self.0 else { return Ok(None) };
+        let mut cells = workbook.worksheet_cells_reader(&grid.name).map_err(unreadable)?;
+        while let Some(formula) = cells.next_formula().map_err(unreadable)? {
+            let (row, column) = formula.get_position();
+            let value = grid.rows.get(row as usize).and_then(|it| it.get(column as usize));
+            if !formula.get_value().is_empty() && value.is_none_or(|it| *it == Data::Empty) {
+                return Ok(Some(row + 1));
+            }
+        }
+        Ok(None)
     }
 
     fn grid(&mut self, name: &str) -> Result<Grid> {
