@@ -92,7 +92,7 @@ impl RereadRows {
             if std::mem::replace(&mut self.file, item.line.file) != self.file {
                 self.seen.clear();
             }
-            // A later file of the import can be another kind of table, whose rows these columns do not tell apart.
+            // A later file of the import can be another kind of table, whose rows these columns do not distinguish.
             if item
                 .document
                 .try_to_object()?
@@ -131,7 +131,7 @@ impl RereadRows {
     }
 
     /// The part of a value that is the same before and after the changes. Returns `None` if that is all of it. Without an
-    /// event time, too little would be left to tell rows apart, so only amounts can differ then.
+    /// event time, too little would be left to distinguish rows, so only amounts can differ then.
     fn lasting(&self, text: &str, column: &ComparedColumn, is_dated: bool) -> Option<String> {
         if self.changes.numbers
             && (is_dated || column.has_amounts)
