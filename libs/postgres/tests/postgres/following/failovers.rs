@@ -32,7 +32,7 @@ impl Pair {
         };
         if self.version() >= SYNC_VERSION {
             standby.configure(&["sync_replication_slots = on"]);
-            standby.restart();
+            self.restart_standby(standby);
             return wait::until("the standby has the slot", || {
                 advance(running);
                 self.sql_on(
@@ -56,7 +56,17 @@ impl Pair {
         });
         standby.stop();
         assert!(copy(to.join(SLOT), standby.data().join("pg_replslot")));
+        self.restart_standby(standby);
+    }
+
+    /// Also waits for its stream, because a primary that shuts down sends its last WAL only to connected standbys.
+    fn restart_standby(&self, standby: &mut Server) {
         standby.restart();
+        let state = "SELECT state FROM pg_stat_replication WHERE application_name = 'walreceiver'";
+        wait::until("the standby receives the WAL", || {
+            self.sql_on(standby, "SELECT status FROM pg_stat_wal_receiver") == "streaming"
+                && self.sql(state) == "streaming"
+        });
     }
 
     /// Promotes the standby, and exchanges the two servers. The former primary must have ended.
