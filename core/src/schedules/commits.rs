@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::explore;
 use super::machine::{Machine, document, only, thread};
-use crate::embedded::group_insert::{InsertOutcome, Insert, Inserter, InsertGroup};
+use crate::embedded::group_insert::{Insert, InsertGroup, InsertOutcome, Inserter};
 use crate::error::Code;
 use crate::{Db, Keyed, Records, TransactionOptions};
 

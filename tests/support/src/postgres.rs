@@ -53,8 +53,14 @@ impl PostgresServer {
 
     /// A server that only has its port, until [`PostgresServer::replicate`] starts it.
     pub fn without_data() -> PostgresServer {
-        let bin_folder = find_bin_folder().expect("PostgreSQL is missing; install it, or set BLOCKDB_POSTGRES_BIN");
-        PostgresServer { bin_folder, folder: private_folder(), port: ports::reserve(), process: None }
+        let bin_folder = find_bin_folder()
+            .expect("PostgreSQL is missing; install it, or set BLOCKDB_POSTGRES_BIN");
+        PostgresServer {
+            bin_folder,
+            folder: private_folder(),
+            port: ports::reserve(),
+            process: None,
+        }
     }
 
     /// The main process of a running server. It changes with each start.

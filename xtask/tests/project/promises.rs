@@ -53,7 +53,8 @@ fn of_rust(root: &Path, found: &mut BTreeSet<String>) {
         offered.extend(exported(&read(&verifier.join(module).join("mod.rs"))));
     }
     found.extend(offered.iter().map(|name| format!("rust {name}")));
-    let aliases: Vec<(&str, &str)> = offered.iter().filter_map(|it| it.split_once(" as ")).collect();
+    let aliases: Vec<(&str, &str)> =
+        offered.iter().filter_map(|it| it.split_once(" as ")).collect();
     found.extend(aliases.iter().map(|(_, alias)| format!("rust {alias}")));
     for file in files(&source, "rs").into_iter().chain(files(&verifier, "rs")) {
         let is_of_aio =

@@ -158,7 +158,11 @@ fn everything() -> Arc<dyn Predicate> {
 }
 
 /// Registers a predicate and reads while holding the gate, as a scan does.
-fn scan(owner: &mut LockOwner, gate: &shuttle::sync::RwLock<()>, read: impl FnOnce()) -> Result<()> {
+fn scan(
+    owner: &mut LockOwner,
+    gate: &shuttle::sync::RwLock<()>,
+    read: impl FnOnce(),
+) -> Result<()> {
     let mut read = Some(read);
     loop {
         let guard = gate.write().expect("no panic");
@@ -176,7 +180,11 @@ fn scan(owner: &mut LockOwner, gate: &shuttle::sync::RwLock<()>, read: impl FnOn
 }
 
 /// Checks and writes while holding the gate, as a commit does.
-fn write(owner: &mut LockOwner, gate: &shuttle::sync::RwLock<()>, commit: impl FnOnce()) -> Result<()> {
+fn write(
+    owner: &mut LockOwner,
+    gate: &shuttle::sync::RwLock<()>,
+    commit: impl FnOnce(),
+) -> Result<()> {
     let guard = checked(owner, gate)?;
     commit();
     drop(guard);
