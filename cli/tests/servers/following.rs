@@ -78,10 +78,10 @@ fn a_monitor_accepts_the_follower_and_reports_a_record_of_another_writer() {
     let postgres = Postgres::start();
     postgres.psql(TABLES);
     let shell = Shell::new();
-    let server = Server::start_with(&shell.path(""), &[]);
+    let server = ServerProcess::start_with(&shell.path(""), &[]);
     let url = &server.url;
     let follow = format!("--db {url} follow {} --tables orders", postgres.url());
-    let follower = Server::spawn(shell.blockdb(&follow));
+    let follower = ServerProcess::spawn(shell.blockdb(&follow));
     wait_for(&shell, &format!("{url}/v1/collections/orders/records/0"), "_change");
     postgres.psql("INSERT INTO orders VALUES (1)");
     wait_for(&shell, &format!("{url}/v1/collections/orders/records/1"), "_change");

@@ -22,7 +22,7 @@ pub enum LogPosition {
 }
 
 /// The start or end of a range of a log. [`Collection::changes`](crate::Collection::changes) and
-/// [`Collection::watch`](crate::Collection::watch) also accept an optional [`RaftPosition`].
+/// [`Collection::watch`](crate::Collection::watch) also accept an optional [`LogPosition`].
 ///
 /// ```
 /// # let dir = tempfile::tempdir().unwrap();

@@ -4,7 +4,7 @@
 //!   server ──verified leaves──▶ append_leaf ──whole blocks──▶ ledgers ──▶ finish_deferring: restart point
 //! ```
 //!
-//! The folder is an ordinary backup ([`crate::backup`]), which later calls extend. The restart point is
+//! The folder is an ordinary backup (see `backup/mod.rs`), which later calls extend. The restart point is
 //! replaced last, so an interrupted call leaves the previous state valid. With a master key the folder is encrypted,
 //! with keys of its own.
 

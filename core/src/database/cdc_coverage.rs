@@ -124,7 +124,7 @@ impl Database {
         {
             let journal_then = journal
                 .clone()
-                .as_of_seq(journal.seq_at_time(view.collection.read_leaf(seq)?.time_us)?);
+                .truncated_to(journal.seq_at_time(view.collection.read_leaf(seq)?.time_us)?);
             if follower_time(read_document(&journal_then, POSITION_KEY)?)? >= Some(time) {
                 return Ok(None);
             }

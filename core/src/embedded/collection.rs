@@ -90,7 +90,7 @@ impl CollectionRef<'_> {
         {
             let end_seq = newest.end_seq_at_source_time(time)?;
             horizon.map_or(Ok(()), |horizon| horizon.check(&newest, as_of, end_seq))?;
-            return Ok(newest.as_of_seq(end_seq));
+            return Ok(newest.truncated_to(end_seq));
         }
         let name = &self.name;
         let end_seq = checked_seq_after(self.database, &newest, as_of, newest.end_seq);
@@ -105,7 +105,7 @@ impl CollectionRef<'_> {
             true => {
                 let end_seq = newest.end_of_commit(end_seq)?;
                 horizon.map_or(Ok(()), |horizon| horizon.check(&newest, as_of, end_seq))?;
-                Ok(newest.as_of_seq(end_seq))
+                Ok(newest.truncated_to(end_seq))
             }
             // Another process writes, or has written since this one opened the folder.
             false => Err(Error::new(
@@ -388,7 +388,7 @@ impl CollectionRef<'_> {
         let end_seq = seq_after(self.database, &view, span.until, u64::MAX)?;
         horizon.map_or(Ok(()), |horizon| horizon.check(&view, span.until, end_seq))?;
         let changes = ChangeIter { end_seq, ..ChangeIter::new(&view, from_seq) };
-        Ok((view.as_of_seq(end_seq), Box::new(changes)))
+        Ok((view.truncated_to(end_seq), Box::new(changes)))
     }
 
     /// Seals pending records, and returns the newest block.

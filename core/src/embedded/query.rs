@@ -153,7 +153,7 @@ pub fn page(
             }
             parsed.search.after_seq = Some(cursor.last_seq);
             parsed.skip = 0;
-            view.as_of_seq(cursor.end_seq)
+            view.truncated_to(cursor.end_seq)
         }
     };
     // One additional record shows whether there is a next page.

@@ -58,7 +58,7 @@ pub struct CollectionView {
 impl CollectionView {
     /// Returns the collection as it was when its log had `end_seq` leaves. Documents that were erased since then are
     /// missing.
-    pub fn as_of_seq(mut self, end_seq: u64) -> Self {
+    pub fn truncated_to(mut self, end_seq: u64) -> Self {
         self.is_historical |= end_seq < self.end_seq;
         self.end_seq = self.end_seq.min(end_seq);
         self

@@ -279,7 +279,7 @@ impl Collection {
 
     /// Returns all revisions of all records in sequence order, after `after` (exclusive) and up to `until`
     /// (inclusive). The result ends at the present. Each bound is a [`LogBound`], a
-    /// [`RaftPosition`](crate::RaftPosition) or `None`.
+    /// [`LogPosition`](crate::LogPosition) or `None`.
     ///
     /// Errors: `precondition_failed` if `after` belongs to another log or is beyond the end of this one. Then
     /// the database was restored from a backup, or the collection was dropped and created again.

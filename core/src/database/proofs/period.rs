@@ -46,7 +46,8 @@ impl Prover<'_> {
         )?;
         let end_seq = note.tree_head.size.min(view.end_seq);
         let proof_leaves =
-            PeriodLeaves::collect(&view.clone().as_of_seq(end_seq), query, &period_times)?.leaves;
+            PeriodLeaves::collect(&view.clone().truncated_to(end_seq), query, &period_times)?
+                .leaves;
         let positions: Vec<u64> = proof_leaves.keys().copied().collect();
         let last_seq = positions.last().copied().unwrap_or(0);
         let inclusion = LeafInclusion::new(view.clone(), view.collection.read(last_seq)?, note)?;
@@ -127,7 +128,7 @@ impl PeriodLeaves {
         period_times: &PeriodTimes,
     ) -> Result<PeriodLeaves> {
         let query_end_seq = query.as_of_seq.map_or(u64::MAX, |seq| seq.saturating_add(1));
-        let past_view = view.clone().as_of_seq(query_end_seq.min(view.end_seq));
+        let past_view = view.clone().truncated_to(query_end_seq.min(view.end_seq));
         let range = period_times.range(view)?;
         let first_seq = range.start.min(past_view.end_seq.saturating_sub(1));
         let mut proof_leaves = PeriodLeaves::default();

@@ -56,7 +56,7 @@ impl Prover<'_> {
             None,
             uses_last_checkpoint,
         )?;
-        let signed_view = view.clone().as_of_seq(note.tree_head.size.min(view.end_seq));
+        let signed_view = view.clone().truncated_to(note.tree_head.size.min(view.end_seq));
         let range = period_times.range(&signed_view)?;
         let coverage_seq = period_times.coverage_seq(&signed_view)?;
         let first_seq = coverage_seq
@@ -213,7 +213,7 @@ fn supporting_seqs(view: &CollectionView, cursor: &PeriodCursor) -> Result<Vec<u
             seqs.extend(erasure.positions.meets(first_seq, cursor.end_seq).then_some(leaf.seq));
         }
     }
-    if let Some((leaf, _)) = view.clone().as_of_seq(cursor.size.min(view.end_seq)).gaps()?
+    if let Some((leaf, _)) = view.clone().truncated_to(cursor.size.min(view.end_seq)).gaps()?
         && leaf.seq >= cursor.first_seq
     {
         seqs.insert(seqs.partition_point(|seq| *seq < leaf.seq), leaf.seq);

@@ -27,9 +27,9 @@ pub struct NewGroups {
     pub count: u32,
     /// The number of replicas of each. By default 3, or as many as there are nodes.
     pub replicas: Option<u32>,
-    /// See [`LayoutGroup::leader_region`].
+    /// The region in which each should have its leader.
     pub leader_region: Option<String>,
-    /// See [`LayoutGroup::election_ms`].
+    /// See [`GroupRecord::election_ms`].
     pub election_ms: Option<u32>,
 }
 

@@ -83,7 +83,7 @@ impl<'a> MapCommitmentWriter<'a> {
             // The permit must be taken before the state is read (`shard/epoch.rs`).
             let permit = shard.write_permit()?;
             let view = shard.snapshot().view_of(collection, name)?.clone();
-            let current = view.clone().as_of_seq(caller_view.end_seq).current_commitment()?;
+            let current = view.clone().truncated_to(caller_view.end_seq).current_commitment()?;
             // A commitment of this call counts as new, also if the clock was set back meanwhile.
             if let Some(current) =
                 current.filter(|it| it.time_us >= since_us || it.seq >= caller_view.end_seq)

@@ -60,7 +60,7 @@ impl Pair {
     }
 
     /// Also waits for its stream, because a primary that shuts down sends its last WAL only to connected standbys.
-    fn restart_standby(&self, standby: &mut Server) {
+    fn restart_standby(&self, standby: &mut PostgresServer) {
         standby.restart();
         let state = "SELECT state FROM pg_stat_replication WHERE application_name = 'walreceiver'";
         wait::until("the standby receives the WAL", || {
