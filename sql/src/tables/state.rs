@@ -8,7 +8,7 @@
 //!
 //! The names of collections have neither `$` nor `@`.
 
-use blockdb::{Collection, CollectionInfo, Find, Object, LogPosition, Timestamp};
+use blockdb::{Collection, CollectionInfo, Find, LogPosition, Object, Timestamp};
 use datafusion::arrow::array::timezone::Tz;
 use datafusion::arrow::compute::kernels::cast_utils::string_to_datetime;
 
@@ -62,7 +62,9 @@ impl State {
             // The warnings of a followed table hold for a read of its time.
             Some(given) if info.settings.is_followed() => given,
             // Records can still be committed before such a time.
-            Some(LogPosition::Time(time)) if changed.is_some_and(|changed| changed <= time) => newest,
+            Some(LogPosition::Time(time)) if changed.is_some_and(|changed| changed <= time) => {
+                newest
+            }
             given => given.unwrap_or(newest),
         };
         let ended_field = info.settings.ended_field.clone().filter(|_| !name.all_revisions);

@@ -98,7 +98,7 @@ fn or_sync_simply(file: &File, synced: io::Result<()>) -> io::Result<()> {
 fn is_full_sync_refused(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let refusals = [Errno::NOTSUP, Errno::OPNOTSUPP, Errno::INVAL, Errno::NOTTY];
-    refusals.iter().any(|refusal| error.raw_os_error() == Some(to_lock_error.raw_os_error()))
+    refusals.iter().any(|refusal| error.raw_os_error() == Some(refusal.raw_os_error()))
 }
 
 /// Some file systems cannot sync folders. They preserve the order of directory changes themselves.
