@@ -41,6 +41,7 @@ fn is_product(path: &str) -> bool {
     let is_test = |part: &str| matches!(part, "test" | "tests" | "Tests" | "tests.rs" | "xtask");
     has_ending(path, &["rs", "py", "ts", "kt", "swift"])
         && !path.split('/').any(is_test)
+        && !path.ends_with("_tests.rs")
         && !ALLOWED.contains(&path)
 }
 
