@@ -59,7 +59,8 @@ fn the_other_messages_keep_the_phrases_that_earlier_builds_decide_by() {
         "verify/report.rs": "\"{collection}: {what}\"";
         "verify/evidence.rs": "\"the checkpoint given\"", "\"the checkpoint of the receipt given\"",
             "\"the checkpoint of the answer given\"";
-        "verify/signatures.rs": "\"{what} of {size} leaves is newer", "\"{what} of {size} leaves, because";
+        "verify/signatures.rs": "\"{description} of {size} leaves is newer",
+            "\"{description} of {size} leaves, because";
         "verify/maps.rs": "\"the answer given of {} leaves\"", "\"{} was not audited";
         "erasure/subjects/search.rs": "\"{name} ({} damaged leaves)\"";
     }

@@ -18,7 +18,7 @@ fn a_watch_skips_no_event_after_a_failed_read() {
     let options = CollectionOptions::default().block_records(5);
     let events = db.create_collection("events", options).unwrap();
     for key in &keys {
-        events.put(key, doc! {}, None).unwrap();
+        events.insert((key.as_str(), doc! {})).unwrap();
     }
     db.close().unwrap();
 
