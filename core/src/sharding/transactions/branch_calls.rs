@@ -58,10 +58,10 @@ messages! {
     /// One page of the records of a search, and the cursor for the next page.
     struct Found { records: Vec<Record>, cursor: Option<u64>, }
     /// Precedes the commit of a follower. See
-    /// [`TransactionHandle::set_journals`](crate::transaction::TransactionHandle::set_journals).
+    /// [`TransactionSession::set_journals`](crate::transaction::TransactionSession::set_journals).
     struct Journals { txn: TxnId, names: Vec<String>, }
     /// The first step of a commit over several groups. See
-    /// [`TransactionHandle::check_branch`](crate::transaction::TransactionHandle::check_branch).
+    /// [`TransactionSession::check_branch`](crate::transaction::TransactionSession::check_branch).
     struct Check { txn: TxnId, lock_timeout_ms: u64, }
     /// Logs the writes of a branch other than the primary.
     struct Prepare { terms: PrepareParams, request: Option<RequestId>, }
