@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use blockdb::{QueryWarnings, doc};
 use blockdb_postgres::{Phase, Progress, compare};
 use blockdb_test_support::wait;
 
@@ -94,4 +95,32 @@ fn a_copy_of_large_rows_keeps_within_the_limit_for_temporary_files() {
     ));
     drop(pair.follow("t"));
     assert_eq!(pair.revisions("t").len(), 120);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_read_of_a_time_during_the_first_copy_has_a_warning() {
+    let pair = Pair::with(
+        "CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)",
+    );
+    // The slot must exist first, because its creation would also wait for the open transaction.
+    drop(pair.follow("a"));
+    let mut writer = pair.session();
+    writer.query("BEGIN; INSERT INTO public.t VALUES (2)").unwrap();
+    let mut running = pair.start(pair.settings("a,t"));
+    running.until(|status| status.error.as_ref().is_some_and(|it| it.contains("open transaction")));
+    let during = pair.now();
+    let assert_warns = |text: &str| {
+        let tally = QueryWarnings::default();
+        let find = pair.db.collection("t").find(doc! {}).unwrap();
+        assert_eq!(find.as_of(during).tallying(&tally).count().unwrap(), 0);
+        let warnings = tally.take();
+        assert_eq!(Vec::from_iter(warnings.iter().map(|it| &it.code)), ["before_history"]);
+        assert_has(&warnings[0].message, &[text]);
+    };
+    assert_warns("the first copy of t has not ended");
+
+    writer.query("COMMIT").unwrap();
+    pair.cover(&mut running, "t");
+    assert_warns("only begins at");
 }

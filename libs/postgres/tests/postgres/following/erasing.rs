@@ -1,6 +1,7 @@
-//! Erasures that overtake the follower.
+//! Erasures that overtake the follower, and erased rows that PostgreSQL has again.
 
-use blockdb::{CollectionOptions, TransactionOptions};
+use blockdb::{CollectionOptions, TransactionOptions, doc};
+use blockdb_test_support::postgres::PostgresServer;
 use blockdb_test_support::wait;
 use serde_json::json;
 
@@ -64,4 +65,32 @@ fn waiting_deletions_and_changes_of_keys_do_not_bring_an_erased_row_back() {
     assert_eq!(pair.row("t", "40"), json!({"id": 40, "n": 0}));
     assert_eq!(pair.warning_codes("t", moved), ["gap"]);
     pair.assert_equal();
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_return_to_an_earlier_state_does_not_store_a_deleted_and_erased_row_again() {
+    let mut pair = Pair::with(
+        "CREATE TABLE users (id int PRIMARY KEY, email text);
+        INSERT INTO users VALUES (1, 'ada@example.org'), (2, 'bob@example.org')",
+    );
+    let mut outdated = PostgresServer::without_data();
+    outdated.replicate(&pair.postgres);
+    outdated.stop();
+    let mut running = pair.follow("users");
+    let marks = doc! { "properties": { "email": { "x-subject": true } } };
+    pair.db.collection("users").set_schema(&marks).unwrap();
+    pair.change(&mut running, "DELETE FROM users");
+    pair.db.erase_subject("ada@example.org", "request").unwrap();
+    drop(running);
+    // The revision of the deletion stays, so the key does not count as erased.
+    assert_eq!(pair.document("users", "1")["_change"]["op"], "delete");
+
+    pair.postgres.kill();
+    outdated.restart();
+    pair.promote(&mut outdated);
+    let running = pair.follow("users");
+    assert_eq!(pair.ops("users", "2"), "snapshot delete snapshot");
+    assert!(!json!(pair.revisions("users")).to_string().contains("ada@"));
+    wait::until("a note reports the row", || running.notes().contains("deleted and erased"));
 }

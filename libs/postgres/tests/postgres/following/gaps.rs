@@ -225,3 +225,33 @@ fn a_position_that_another_program_has_cleared_is_a_gap() {
     pair.falsify(JOURNAL, "position", serde_json::json!({}));
     assert_gap(&pair, "was overwritten");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn an_upgraded_server_that_has_kept_the_slot_continues_the_history_on_request() {
+    let pair = Pair::with(SCHEMA);
+    drop(pair.follow("t"));
+    pair.released();
+
+    // `pg_upgrade` keeps slots only from version 17 on, so the test imitates its result: another identity, a new
+    // publication, and a slot at a later position.
+    let mut source = pair.document(JOURNAL, "source");
+    source["identity"] = "1/1".into();
+    pair.falsify(JOURNAL, "source", source);
+    pair.sql(&format!(
+        "DROP PUBLICATION {SLOT}; CREATE PUBLICATION {SLOT} WITH (publish_via_partition_root);
+        SELECT pg_replication_slot_advance('{SLOT}', pg_current_wal_lsn())"
+    ));
+    // A server that does not publish the table cannot be the upgraded one.
+    assert_has(&pair.refusal(pair.settings("t")), &["another server or database"]);
+    pair.sql(&format!(
+        "ALTER PUBLICATION {SLOT} ADD TABLE t; UPDATE t SET v = 999; UPDATE t SET v = 0"
+    ));
+    assert_has(&pair.refusal(pair.settings("t")), &["as after pg_upgrade", "--resync"]);
+    pair.released();
+
+    let _running = pair.resync("t");
+    assert_eq!(pair.ops("t", "1"), "snapshot update update");
+    assert_eq!((pair.events("upgrade").len(), pair.gaps().len()), (1, 0));
+    pair.assert_equal();
+}

@@ -7,7 +7,7 @@ use blockdb::proof::answer::followed::{GAPS_KEY, Gap, committed};
 use blockdb::proof::{Assessment, VerifierKeys};
 use blockdb::{
     Aggregate, AnswerOptions, Code, CollectionOptions, EraseOptions, ErasedRevisions,
-    ProveFindOptions, QueryWarnings, Timestamp, doc,
+    ProveFindOptions, QueryWarnings, Timestamp, check_answer_of, doc,
 };
 use blockdb_postgres::{Progress, Settings, compare};
 use serde_json::json;
@@ -25,6 +25,15 @@ fn commit(pair: &Pair, statement: &str) -> Timestamp {
 
 fn messages(warnings: Vec<blockdb::Warning>) -> String {
     Vec::from_iter(warnings.into_iter().map(|it| it.message)).join("\n")
+}
+
+/// Proves all revisions of the row 1 of `t`. Returns the proof, and the keys that check it.
+fn prove_history(pair: &Pair) -> (Vec<u8>, VerifierKeys) {
+    let t = pair.db.collection("t");
+    t.configure(&[("provable".into(), true.into())]).unwrap();
+    let options = ProveFindOptions { history: true, ..Default::default() };
+    let answer = t.prove_find(doc! { "$key": "1" }, &options).unwrap();
+    (answer, VerifierKeys::parse(&pair.db.verifier_key().unwrap()).unwrap())
 }
 
 pub(super) fn all_revisions() -> EraseOptions {
@@ -248,4 +257,42 @@ fn no_user_is_named_for_a_conversion_that_a_later_type_hides() {
     drop(pair.follow("t"));
     assert_eq!(pair.ops("t", "1"), "snapshot update");
     assert_eq!(pair.document("t", "1")["_change"]["migrated"], json!(["n"]));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_partition_that_was_unlogged_for_a_while_is_a_gap_in_reads_and_proofs() {
+    let pair = Pair::with(
+        "CREATE TABLE t (id int PRIMARY KEY, n int) PARTITION BY LIST (id);
+        CREATE TABLE part PARTITION OF t DEFAULT; INSERT INTO t VALUES (1, 0)",
+    );
+    drop(pair.follow("t"));
+    let within = commit(&pair, "ALTER TABLE part SET UNLOGGED; UPDATE t SET n = 999");
+    pair.sql("UPDATE t SET n = 0; ALTER TABLE part SET LOGGED");
+    pair.cover(&mut pair.follow("t"), "t");
+    assert_eq!(pair.ops("t", "1"), "snapshot");
+    assert_has(&pair.warning_codes("t", within).join(" "), &["gap"]);
+
+    let (answer, keys) = prove_history(&pair);
+    let claim = check_answer(&answer, &keys, AnswerOptions::default()).unwrap().claim;
+    assert!(claim.facts.gaps.iter().any(|gap| gap.overlaps(within, within)));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_proof_is_complete_only_up_to_the_time_that_the_follower_has_reached() {
+    let pair = Pair::with(SCHEMA);
+    let reached = pair.cover(&mut pair.follow("t"), "t");
+    let missed = commit(&pair, "UPDATE t SET n = 999");
+    let check = |complete_until| {
+        let (answer, keys) = prove_history(&pair);
+        check_answer_of(&answer, &keys, AnswerOptions::default(), None, Some(complete_until))
+    };
+    check(reached).unwrap();
+    let error = check(missed).unwrap_err();
+    assert_eq!(error.code(), Code::Unverified);
+    assert_has(error.detail(), &["you need a result that is complete up to"]);
+
+    pair.cover(&mut pair.follow("t"), "t");
+    check(missed).unwrap();
 }

@@ -121,3 +121,22 @@ fn marks_and_erasures_follow_a_rename_and_a_late_exclusion_leaves_clean_revision
     pair.db.erase_subject("cy@example.org", "fourth").unwrap();
     assert!(!has("former", "cy@") && !has("users", "cy@"));
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_later_table_with_the_old_name_of_a_renamed_one_does_not_take_its_history() {
+    let pair = Pair::with(
+        "CREATE TABLE accounts (id int PRIMARY KEY, role text); INSERT INTO accounts VALUES (1, 'user')",
+    );
+    let mut running = pair.follow("public.*");
+    pair.sql("ALTER TABLE accounts RENAME TO users; UPDATE users SET role = 'admin'");
+    running.until(|_| pair.events("table_renamed").len() == 1);
+    pair.sql("CREATE TABLE accounts (id int PRIMARY KEY, iban text); INSERT INTO accounts VALUES (1, 'XX00')");
+    running.until(|_| pair.events("table_added").len() == 2);
+    pair.change(&mut running, "UPDATE users SET role = 'guest'");
+
+    let roles = pair.revisions("accounts").into_iter().map(|it| it["role"].clone());
+    assert_eq!(Vec::from_iter(roles), ["user", "admin", "guest"]);
+    assert_eq!(pair.row("accounts-2", "1"), json!({"id": 1, "iban": "XX00"}));
+    assert!(pair.gaps().is_empty());
+}
