@@ -125,9 +125,9 @@ impl NativeDatabase {
 
     /// Returns the records that match a query.
     pub fn find(&self, collection: &str, query: NativeQuery) -> Result<NativePage> {
-        let warnings = QueryWarningGuard::default();
+        let warnings = QueryWarningGuard::new(collection);
         let find =
-            self.0.collection(collection).find_as(query.to_find_query()?).tallying(&warnings.0);
+            self.0.collection(collection).find_as(query.to_find_query()?).tallying(&warnings.tally);
         NativePage::from_records(warnings.attach_to(find.iter()?))
     }
 
@@ -140,9 +140,10 @@ impl NativeDatabase {
         cursor: Option<String>,
     ) -> Result<QueryPage> {
         let find = self.0.collection(collection).find_as(query.to_find_query()?);
-        let warnings = QueryWarningGuard::default();
-        let page =
-            find.tallying(&warnings.0).page(non_negative("limit", limit)?, cursor.as_deref())?;
+        let warnings = QueryWarningGuard::new(collection);
+        let page = find
+            .tallying(&warnings.tally)
+            .page(non_negative("limit", limit)?, cursor.as_deref())?;
         let records = page.records.into_iter().map(NativeRecord::from).collect();
         Ok(QueryPage { records, next_cursor: page.next_cursor })
     }
@@ -160,12 +161,12 @@ impl NativeDatabase {
         as_of: Option<String>,
         all_revisions: bool,
     ) -> Result<i64> {
-        let warnings = QueryWarningGuard::default();
+        let warnings = QueryWarningGuard::new(collection);
         let find = self
             .0
             .collection(collection)
             .find(parse_filter(matching.as_deref())?)?
-            .tallying(&warnings.0);
+            .tallying(&warnings.tally);
         Ok(find.as_of(parse_position(as_of.as_deref())?).all_revisions(all_revisions).count()?
             as i64)
     }
@@ -176,7 +177,7 @@ impl NativeDatabase {
         let groups = self
             .0
             .collection(collection)
-            .aggregate_tallying(&query, &QueryWarningGuard::default().0)?;
+            .aggregate_tallying(&query, &QueryWarningGuard::new(collection).tally)?;
         Ok(groups.iter().map(Document::to_json).collect())
     }
 

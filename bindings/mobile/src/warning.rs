@@ -1,19 +1,53 @@
-//! Passes warnings to the app. Those about the values that a query has skipped are passed once for each field.
+//! Passes warnings to the app. Those about the values that a query has skipped are passed once for each field of a
+//! collection.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
-use blockdb::{Collection, QueryWarnings, Records};
+use blockdb::{Collection, QueryWarnings, Records, Warning};
 use parking_lot::Mutex;
 
 /// Maximum number of fields whose warnings are remembered. When there are more, all are reported again.
 const FIELDS_MAX: usize = 1000;
 
+/// A warning of the engine. Those of opening, backups and checks have only a message.
+#[derive(Clone, Debug, Default, uniffi::Record)]
+pub struct NativeWarning {
+    /// The kind of warning, or empty.
+    pub code: String,
+    /// A sentence for people.
+    pub message: String,
+    /// The field, or empty.
+    pub field: String,
+    /// The number of records.
+    pub count: i64,
+    /// False if `count` is a lower bound.
+    pub is_exact: bool,
+    /// The beginning of the period that a history does not cover, RFC 3339.
+    pub since: Option<String>,
+    /// The end of that period.
+    pub until: Option<String>,
+}
+
+impl From<Warning> for NativeWarning {
+    fn from(warning: Warning) -> Self {
+        NativeWarning {
+            code: warning.code,
+            message: warning.message,
+            field: warning.field,
+            count: warning.count as i64,
+            is_exact: warning.is_exact,
+            since: warning.since,
+            until: warning.until,
+        }
+    }
+}
+
 /// Gets the warnings of all databases, on any thread.
 #[uniffi::export(callback_interface)]
 pub trait WarningSink: Send + Sync {
     /// Reports one warning.
-    fn warn(&self, message: String);
+    fn warn(&self, warning: NativeWarning);
 }
 
 static SINK: OnceLock<Box<dyn WarningSink>> = OnceLock::new();
@@ -24,16 +58,20 @@ pub fn set_warning_sink(sink: Box<dyn WarningSink>) {
     SINK.get_or_init(|| sink);
 }
 
-/// Passes a warning to the app.
-pub fn warn(message: String) {
+fn send(warning: NativeWarning) {
     if let Some(sink) = SINK.get() {
-        sink.warn(message);
+        sink.warn(warning);
     }
 }
 
+/// Passes a warning that has only a message to the app.
+pub fn warn(message: String) {
+    send(NativeWarning { message, ..NativeWarning::default() });
+}
+
 /// Passes the warnings about the coverage of a history to the app.
-pub fn warn_all(warnings: Vec<blockdb::Warning>) {
-    warnings.into_iter().for_each(|it| warn(it.message));
+pub fn warn_all(warnings: Vec<Warning>) {
+    warnings.into_iter().for_each(|it| send(it.into()));
 }
 
 /// A collection during a verified read. It reports what the read has not proven, at the latest when it is dropped.
@@ -61,10 +99,18 @@ impl Drop for ProofWarningGuard {
 }
 
 /// Collects the values that a query skips, and reports them as warnings when it is dropped.
-#[derive(Default)]
-pub struct QueryWarningGuard(pub QueryWarnings);
+pub struct QueryWarningGuard {
+    collection: String,
+    /// Receives the warnings of the query.
+    pub tally: QueryWarnings,
+}
 
 impl QueryWarningGuard {
+    /// A guard for one query of `collection`.
+    pub fn new(collection: &str) -> Self {
+        QueryWarningGuard { collection: collection.to_owned(), tally: QueryWarnings::default() }
+    }
+
     /// Reports the entries when the records are dropped.
     pub fn attach_to(self, records: Records) -> Records {
         Box::new(records.inspect(move |_| _ = &self))
@@ -73,16 +119,18 @@ impl QueryWarningGuard {
 
 impl Drop for QueryWarningGuard {
     fn drop(&mut self) {
-        static REPORTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-        for entry in self.0.take() {
+        // Pairs of a collection and a field.
+        static REPORTED: Mutex<BTreeSet<(String, String)>> = Mutex::new(BTreeSet::new());
+        for entry in self.tally.take() {
             let mut reported = REPORTED.lock();
             if reported.len() >= FIELDS_MAX {
                 reported.clear();
             }
-            if entry.field == blockdb::proof::answer::followed::GAPS || reported.insert(entry.field)
+            if entry.field == blockdb::proof::answer::followed::GAPS
+                || reported.insert((self.collection.clone(), entry.field.clone()))
             {
                 drop(reported);
-                warn(entry.message);
+                send(entry.into());
             }
         }
     }

@@ -315,6 +315,25 @@ final class AppTests: XCTestCase {
         XCTAssertTrue(isReported)
     }
 
+    func testTheHandlerGetsTheCodeAndTheFieldOfAWarningOnceForEachCollection() async throws {
+        let (warnings, sink) = AsyncStream<Warning>.makeStream()
+        let before = Database.warningHandler
+        Database.warningHandler = { sink.yield($0) }
+        defer { Database.warningHandler = before }
+        try await withDatabase { db, _ in
+            for name in ["letters", "parcels"] {
+                let collection = try await db.createCollection(name)
+                try await collection.insertMany([["fee": "9"], ["fee": "10"]])
+                _ = try await collection.find(sort: ["fee"]).all()
+                _ = try await collection.find(sort: ["fee"]).all()
+            }
+        }
+        sink.finish()
+        var codes: [String] = []
+        for await warning in warnings where warning.field == "fee" { codes.append(warning.code) }
+        XCTAssertEqual(codes, ["unfit_values", "unfit_values"])
+    }
+
     func testDifferencesHaveValuesAndEachArgumentSelectsThem() async throws {
         try await withDatabase { db, _ in
             let notes = try await db.createCollection("notes", revisions: true)

@@ -1,5 +1,6 @@
 package blockdb
 
+import blockdb.sync.Warnings
 import kotlinx.coroutines.NonCancellable
 import kotlinx.coroutines.flow.Flow
 import kotlinx.coroutines.withContext
@@ -275,6 +276,16 @@ class Database internal constructor(val blocking: blockdb.sync.Database) {
     }
 
     companion object {
+        /**
+         * Gets the warnings of all databases, also of blocking ones, on any thread. By default it sends their messages to
+         * the logger `blockdb`. The function must not call BlockDB. If it throws, the logger gets the exception.
+         */
+        var warningHandler: (Warning) -> Unit
+            get() = Warnings.handler
+            set(value) {
+                Warnings.handler = value
+            }
+
         /**
          * Opens the database in the folder [path]. With [create], a missing database is created. [readOnly] changes
          * no file and works while another process writes. [durability] is `sync`, `interval:<ms>` or `none`.

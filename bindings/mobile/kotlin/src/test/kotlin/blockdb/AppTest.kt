@@ -11,6 +11,7 @@ import kotlinx.coroutines.launch
 import kotlinx.coroutines.runBlocking
 import kotlinx.coroutines.withTimeout
 import java.nio.file.Path
+import java.util.concurrent.CopyOnWriteArrayList
 import kotlin.random.Random
 import kotlin.test.Test
 import kotlin.test.assertContains
@@ -308,5 +309,27 @@ class AppTest {
             }
         }
         assertContains(warnings, "\"postage\" is sorted by its characters")
+    }
+
+    @Test
+    fun `the handler gets the code and the field of a warning once for each collection`() = test { _ ->
+        val warnings = CopyOnWriteArrayList<Warning>()
+        val before = Database.warningHandler
+        Database.warningHandler = { warnings.add(it) }
+        try {
+            Database.open(":memory:").use { db ->
+                for (name in listOf("letters", "parcels")) {
+                    val collection = db.createCollection(name)
+                    collection.insertMany(listOf("9", "10").map { mapOf("fee" to it) })
+                    collection.find(sort = listOf("fee")).toList()
+                    collection.find(sort = listOf("fee")).toList()
+                }
+            }
+        } finally {
+            Database.warningHandler = before
+        }
+        val found = warnings.filter { it.field == "fee" }
+        assertEquals(listOf("unfit_values", "unfit_values"), found.map { it.code })
+        assertContains(found[0].message, "is sorted by its characters")
     }
 }

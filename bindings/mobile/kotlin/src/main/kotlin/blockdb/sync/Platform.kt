@@ -1,11 +1,14 @@
 package blockdb.sync
 
+import blockdb.Warning
 import blockdb.crossing
+import blockdb.ffi.NativeWarning
 import blockdb.ffi.WarningSink
 import blockdb.ffi.setTemporaryFolder
 import blockdb.ffi.setWarningSink
 import java.security.KeyStore
 import java.util.Base64
+import java.util.logging.Level
 import java.util.logging.Logger
 import javax.net.ssl.TrustManagerFactory
 import javax.net.ssl.X509TrustManager
@@ -16,9 +19,23 @@ import javax.net.ssl.X509TrustManager
 
 internal val isAndroid: Boolean = System.getProperty("java.vm.name") == "Dalvik"
 
-/** On Android, this logger writes to Logcat. */
+/** Passes the warnings of the library and of this layer to the app. On Android, the logger writes to Logcat. */
 internal object Warnings : WarningSink {
-    override fun warn(message: String) = Logger.getLogger("blockdb").warning(message)
+    @Volatile
+    var handler: (Warning) -> Unit = { Logger.getLogger("blockdb").warning(it.message) }
+
+    override fun warn(warning: NativeWarning) = send(Warning(warning))
+
+    fun warn(message: String) = send(Warning(message))
+
+    private fun send(warning: Warning) {
+        // An exception that reaches the library causes a panic there.
+        try {
+            handler(warning)
+        } catch (error: Throwable) {
+            Logger.getLogger("blockdb").log(Level.WARNING, "the warning handler has failed for: ${warning.message}", error)
+        }
+    }
 }
 
 /** Gives the library the logger, and the temporary folder. On Android, this is the cache folder of the app. */
