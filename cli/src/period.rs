@@ -4,13 +4,13 @@ use std::ops::Deref;
 use std::sync::OnceLock;
 
 use blockdb::proof::answer::followed;
-use blockdb::{Collection, LogBound, Object, Result, Warning};
+use blockdb::{Collection, Object, Result};
 use blockdb_transfer::period::COMMIT_TIME;
 use blockdb_transfer::{When, period};
 use clap::Args;
 
 use crate::args::option_parser;
-use crate::output::{OutputFormat, print_note, print_warnings};
+use crate::output::{OutputFormat, print_note};
 
 /// A period of commit times. The default is all time.
 #[derive(Args, Clone, Debug, Default)]
@@ -49,9 +49,6 @@ pub struct EventPeriod {
     /// The field that the period has limited. `None` means the commit time.
     #[arg(skip)]
     used: OnceLock<Option<String>>,
-    /// What the history of a followed table does not cover of it.
-    #[arg(skip)]
-    warnings: OnceLock<Vec<Warning>>,
 }
 
 impl EventPeriod {
@@ -59,23 +56,15 @@ impl EventPeriod {
     pub fn add_to_filter(&self, collection: &Collection, filter: Object) -> Result<Object> {
         let period = self.period.by(collection, self.time.as_deref())?;
         self.used.get_or_init(|| period.field().map(str::to_owned));
-        if period.field() == Some(followed::TIME) && !period.is_open() {
-            let (first, last) = period.times()?;
-            let [first, last] = [first, last].map(|it| it.map_or(LogBound::Open, LogBound::from));
-            let warnings = collection.warnings_between(first, last)?;
-            self.warnings.get_or_init(|| warnings);
-        }
         period.narrow_object(filter)
     }
 
     /// Prints whether the period refers to a field or to the commit time, unless the user has chosen this. The commit
     /// time is the default, so it is only mentioned for an empty result.
     pub fn print_time_source(&self, is_empty: bool, format: OutputFormat) {
-        if let Some(warnings) = self.warnings.get() {
-            return print_warnings(format, warnings);
-        }
         match self.used.get().filter(|_| self.time.is_none() && !self.period.is_open()) {
-            Some(Some(field)) => print_note(
+            // For a followed table, the time of PostgreSQL's commit is what users expect.
+            Some(Some(field)) if field != followed::TIME => print_note(
                 format,
                 &format!(
                     "the period is that of the field {field:?}; --time '{COMMIT_TIME}' uses the commit time"

@@ -25,3 +25,23 @@ test('each kind of query warns with the number of records, and returns its resul
   assert.equal((await paid.describe()).settings.timeField, 'at')
   await db.close()
 })
+
+test('each read of a time before the history of a followed table warns', async () => {
+  const db = await open(':memory:')
+  const options = { revisions: true, endedField: '_change.ended' }
+  const orders = await db.createCollection('orders', options)
+  await orders.put('1', { n: 1 })
+  const asOf = new Date('2020-01-01T00:00:00Z')
+  for (const read of [
+    () => orders.get('1', { asOf }),
+    () => orders.find({}, { asOf }).all(),
+    () => orders.count({ '_change.time': { $lte: asOf } }),
+  ]) {
+    const warned = once(process, 'warning')
+    await read()
+    const [{ code, message }] = await warned
+    assert.equal(code, 'before_history')
+    assert.match(message, /only begins at/)
+  }
+  await db.close()
+})

@@ -30,6 +30,25 @@ def test_each_kind_of_query_warns_with_the_number_of_records(db: blockdb.Databas
         assert (warning.count, warning.is_exact, caught[0].filename) == (count, True, __file__)
 
 
+def test_each_read_of_a_time_before_a_history_warns(db: blockdb.Database) -> None:
+    orders = db.create_collection("orders", revisions=True, ended_field="_change.ended")
+    orders.put("1", {"n": 1})
+    earlier = datetime(2020, 1, 1, tzinfo=timezone.utc)
+    reads: list[Callable[[], object]] = [
+        lambda: orders.get("1", as_of=earlier),
+        lambda: list(orders.scan(as_of=earlier)),
+        lambda: list(orders.find({}, as_of=earlier)),
+        lambda: orders.count({"_change.time": {"$lte": earlier}}),
+        lambda: orders.aggregate(as_of=earlier),
+    ]
+    for read in reads:
+        with pytest.warns(blockdb.QueryWarning, match="only begins at") as caught:
+            read()
+        warning = caught[0].message
+        assert isinstance(warning, blockdb.QueryWarning)
+        assert warning.code == "before_history"
+
+
 @pytest.mark.filterwarnings("error")
 def test_a_misspelt_field_warns_but_a_future_one_does_not(db: blockdb.Database) -> None:
     events = db.create_collection("events")

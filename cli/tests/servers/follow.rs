@@ -336,6 +336,33 @@ fn reads_use_the_times_and_users_of_postgresql_and_notes_name_what_can_be_missin
 }
 
 #[test]
+fn each_read_of_a_time_before_the_history_warns_once() {
+    for shell in [Shell::new(), Shell::served()] {
+        shell.ok("blockdb create t --revisions");
+        shell.ok("blockdb configure t ended_field=_change.ended time_field=_change.time");
+        let change = r#"{"time":{"$timestamp":"2021-01-01T00:00:00Z"}}"#;
+        shell.ok(&format!(r#"blockdb put t 1 '{{"n":1,"_change":{change}}}'"#));
+        let period = "--since 2020-01-01 --until 2020-01-31";
+        for read in [
+            format!("find t {period}"),
+            format!("count t {period}"),
+            format!("search t word {period}"),
+            format!("aggregate t --per day {period}"),
+            format!("export t --time _change.time {period}"),
+            "count t --query _change.time:2020-01".to_owned(),
+            "export t --as-of 2020-01-01T00:00:00Z".to_owned(),
+            r#"export t --as-of 2020-01-01T00:00:00Z --filter '{"n":1}'"#.to_owned(),
+        ] {
+            let ran = shell.run(&format!("blockdb {read}"));
+            let warnings = ran.stderr.matches("only begins at").count();
+            assert_eq!((ran.status, warnings), (0, 1), "{read}: {ran:?}");
+        }
+        let ran = shell.run(r#"blockdb count t '{"n":1}'"#);
+        assert_eq!(ran.stderr, "");
+    }
+}
+
+#[test]
 fn an_earlier_state_warns_if_an_erased_revision_may_have_replaced_it() {
     let shell = Shell::new();
     shell.ok("blockdb create t --revisions && blockdb configure t ended_field=_change.ended");

@@ -4,6 +4,7 @@ pub(crate) mod authorized;
 mod bulk;
 pub(crate) mod change_feed;
 pub mod collection;
+mod coverage;
 pub mod group_insert;
 #[cfg(test)]
 #[cfg(not(explored))]

@@ -3,11 +3,12 @@
 
 use crate::api::engine::Records;
 use crate::api::find::{Explain, FindQuery, Page, ParsedQuery};
-use crate::api::position::{LogBound, LogPosition};
+use crate::api::position::LogBound;
 use crate::api::record::Record;
 use crate::archive::ArchiveTraffic;
 use crate::document::{Document, Object, Value};
 use crate::embedded::collection::CollectionRef;
+use crate::embedded::coverage::check_coverage;
 use crate::embedded::soft_delete::SoftDeleteFilter;
 use crate::error::{Error, Result};
 use crate::host::non_blocking::{self, NON_BLOCKING_RECORDS_MAX};
@@ -30,18 +31,6 @@ fn query_view(
     Ok(target.resolved_view_as_of(ReadScope::Collection, as_of)?.with_all_revisions(all_revisions))
 }
 
-/// Adds a warning if the history of a followed table does not cover `as_of`. It must precede the read.
-fn check_coverage(
-    target: CollectionRef<'_>,
-    as_of: LogBound,
-    warnings: Option<&QueryWarnings>,
-) -> Result<()> {
-    if let (LogBound::Place(LogPosition::Time(time)), Some(warnings)) = (as_of, warnings) {
-        warnings.add(target.database.coverage_warnings(target.name, Some(time), Some(time))?);
-    }
-    Ok(())
-}
-
 /// Finds the records that match. In a non-blocking attempt (`host/non_blocking.rs`), it reads all of them at once, or fails
 /// without an effect.
 pub fn find(target: CollectionRef<'_>, query: &FindQuery) -> Result<Records> {
@@ -58,7 +47,7 @@ pub fn find_with_view(
         non_blocking::check_may_block()?;
     }
     let parsed = query.parse()?;
-    check_coverage(target, query.as_of, query.warnings.as_ref())?;
+    check_coverage(target, query.as_of, &parsed.search.filter, query.warnings.as_ref())?;
     let view = query_view(target, query.as_of, query.all_revisions)?;
     if non_blocking::is_active() {
         let matches: Result<Vec<Record>> =
@@ -80,7 +69,7 @@ pub fn count(target: CollectionRef<'_>, query: Option<&FindQuery>) -> Result<u64
     let all = FindQuery::default();
     let request = query.unwrap_or(&all);
     let search = request.parse()?.search;
-    check_coverage(target, request.as_of, request.warnings.as_ref())?;
+    check_coverage(target, request.as_of, &search.filter, request.warnings.as_ref())?;
     let view = query_view(target, request.as_of, request.all_revisions)?;
 
     if search.filter.is_all() && !(request.all_revisions && view.gaps()?.is_some()) {
@@ -102,7 +91,7 @@ pub fn aggregate(
     let mut aggregation = Aggregation::parse(request)?;
     let as_of = LogBound::moment(request.as_of.as_deref(), request.as_of_seq)?;
     let coverage_warnings = QueryWarnings::default();
-    check_coverage(target, as_of, Some(&coverage_warnings))?;
+    check_coverage(target, as_of, &aggregation.filter, Some(&coverage_warnings))?;
     let view = query_view(target, as_of, request.all_revisions)?.with_warnings(true);
     if let Some(time) = view.descriptor.settings.event_time()? {
         aggregation = Aggregation::with_event_time(request, Some(&time))?;
@@ -127,7 +116,7 @@ pub fn page(
     cursor: Option<&str>,
 ) -> Result<Page> {
     let mut parsed = query.parse()?;
-    check_coverage(target, query.as_of, query.warnings.as_ref())?;
+    check_coverage(target, query.as_of, &parsed.search.filter, query.warnings.as_ref())?;
     // A cursor contains its moment.
     let as_of = if cursor.is_some() { LogBound::Open } else { query.as_of };
     let view = query_view(target, as_of, query.all_revisions)?;
@@ -190,6 +179,8 @@ pub fn page(
 /// Executes the query, and returns its plan and how much it read.
 pub fn explain(target: CollectionRef<'_>, query: &FindQuery) -> Result<Explain> {
     let ParsedQuery { search, skip, .. } = query.parse()?;
+    let warnings = QueryWarnings::default();
+    check_coverage(target, query.as_of, &search.filter, Some(&warnings))?;
     let view = query_view(target, query.as_of, query.all_revisions)?.with_warnings(true);
     let query = SoftDeleteFilter::rewrite_query(&view, &search)?;
     let before = ArchiveTraffic::current_thread();
@@ -216,8 +207,8 @@ pub fn explain(target: CollectionRef<'_>, query: &FindQuery) -> Result<Explain> 
         archive.insert("bytes_read", Value::try_from(bytes)?);
         plan.insert("archive", Value::Object(archive));
     }
-    let skipped = view.query_warnings(&query.filter, &query.sort, Vec::new())?;
-    let notes: Vec<String> = skipped.into_iter().map(|entry| entry.message).collect();
+    warnings.add(view.query_warnings(&query.filter, &query.sort, Vec::new())?);
+    let notes: Vec<String> = warnings.take().into_iter().map(|entry| entry.message).collect();
     if !notes.is_empty() {
         plan.insert("notes", notes);
     }

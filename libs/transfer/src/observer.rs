@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use blockdb::hosting::system::Host;
-use blockdb::{Code, Error, Reason, Result};
+use blockdb::{Code, Error, Reason, Result, Warning};
 use serde::Serialize;
 
 /// Maximum number of notes, and of rejected lines, that are added to the message of an error.
@@ -19,6 +19,12 @@ const EXPLAINED_MAX: usize = 10;
 pub trait Observer: Debug + Send + Sync {
     /// Receives a sentence about a guess, a conversion or something that was left out. Each comes once.
     fn note(&self, _sentence: &str) {}
+
+    /// Receives a warning of the engine, such as that a history does not cover the exported time. By default, its message
+    /// goes to [`Observer::note`].
+    fn warning(&self, warning: &Warning) {
+        self.note(&warning.message);
+    }
 
     /// Receives each of the first 100 lines that an import rejects.
     fn rejected(&self, _line: &RejectedLine) {}
@@ -114,12 +120,26 @@ impl Messages {
 
     /// Reports a note, unless it was reported before.
     pub fn note(&self, sentence: &str) {
-        let mut kept = self.lock();
-        if kept.seen.insert(sentence.to_owned()) {
-            kept.notes.push(sentence.to_owned());
-            drop(kept);
+        if self.keep_if_new(sentence) {
             self.observer.note(sentence);
         }
+    }
+
+    /// Reports a warning of the engine, unless it was reported before. The report lists its message as a note.
+    pub fn warn(&self, warning: &Warning) {
+        if self.keep_if_new(&warning.message) {
+            self.observer.warning(warning);
+        }
+    }
+
+    /// Adds a sentence to the notes. Returns false if they have it already.
+    fn keep_if_new(&self, sentence: &str) -> bool {
+        let mut kept = self.lock();
+        let is_new = kept.seen.insert(sentence.to_owned());
+        if is_new {
+            kept.notes.push(sentence.to_owned());
+        }
+        is_new
     }
 
     /// Reports a rejected line.

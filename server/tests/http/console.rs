@@ -162,6 +162,31 @@ fn an_export_has_the_matches_of_its_moment_and_no_formulas() {
 }
 
 #[test]
+fn reads_of_a_time_before_the_history_of_a_followed_table_warn() {
+    let (server, events) = Served::with_events();
+    events.configure(&[("ended_field".into(), "_change.ended".into())]).unwrap();
+    events.put("a", doc! { "n": 1 }, None).unwrap();
+    let post = |route: &str, body: Value| {
+        server.post(&format!("/v1/collections/events/{route}"), &body.to_string())
+    };
+    for route in ["export", "evidence"] {
+        let file = post(route, json!({ "as_of": "2020-01-01T00:00:00Z" }));
+        let warnings: Value =
+            serde_json::from_str(file.header("blockdb-warnings").expect(route)).unwrap();
+        assert_eq!(warnings[0]["code"], "before_history", "{route}");
+        assert_eq!(post(route, json!({})).header("blockdb-warnings"), None, "{route}");
+    }
+    let january = json!({ "$time(_change.time)": {
+        "$gte": { "$timestamp": "2020-01-01T00:00:00Z" },
+        "$lt": { "$timestamp": "2020-02-01T00:00:00Z" },
+    } });
+    for route in ["find", "count", "aggregate"] {
+        let response = post(route, json!({ "filter": january })).json(200);
+        assert_eq!(response["left_out"][0]["code"], "before_history", "{route}");
+    }
+}
+
+#[test]
 fn a_long_export_is_complete() {
     let (server, events) = Served::with_events();
     events.insert_many((0..2_000).map(|n| doc! { "n": n, "text": "x".repeat(100) })).unwrap();

@@ -5,7 +5,7 @@ mod selection;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use blockdb::Error;
+use blockdb::{Error, Warning};
 use blockdb_transfer::{Caller, ExportOptions, ExportReport, FileFormat, Observer, steps};
 use clap::Args;
 use serde_json::json;
@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::args::{Cli, field_list};
 use crate::commands::protection::subject::{self, SubjectScope};
 use crate::exit::Outcome;
-use crate::output::{self, Output, print_note};
+use crate::output::{self, Output, print_note, print_warnings};
 use crate::stopwatch::Stopwatch;
 
 use selection::Selection;
@@ -105,6 +105,10 @@ impl Observer for NotePrinter {
     fn note(&self, sentence: &str) {
         print_note(self.0, sentence);
     }
+
+    fn warning(&self, warning: &Warning) {
+        print_warnings(self.0, [warning]);
+    }
 }
 
 impl Export {
@@ -128,8 +132,6 @@ impl Export {
         let db = cli.open_to_read()?;
         let options = self.selection.add_to(options)?;
         let collection = db.collection(self.name.as_deref().unwrap_or_default());
-        let as_of = options.as_of.unwrap_or_default();
-        crate::output::print_warnings(output.format(), &collection.warnings_at(as_of)?);
         let mut export = steps::Export::new(&collection, &options)?;
         if !self.skip_damaged {
             self.selection.period.print_time_source(&collection, output.format())?;

@@ -4,20 +4,70 @@
 use std::sync::Arc;
 
 use super::{CompareOp, Filter, FilterNode, ValueTest};
-use crate::document::Value;
+use crate::document::{Timestamp, Value};
+use crate::query::path::argument;
 use crate::query::{EventTime, Target};
 
 /// An `$in` with at most this many times becomes one condition for each. A longer list keeps its usual meaning,
 /// unless it has dates without a time.
 const EXPANDED_OPERANDS_MAX: usize = 100;
 
+/// The times between two included bounds. A missing bound is open.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TimeBounds {
+    /// The earliest time.
+    pub first: Option<Timestamp>,
+    /// The latest time.
+    pub last: Option<Timestamp>,
+}
+
 impl Filter {
+    /// Whether each match must satisfy a condition on `field`, or on `$time(field)`.
+    pub(crate) fn constrains_time_field(&self, field: &str) -> bool {
+        required_nodes(&self.0).iter().any(|node| {
+            let FilterNode::Condition(target, _) = node else { return false };
+            argument("$time", target.as_str()).unwrap_or(target.as_str()) == field
+        })
+    }
+
+    /// The period in which each match has its `time`. `None` if the filter sets no bound.
+    pub(crate) fn time_bounds(&self, time: &Arc<EventTime>) -> Option<TimeBounds> {
+        let filter = self.clone().with_event_time(Some(time));
+        let mut bounds = TimeBounds::default();
+        for node in required_nodes(&filter.0) {
+            let FilterNode::Condition(_, ValueTest::Moment(op, nanos, _)) = node else { continue };
+            let included_nanos = match op {
+                CompareOp::Above => nanos + 1,
+                CompareOp::Below => nanos - 1,
+                CompareOp::AtLeast | CompareOp::AtMost => *nanos,
+            };
+            let Some(bound) = Timestamp::from_nanos(included_nanos) else { continue };
+            match op {
+                CompareOp::Above | CompareOp::AtLeast => {
+                    bounds.first = bounds.first.max(Some(bound))
+                }
+                CompareOp::Below | CompareOp::AtMost => {
+                    bounds.last = Some(bounds.last.map_or(bound, |last| last.min(bound)));
+                }
+            }
+        }
+        Some(bounds).filter(|bounds| *bounds != TimeBounds::default())
+    }
+
     /// The filter with the meaning that it has in a collection with this event time.
     pub fn with_event_time(self, time: Option<&Arc<EventTime>>) -> Self {
         match time {
             Some(time) => Filter(apply_event_time(self.0, time)),
             None => self,
         }
+    }
+}
+
+/// The nodes that each match of `node` must satisfy.
+fn required_nodes(node: &FilterNode) -> &[FilterNode] {
+    match node {
+        FilterNode::And(nodes) => nodes,
+        single => std::slice::from_ref(single),
     }
 }
 

@@ -127,6 +127,10 @@ impl<'a> Export<'a> {
             let messages = Messages::new(options.observer.clone());
             let mut selected =
                 Selected::new(collection.clone(), options, messages.observer.clone())?;
+            if selected.is_state() {
+                // The check of the coverage must precede the first read.
+                collection.warnings_at(selected.until)?.iter().for_each(|it| messages.warn(it));
+            }
             let layout = Layout::new(&mut selected, options)?;
             Ok(Export { options, selected, layout, messages, lost: 0 })
         })

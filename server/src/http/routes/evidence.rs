@@ -8,7 +8,7 @@ use blockdb::api::witnessed::Recipient;
 use blockdb::hosting::system::Host;
 use blockdb::proof::VerifierKeys;
 use blockdb::proof::period::any_times_of;
-use blockdb::{Code, Document, Error, Result, Timestamp};
+use blockdb::{Code, Document, Error, LogBound, Result, Timestamp};
 use blockdb_evidence::{PeriodWriter, Selection, collect_for, to_source_time_filter};
 use blockdb_transfer::period::Period;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -18,6 +18,7 @@ use serde_json::value::RawValue;
 
 use super::attachment;
 use super::queries::{Fields, Query, parse_filter};
+use super::warnings::AsOfWarnings;
 use crate::app::App;
 use crate::http::call::{HttpCall, parse};
 use crate::http::response::{with_header, with_media_type};
@@ -147,6 +148,8 @@ async fn make_evidence(mut call: HttpCall) -> HttpResult {
             Ok::<_, Error>((selection, keys, is_period))
         })
         .await?;
+    let as_of = LogBound::moment(selection.as_of.as_deref(), selection.as_of_seq)?;
+    let warnings = AsOfWarnings::fetch(&call, as_of).await?;
     let now = Timestamp::from_micros(Host::real().clock.wall_us());
     let evidence = call
         .run(move |app: &App| {
@@ -171,7 +174,7 @@ async fn make_evidence(mut call: HttpCall) -> HttpResult {
     }
     let response =
         with_header(response, CONTENT_DISPOSITION, "attachment; filename=\"evidence.html\"");
-    Ok(with_header(response, CACHE_CONTROL, "no-store"))
+    warnings.add_to_response(Ok(with_header(response, CACHE_CONTROL, "no-store")))
 }
 
 /// The other fields of a request for a period file.

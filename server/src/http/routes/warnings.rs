@@ -1,4 +1,4 @@
-//! The header with the warnings of a read whose body has no room for them: one record, or lines of records.
+//! The header with the warnings of a read whose body has no room for them: one record, lines of records, or a file.
 
 use axum::http::{HeaderName, HeaderValue};
 use blockdb::{LogBound, LogPosition, Result};

@@ -15,6 +15,7 @@ use crate::http::response::{CSV, NDJSON, with_header, with_media_type};
 use crate::http::route::{HttpResult, Route, on};
 use crate::http::routes::attachment;
 use crate::http::routes::queries::parse_filter;
+use crate::http::routes::warnings::AsOfWarnings;
 use crate::http::schema::{self, binary, fields, flag, or_null, reference_or_null, strict_object};
 
 /// The routes of this module.
@@ -91,11 +92,13 @@ async fn export(mut call: HttpCall) -> HttpResult {
     let name = call.path("collection");
     // The header is sent only if the collection exists, and such a name needs no escaping.
     let disposition = format!("attachment; filename=\"{name}.{extension}\"");
+    let warnings = AsOfWarnings::fetch(&call, options.as_of.unwrap_or_default()).await?;
     let file = attachment::stream_body(&call, move |app, out| {
         let mut export = Export::new(&app.db.collection(&name), &options)?;
         export.write(out)?;
         export.finish()?;
         Ok(())
     });
-    Ok(with_header(with_media_type(media, file.await?), CONTENT_DISPOSITION, &disposition))
+    let response = with_media_type(media, file.await?);
+    warnings.add_to_response(Ok(with_header(response, CONTENT_DISPOSITION, &disposition)))
 }
