@@ -203,7 +203,10 @@ fn a_witness_that_has_not_signed_is_a_warning_or_prevents_success() {
 
     shell.ok("blockdb prove pay p-2 -o receipt");
     assert_eq!(check(&shell, "receipt --verifier-key named.key", 0, "verdict\tproven"), "");
-    check(&shell, "receipt --verifier-key auditor.key", 0, "signed by w1.example");
+    let signed = "signed by w1.example at 2026-09-21T14:13:20";
+    check(&shell, "receipt --verifier-key auditor.key", 0, signed);
+    let verified = shell.ok("blockdb verify pay --verifier-key auditor.key");
+    assert!(verified.contains("the newest records at 2026-09-21T14:13:20"), "{verified}");
     assert_eq!(check(&shell, "receipt --verifier-key auditor.key", 0, "has signed both"), "");
     for make in ["prove pay p-2", "prove pay p-2 --newest", "evidence pay"] {
         shell.ok(&format!("blockdb --db older {make} -o forged"));

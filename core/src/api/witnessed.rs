@@ -12,11 +12,14 @@ pub use self::recipient::{IssuedProof, Recipient};
 use crate::api::collection::Collection;
 use crate::api::operation::witnesses::LastCosigned;
 use crate::api::trust::Trust;
+use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::Host;
 use crate::proof::history::{compare_in_history, needs_proof};
 use crate::proof::timestamp::is_timestamp;
-use crate::proof::{Checkpoint, ConsistencyProof, Note, VerifiedCheckpoint, VerifierKeys};
+use crate::proof::{
+    Checkpoint, ConsistencyProof, Cosigner, Note, VerifiedCheckpoint, VerifierKeys,
+};
 
 /// A server sends a new checkpoint to its witnesses within a second or two.
 const WITNESS_TIMEOUT_US: u64 = 8_000_000;
@@ -117,10 +120,11 @@ pub fn require_witnessed(
 pub(super) fn require_leaf(collection: &Collection, trust: &Trust, seq: u64) -> Result<()> {
     let mut witnessed = 0;
     if let Some(cosigned) = last_cosigned(collection, trust.keys())? {
+        let cosigned = cosigned.checkpoint();
         let origin = &cosigned.origin;
         trust.require_log(origin, collection.name())?;
         if let Some(held) = trust.held(origin) {
-            witnessed = common_size(collection, held.checkpoint(), &cosigned)?;
+            witnessed = common_size(collection, held.checkpoint(), cosigned)?;
         }
     }
     require_size(collection, trust.keys(), witnessed, seq + 1)
@@ -147,18 +151,31 @@ fn witnessed_size(
     verified: &Checkpoint,
 ) -> Result<u64> {
     match last_cosigned(collection, keys)? {
-        Some(cosigned) => common_size(collection, verified, &cosigned),
+        Some(cosigned) => common_size(collection, verified, cosigned.checkpoint()),
         None => Ok(0),
     }
 }
 
+/// When the witnesses in `keys` have signed exactly the checkpoint `verified`. `None` if they state no time, or have last
+/// signed another checkpoint. The time of a later checkpoint would make an old copy of the log look current.
+pub(crate) fn cosigning_time(
+    collection: &Collection,
+    keys: &VerifierKeys,
+    verified: &Checkpoint,
+) -> Result<Option<Timestamp>> {
+    let cosigned = last_cosigned(collection, keys)?.filter(|it| it.checkpoint() == verified);
+    Ok(cosigned.and_then(|it| Cosigner::newest_time(it.witnesses())))
+}
+
 /// The last checkpoint of the log, if enough witnesses have signed it.
-fn last_cosigned(collection: &Collection, keys: &VerifierKeys) -> Result<Option<Checkpoint>> {
+fn last_cosigned(
+    collection: &Collection,
+    keys: &VerifierKeys,
+) -> Result<Option<VerifiedCheckpoint>> {
     let operation = LastCosigned { collection: collection.name().to_owned() };
     let Some(note) = collection.perform(&operation)?.note else { return Ok(None) };
     let verified = VerifiedCheckpoint::verify(&note, keys)?;
-    let is_enough = verified.witnesses().len() >= keys.witnesses_min();
-    Ok(is_enough.then(|| verified.checkpoint().clone()))
+    Ok(Some(verified).filter(|it| it.witnesses().len() >= keys.witnesses_min()))
 }
 
 /// Proves that one of two checkpoints contains the other. Returns the smaller size.

@@ -4,7 +4,8 @@
 use super::Db;
 use crate::api::operation::database::Verify;
 use crate::api::operation::{self, Control};
-use crate::api::witnessed::WitnessWait;
+use crate::api::witnessed::{WitnessWait, cosigning_time};
+use crate::document::Timestamp;
 use crate::error::{Code, Error, Result};
 use crate::host::suspension;
 use crate::proof::{Checkpoint, Note, Standing, VerifierKeys};
@@ -131,16 +132,25 @@ impl Db {
             report.collections.iter().all(|it| it.name == report.collections[0].name);
         let wait = WitnessWait::begin(source == ReportSource::Logs);
         let mut cosigned_count = 0;
+        let mut signing_times = Vec::new();
         let mut is_complete = true;
         for (name, checkpoint) in logs {
-            let error =
-                match checkpoint.and_then(|it| wait.require(&self.collection(name), keys, &it)) {
-                    Ok(()) => {
-                        cosigned_count += 1;
-                        continue;
+            let collection = self.collection(name);
+            let signing_time = checkpoint.and_then(|checkpoint| {
+                wait.require(&collection, keys, &checkpoint)?;
+                cosigning_time(&collection, keys, &checkpoint)
+            });
+            let error = match signing_time {
+                Ok(time) => {
+                    cosigned_count += 1;
+                    // Reserved logs grow with each verification, so their times say nothing about the records.
+                    if !name.starts_with('_') {
+                        signing_times.push(time);
                     }
-                    Err(error) => error,
-                };
+                    continue;
+                }
+                Err(error) => error,
+            };
             // A server sends all logs to its witnesses. Without one, they get only the collections that the operator names.
             let is_optional =
                 name.starts_with('_') && source == ReportSource::Folder && !is_single_collection;
@@ -174,13 +184,11 @@ impl Db {
                 "witnesses cannot have seen records that are not signed",
             );
         } else if is_complete && cosigned_count > 0 {
-            verdict.require(
-                "witnesses",
-                Standing::Proven,
-                format!(
-                    "the required witnesses ({required}) have signed {cosigned_count} of the logs"
-                ),
+            let text = format!(
+                "the required witnesses ({required}) have signed {cosigned_count} of the logs{}",
+                describe_signing_times(&signing_times)
             );
+            verdict.require("witnesses", Standing::Proven, text);
         } else if is_complete {
             verdict.require(
                 "witnesses",
@@ -203,5 +211,20 @@ fn explain_other_group(error: Error) -> Error {
             Error::new(Code::Unverified, detail)
         }
         _ => error,
+    }
+}
+
+/// The end of the sentence about the witnesses. An older copy of a database has valid signatures too, so the reader must see
+/// their age. Empty unless the time of each collection is known.
+fn describe_signing_times(times: &[Option<Timestamp>]) -> String {
+    // `None` sorts before all times.
+    match (times.iter().min(), times.iter().max()) {
+        (Some(Some(oldest)), Some(Some(newest))) if oldest == newest => {
+            format!(", the newest records at {newest}")
+        }
+        (Some(Some(oldest)), Some(Some(newest))) => {
+            format!(", the newest records of the collections between {oldest} and {newest}")
+        }
+        _ => String::new(),
     }
 }

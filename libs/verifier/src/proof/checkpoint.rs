@@ -14,6 +14,7 @@ use super::note::{Note, check_name};
 use super::text::{hash_from_base64, parse_decimal, to_base64};
 use super::{Hash, empty_root, violation};
 use crate::bugs::bug;
+use crate::document::Timestamp;
 use crate::error::{Code, Error, Reason, Result};
 
 /// The state of a log.
@@ -109,6 +110,15 @@ pub struct Cosigner {
     /// The time at which the witness claims to have seen the checkpoint, in seconds since 1970. It is
     /// 0 if an ML-DSA-44 witness states no time.
     pub time_s: u64,
+}
+
+impl Cosigner {
+    /// When the last of these witnesses claims to have signed. `None` if none states a valid time.
+    #[doc(hidden)]
+    pub fn newest_time(cosigners: &[Cosigner]) -> Option<Timestamp> {
+        let seconds = cosigners.iter().map(|it| it.time_s).filter(|seconds| *seconds > 0).max()?;
+        Timestamp::from_nanos(i128::from(seconds) * 1_000_000_000)
+    }
 }
 
 /// A checkpoint with verified signatures. Only [`VerifiedCheckpoint::verify`] creates it.

@@ -121,8 +121,8 @@ impl<'a> Reader<'a> {
         Ok((assessment, compared.map(|(_, progress)| progress)))
     }
 
-    /// Appends to the sentence about the witnesses which of them have signed. A count alone would hide a witness that
-    /// the operator has added to the file.
+    /// Appends to the sentence about the witnesses which of them have signed, and when. A count alone would hide a
+    /// witness that the operator has added to the file. The time lets a reader notice an old copy of the database.
     fn name_witnesses(
         &self,
         assessment: &mut Assessment,
@@ -137,6 +137,9 @@ impl<'a> Reader<'a> {
         let all: BTreeSet<&str> = self.keys.witnesses().map(|key| key.name()).collect();
         let list = |names: &BTreeSet<&str>| names.iter().copied().collect::<Vec<_>>().join(", ");
         last.text += &format!("; signed by {}", list(&names));
+        if let Some(time) = Cosigner::newest_time(cosigners) {
+            last.text += &format!(" at {time}");
+        }
         if !all.is_subset(&names) {
             last.text += &format!(", but not by {}", list(&(&all - &names)));
         }
