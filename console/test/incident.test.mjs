@@ -75,6 +75,26 @@ test('a period that does not fit into a page is saved as a period file', async (
   assert.match(verdict, /all 5001 records are genuine/)
 })
 
+test('a record is saved again for a reader whose file has an earlier checkpoint', async () => {
+  const data = join(temporaryFolder(), 'data')
+  const auditorsFile = join(temporaryFolder(), 'auditor.key')
+  blockdb('--db', data, 'create', 'events')
+  blockdb('--db', data, 'insert', 'events', '{"n":1}')
+  writeFileSync(auditorsFile, blockdb('--db', data, 'verifier-key', '--checkpoints'))
+  blockdb('--db', data, 'insert', 'events', '--key', 'later', '{"n":2}')
+  const { url } = await serve(data)
+  const own = await open(`${url}/console#investigate?collection=events`)
+  await counts(own, '2 records')
+  await own.locator('.opener').first().click()
+  await button(own, 'Proof').click()
+  await download(own, button(own, 'Save receipt'))
+  const chooser = own.locator('input[type=file]')
+  const file = await download(own, { click: () => chooser.setInputFiles(auditorsFile) })
+  const verdict = blockdb('check', file, '--verifier-key', auditorsFile)
+  assert.match(verdict, /^verdict\tproven$/m)
+  assert.match(verdict, /later/)
+})
+
 test('the incident is found by clicking, and its evidence checks itself offline', async () => {
   const file = await findIncident(page)
   assert.ok(!page.url().includes('ticket'))

@@ -3,6 +3,7 @@
 import type { JSX } from 'preact'
 import { Problem } from '../api/client'
 import { useSession } from '../api/session'
+import type { StoredRecord } from '../api/types'
 import { Checker } from '../ui/Checker'
 import { counted, formatCount } from '../ui/format'
 import { save } from '../ui/save'
@@ -93,6 +94,22 @@ async function savePage(
     )
   const isStale = headers.has('blockdb-stale')
   return { name, proof: { records: Number(records), lack, isStale } satisfies Proof }
+}
+
+/** Saves a page with one revision of a record, which the owner of `readersFile` accepts. */
+export async function saveRecordEvidence(
+  source: Source,
+  record: StoredRecord,
+  readersFile: File,
+  signal: AbortSignal,
+): Promise<void> {
+  const body = {
+    filter: { $seq: record.seq },
+    all_revisions: true,
+    verifier_key: await readersFile.text(),
+  }
+  const { data } = await source.client.file(source.path('evidence'), { body, signal })
+  save(`${source.name}-${record.seq}.html`, data)
 }
 
 /** Asks for the file of the reader, whose checkpoints and witnesses the evidence must satisfy. */

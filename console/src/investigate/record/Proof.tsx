@@ -11,6 +11,7 @@ import { Icon } from '../../ui/Icon'
 import { Failure, Loaded, Notice } from '../../ui/parts'
 import { save } from '../../ui/save'
 import { useLoad } from '../../ui/useLoad'
+import { ReadersFile, saveRecordEvidence } from '../Evidence'
 import type { Source } from '../Source'
 
 /** The answer of `GET …/inclusion`. */
@@ -50,6 +51,11 @@ export function Proof({ source, record }: { source: Source; record: StoredRecord
           load.reload()
         },
     [saves],
+  )
+  const [readersFile, setReadersFile] = useState<File>()
+  const evidence = useLoad(
+    readersFile && (signal => saveRecordEvidence(source, record, readersFile, signal)),
+    [readersFile],
   )
   // A browser removes these keys from a path, so only an evidence file can have their receipts.
   const hasRoute = record.key !== '.' && record.key !== '..'
@@ -94,6 +100,8 @@ export function Proof({ source, record }: { source: Source; record: StoredRecord
           </button>
         </p>
       )}
+      {saves > 0 && <ReadersFile file={readersFile} choose={setReadersFile} />}
+      {evidence.error && <Failure error={evidence.error} />}
     </>
   )
 }
