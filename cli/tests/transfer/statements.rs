@@ -46,6 +46,22 @@ fn statements_of_many_banks_need_no_option() {
 }
 
 #[test]
+fn the_first_amount_with_a_separator_is_read_in_a_later_month() {
+    let shell = Shell::served();
+    shell.write(
+        "january.csv",
+        "Date,Text,Amount\n2026-01-05,Coffee,-4.50\n2026-01-06,Books,-20.00\n",
+    );
+    shell.write(
+        "february.csv",
+        "Date,Text,Amount\n2026-02-03,Tea,-3.00\n2026-02-25,Salary,\"2,400.00\"\n",
+    );
+    shell.ok("blockdb import bank january.csv && blockdb import bank february.csv");
+    let totals = shell.json("aggregate bank --sum Amount", 0);
+    assert_eq!(json!([totals[0]["count"], totals[0]["sum"]["Amount"]]), json!([4, 2372.5]));
+}
+
+#[test]
 fn the_printed_command_decides_and_the_next_file_needs_no_option() {
     let shell = Shell::served();
     let files: [(&[u8], Value); 5] = [
