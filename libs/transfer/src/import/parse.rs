@@ -4,7 +4,7 @@ mod batch;
 mod content;
 mod dates;
 mod floats;
-mod keep;
+pub(super) mod keep;
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,4 +1,4 @@
-//! Notices that a table is read differently from the earlier ones of its collection, so that equal rows can get other values.
+//! Notices that an input is read differently from the earlier ones of its collection, so that equal rows can get other values.
 
 use blockdb::Result;
 
@@ -40,9 +40,21 @@ impl Request {
             || has_numeric_dates
                 .zip(profile.has_numeric_dates)
                 .is_some_and(|(new, old)| new != old);
+        // A text stays packed if its JSON needs an option that the import lacks.
+        let unpacks_others = options.unpack.is_some()
+            && (options.keep_all != profile.keep_all
+                || options.round_decimals != profile.round_decimals);
+        // Without either option, a long decimal is rejected, so no record has it.
+        let rounds_others = options.round_decimals != profile.round_decimals
+            && (options.keep_all || profile.keep_all);
+        let nesting = size > 0
+            && (options.unpack != profile.unpack
+                || options.expand_dots != profile.expand_dots
+                || unpacks_others
+                || rounds_others);
         match size > 0 && (numbers || letters || dates) {
-            true => ReadingChanges { before_seq: size, numbers, letters },
-            false => ReadingChanges::default(),
+            true => ReadingChanges { before_seq: size, numbers, letters, nesting },
+            false => ReadingChanges { nesting, ..Default::default() },
         }
     }
 }

@@ -12,7 +12,7 @@ mod time;
 use std::sync::Arc;
 
 use blockdb::hosting::collections::FieldPath;
-use blockdb::{CollectionInfo, Error, InsertMany, Result};
+use blockdb::{CollectionInfo, Error, InsertMany, Result, Value};
 
 pub use self::glance::Glance;
 use self::pages::Outline;
@@ -207,6 +207,15 @@ impl Request {
                 "none of the first documents has the field {field:?}; check {UNPACK}"
             )));
         }
+        if let Some(field) =
+            self.options.unpack.as_ref().filter(|_| self.options.unpack != profile.unpack)
+            && documents.iter().any(|it| it.contains(field))
+            && !documents.iter().any(|it| matches!(it.get(field), Some(Value::Object(_))))
+        {
+            self.messages.note(&format!(
+                "none of the first documents has a JSON object in {field:?}; {UNPACK} leaves lists and other values unchanged"
+            ));
+        }
         let input = Beginning {
             items,
             documents: &documents,
@@ -302,6 +311,7 @@ impl Decision {
         if self.conversions.time.is_some() {
             profile.conversions.time.clone_from(&self.conversions.time);
         }
+        profile.reading_changes.nesting |= self.changes.nesting;
         if !self.sets_example {
             return;
         }

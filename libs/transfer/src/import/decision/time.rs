@@ -329,6 +329,12 @@ impl Request {
             info.filter(|it| it.records > 0).map(|_| "also for the stored records".to_owned()),
         );
         self.messages.note(&parts.join(", "));
+        if is_derived {
+            self.messages.note(&format!(
+                "use {DERIVED_FIELD} to filter and sort by time, because {} is not compared as a time",
+                names[0]
+            ));
+        }
         match is_derived {
             true => self.check_derived(input, &source)?,
             false => self.note_unread(input, &time)?,

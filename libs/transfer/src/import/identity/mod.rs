@@ -5,11 +5,13 @@
 //! | with a key of several fields, or compared as a whole | a keyed hash of the values | `content.rs` |
 //! | others | a keyed hash of the file, and the place in it | `journal.rs` |
 //! | compared as a whole, after options or notations have changed | their event time, and the lasting parts of their values | `reread.rs` |
+//! | compared as a whole, after `unpack`, `expand_dots` or the rounding has changed | their values, with all of these applied | `nesting.rs` |
 //! | others, after the file was edited | their values, among the records of the unfinished import | `corrected.rs` |
 
 mod content;
 mod corrected;
 mod journal;
+mod nesting;
 mod others;
 mod reread;
 #[cfg(test)]
@@ -28,9 +30,13 @@ use super::run::{Begun, Request};
 pub use content::{ContentKeys, common_columns, compared_columns};
 pub use journal::FileEntry;
 use journal::Journal;
+use nesting::NestedRows;
 use others::OtherRecords;
 pub use reread::ReadingChanges;
 use reread::RereadRows;
+
+const OTHER_OPTIONS_NOTE: &str =
+    "rows that were stored with other options are left out, and their records keep their values";
 
 /// Recognises the stored rows of one import.
 #[derive(Default)]
@@ -38,6 +44,7 @@ pub struct Identity {
     journal: Option<Journal>,
     others: OtherRecords,
     reread: Option<RereadRows>,
+    nested: Option<NestedRows>,
     /// Whether rows can be stored already. Otherwise each batch keeps its size.
     pub knows_rows: bool,
 }
@@ -49,10 +56,11 @@ impl Identity {
         if let Some(journal) = self.journal.as_mut().filter(|_| self.knows_rows) {
             journal.remove_stored(batch)?;
         }
-        // Both comparisons count equal rows, so both have to see all items.
+        // The comparisons count equal rows, so each has to see all items.
         let reread = self.reread.as_mut().map(|it| it.find(&batch.items)).transpose()?;
+        let nested = self.nested.as_mut().map(|it| it.find(&batch.items)).transpose()?;
         self.others.remove_from(batch);
-        if let Some(stored) = reread {
+        for stored in reread.into_iter().chain(nested) {
             batch.items.retain(|item| item.key.as_ref().is_none_or(|key| !stored.contains(key)));
         }
         Ok((count - batch.len()) as u64)
@@ -108,10 +116,34 @@ impl Request {
             updated => updated?,
         }
         let reread = self.reread_rows(collection, begun)?;
+        let nested = self.nested_rows(collection, begun)?;
         let knows_rows = reread.is_some()
+            || nested.is_some()
             || !others.is_empty()
             || journal.as_ref().is_some_and(Journal::knows_rows);
-        Ok(Identity { journal, others, reread, knows_rows })
+        Ok(Identity { journal, others, reread, nested, knows_rows })
+    }
+
+    /// Whether rows are compared with the stored ones as a whole.
+    fn compares_rows(&self, begun: &Begun) -> bool {
+        begun.decision.has_content_keys
+            && self.options.key_field.is_none()
+            && self.options.on_existing == OnExisting::Skip
+    }
+
+    /// Reads the records if imports have nested their fields in different ways, and rows are compared as a whole.
+    fn nested_rows(&self, collection: &Collection, begun: &Begun) -> Result<Option<NestedRows>> {
+        let profile = &self.stored.profile;
+        if !profile.reading_changes.nesting || !self.compares_rows(begun) {
+            return Ok(None);
+        }
+        if begun.decision.changes.nesting {
+            self.messages.note(OTHER_OPTIONS_NOTE);
+        }
+        let mut ignored = begun.decision.table.as_ref().map(|it| it.names()).unwrap_or_default();
+        let compared = compared_columns(&profile.compared, &ignored);
+        ignored.retain(|name| !compared.contains(name));
+        NestedRows::read(collection, ignored).map(Some)
     }
 
     /// Reads the records that were stored with other options or notations, if the rows of a table are compared as a whole.
@@ -119,13 +151,10 @@ impl Request {
         let Request { options, stored, .. } = self;
         let decision = &begun.decision;
         let changes = stored.profile.reading_changes;
-        let compares_rows = decision.has_content_keys
-            && options.key_field.is_none()
-            && options.on_existing == OnExisting::Skip;
-        let is_needed = compares_rows && changes.before_seq > 0 && !options.expand_dots;
+        let is_needed = self.compares_rows(begun) && changes.before_seq > 0 && !options.expand_dots;
         let Some(table) = decision.table.as_ref().filter(|_| is_needed) else { return Ok(None) };
         if decision.changes.numbers || decision.changes.letters {
-            self.messages.note("rows that were stored with other options are left out, and their records keep their values");
+            self.messages.note(OTHER_OPTIONS_NOTE);
         }
         RereadRows::read(collection, &stored.profile, table.names(), decision.date_field.as_deref())
             .map(Some)

@@ -27,6 +27,9 @@ pub struct ReadingChanges {
     pub numbers: bool,
     /// Whether an option has changed the encoding.
     pub letters: bool,
+    /// Whether imports have differed in unpacking a field, expanding dots or rounding. This applies to JSON too, and to all records.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub nesting: bool,
 }
 
 /// The records from before the last change.

@@ -187,3 +187,50 @@ fn a_new_overlapping_file_does_not_bring_an_erased_row_back() {
     assert_eq!((report.unchanged, report.rejected), (3, 1));
     assert_eq!(bank.texts(), ["a", "c", "e"]);
 }
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "the input is a real file")]
+fn an_option_that_changes_values_does_not_let_an_overlap_store_a_row_again() {
+    let plain = ImportOptions::default;
+    let unpack = || ImportOptions { unpack: Some("log".into()), ..plain() };
+    let dots = || ImportOptions { expand_dots: true, ..plain() };
+    let as_is = || ImportOptions { as_is: true, ..plain() };
+    let keep = || ImportOptions { keep_all: true, ..plain() };
+    let round = || ImportOptions { round_decimals: true, ..plain() };
+    let packed = r#"{"log":"{\"z\":N,\"a.b\":1}\n","s.name":"x"}"#;
+    let long = r#"{"n":N,"sum":12345678901234567.89}"#;
+    let packed_long = r#"{"log":"{\"n\":N,\"sum\":12345678901234567.89}"}"#;
+    let cases = [
+        ("", packed, plain(), unpack()),
+        ("", packed, unpack(), as_is()),
+        ("", packed, plain(), dots()),
+        ("", packed, unpack(), dots()),
+        ("", packed, dots(), as_is()),
+        ("a.n,a.text,b\n", "N,x,y", plain(), dots()),
+        ("id,log,b\n", r#"N,"{""a"":1}",y"#, plain(), unpack()),
+        ("", long, keep(), round()),
+        ("", long, round(), keep()),
+        ("", packed_long, unpack(), round()),
+        ("", packed_long, unpack(), keep()),
+    ];
+    for (number, (header, row, earlier, later)) in cases.into_iter().enumerate() {
+        for on_existing in [OnExisting::Reject, OnExisting::Skip] {
+            let bank = Bank::new();
+            let import = |rows: &[u8], options: ImportOptions| {
+                let rows = rows.iter().map(|n| row.replace('N', &n.to_string()) + "\n");
+                let path = bank.folder.path().join("input");
+                std::fs::write(&path, header.to_owned() + &String::from_iter(rows)).unwrap();
+                import_files(&bank.db, "bank", &[path], &options).unwrap().inserted
+            };
+            let inserted = [
+                import(&[1, 2, 3], ImportOptions { on_existing, ..earlier.clone() }),
+                import(
+                    &[3, 3, 4],
+                    ImportOptions { on_existing: OnExisting::Skip, ..later.clone() },
+                ),
+                import(&[1, 2, 3, 3, 4, 5], skipping()),
+            ];
+            assert_eq!(inserted, [3, 2, 1], "case {number}");
+        }
+    }
+}
