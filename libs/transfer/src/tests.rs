@@ -296,3 +296,86 @@ fn a_note_quotes_a_number_as_the_file_has_it() {
     let notes = import_files(&place.db, "c", &file, &options).unwrap().notes.join("\n");
     assert!(notes.contains("\"1.234,50\"") && !notes.contains("1234,50"), "{notes}");
 }
+
+/// Imports a table into a new collection, and skips rejected rows.
+fn import_table(text: &str, options: ImportOptions) -> ImportReport {
+    let place = Place::new();
+    let options = ImportOptions { on_error: OnError::Skip, ..options };
+    import_files(&place.db, "c", &place.file("a.csv", text), &options).unwrap()
+}
+
+#[test]
+fn an_opening_balance_without_a_closing_one_is_left_out_and_reported() {
+    let payments = "2026-03-14,Tea,Checking,-4.50\n2026-03-15,Salary,Checking,20.00\n";
+    let labels = "Saldo Anterior|Balance brought forward|Opening balance|Balance b/f|Brought forward|Anfangssaldo|Starting balance";
+    for label in labels.split('|') {
+        let balance = format!("2026-03-01,{label},Checking,100.00\n");
+        for (rows, line) in [([balance.as_str(), payments], 2), ([payments, balance.as_str()], 4)] {
+            let text = format!("Date,Text,Account,Amount\n{}", rows.concat());
+            let report = import_table(&text, Default::default());
+            assert_eq!(report.inserted, 2, "{text}");
+            assert!(
+                report.notes.concat().contains(&format!("line {line} is a total")),
+                "{report:?}"
+            );
+        }
+    }
+    let text = "Date,Text,Amount,Balance\n2026-03-01,Previous balance,5.00,5.00\n2026-03-14,Tea,-1.00,4.00\n";
+    assert_eq!(import_table(text, Default::default()).inserted, 1);
+    assert_eq!(import_table(text, ImportOptions { as_is: true, ..Default::default() }).inserted, 2);
+}
+
+#[test]
+fn the_date_of_an_opening_balance_still_shows_the_order_of_day_and_month() {
+    let text =
+        "Data,Text,Valor\n10/31/2012,Saldo Anterior,100.00\n11/01/2012,a,1.00\n11/05/2012,b,2.00\n";
+    let report = import_table(text, Default::default());
+    assert_eq!(report.inserted, 2);
+    assert!(report.notes.concat().contains("written as %m/%d/%Y"), "{report:?}");
+}
+
+#[test]
+fn a_payment_that_resembles_an_opening_balance_stays() {
+    for (row, is_reported) in [
+        ("Balance transfer,,100.00,", false),
+        ("New Balance,,-80.00,", false),
+        ("Opening balance fee,,-1.00,", false),
+        ("Dentist,Previous balance,-80.00,", true),
+        ("Previous balance,,-80.00,920.00", true),
+        ("Starting Balance,,100.00,", true),
+    ] {
+        let text = format!(
+            "Date,Payee,Memo,Amount,Balance\n2026-03-01,{row}\n2026-03-14,Shop,Tea,-4.50,915.50\n"
+        );
+        let report = import_table(&text, Default::default());
+        let has_note = report.notes.concat().contains("line 2 could be an opening balance");
+        assert_eq!((report.inserted, has_note), (2, is_reported), "{row}");
+    }
+}
+
+#[test]
+fn a_separator_at_the_end_of_the_header_does_not_make_room_for_a_shifted_row() {
+    let usual = "2026-03-14,Tea,4.50,,10.00\n2026-03-15,Salary,,20.00,30.00\n";
+    let shifted = "2026-03-16,Shop, 12,8.99,,21.01\n";
+    for (rows, inserted, rejected) in [
+        (format!("{usual}{shifted}"), 2, 1),
+        (format!("{shifted}{usual}{shifted}{usual}"), 4, 2),
+        (format!("{usual}2026-03-16,Smith, John,8.99,,21.01\n"), 2, 1),
+        // These tables really have a column without a name.
+        (usual.replace('\n', ",\n") + "2026-03-16,Shop,8.99,,21.01,7\n", 3, 0),
+        (usual.to_owned() + &usual.replace('\n', ",checked\n"), 4, 0),
+    ] {
+        let report =
+            import_table(&format!("Date,Text,Debit,Credit,Balance,\n{rows}"), Default::default());
+        assert_eq!((report.inserted, report.rejected), (inserted, rejected), "{rows}");
+    }
+}
+
+#[test]
+fn notes_name_the_derived_event_time_and_a_field_that_is_not_unpacked() {
+    let text = "Date,Time,Tags\n2026-03-14,09:30,[1]\n2026-03-15,10:30,[2]\n";
+    let options = ImportOptions { unpack: Some("Tags".into()), ..Default::default() };
+    let notes = import_table(text, options).notes.join("\n");
+    assert!(notes.contains("use _event_time to filter and sort"), "{notes}");
+    assert!(notes.contains("has a JSON object in \"Tags\""), "{notes}");
+}

@@ -62,6 +62,23 @@ pub fn lengths(
     shortest.unwrap_or(columns)..=longest.unwrap_or(width)
 }
 
+/// Whether an unquoted separator seems to have moved values behind the named `columns`. This can happen if the header ends with a
+/// separator, so that it has `width` fields, and the rows do not.
+pub fn has_shifted_rows(first: &[TextRow], dialect: Dialect, columns: usize, width: usize) -> bool {
+    let dated = || first.iter().filter(|row| row.cells.iter().any(|it| begins_with_date(it)));
+    let usual = dated().filter(|row| row.cells.len() == columns).count();
+    let (empty, filled): (Vec<&[String]>, Vec<&[String]>) = dated()
+        .filter(|row| (columns + 1..=width).contains(&row.cells.len()))
+        .map(|row| &row.cells[columns..])
+        .partition(|rest| rest.iter().all(String::is_empty));
+    if filled.is_empty() || usual < filled.len() || usual <= empty.len() {
+        return false;
+    }
+    // Many rows with an additional text are a habit. An additional figure is more likely the last amount of its row.
+    filled.iter().copied().flatten().any(|it| is_value(it))
+        || *lengths(first, dialect, columns, columns).end() == columns
+}
+
 /// Whether two cells could be one number with a comma.
 fn is_split_number(pair: &[String]) -> bool {
     let digits = pair[1].bytes().take_while(u8::is_ascii_digit).count();

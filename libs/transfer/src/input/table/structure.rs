@@ -113,8 +113,12 @@ impl Structure {
                     .push("rows that are shorter than the header lack its last columns".to_owned());
             }
             if options.columns.is_empty() {
+                let is_shifted = *lengths.end() == width
+                    && ragged::has_shifted_rows(&first, dialect, names.len(), width);
                 width = *lengths.end();
-                complete_names(&mut names, width, &first, notes);
+                // A row with a value after the last column is rejected.
+                let columns_max = if is_shifted { names.len() } else { width };
+                complete_names(&mut names, columns_max, &first, notes);
             }
         }
         let optional = names.len() - fields_min;
@@ -148,6 +152,9 @@ impl Structure {
         };
         let Gathered { evidence, summaries, is_day_first: shown_by_rows } =
             gather(rows, &table, options)?;
+        notes.extend(summaries.stored_balances.iter().take(super::SUMMARIES_NAMED).map(|line| {
+            format!("line {line} could be an opening balance, but is stored as a payment, so sums include it")
+        }));
         name_columns(&mut names, &evidence, header.filter(|_| options.columns.is_empty()))?;
         let types = statement.map(|statement| &statement.types);
         let decimal_above =

@@ -1,7 +1,8 @@
 //! Recognises the rows of a table that are not records: totals, and remarks below the last row. In a table with a column of
-//! dates, they have no date, except for those of `summary/balances.rs`. In other tables, only a last row that is called a total counts.
+//! dates, they have no date, except for the balances of `summary/`. In other tables, only a last row that is called a total counts.
 
 mod balances;
+mod opening;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -39,6 +40,12 @@ pub struct Summaries {
     balance_columns: Vec<usize>,
     #[serde(default)]
     daily_balance: Option<DailyBalance>,
+    /// The lines that are labelled as an opening balance, but are stored.
+    #[serde(skip)]
+    pub stored_balances: Vec<u64>,
+    /// The order of day and month, if the date of an opening balance that is left out shows it.
+    #[serde(skip)]
+    pub is_day_first: Option<bool>,
 }
 
 fn words(label: &str) -> impl Iterator<Item = String> {
@@ -145,6 +152,8 @@ impl Summaries {
             footer,
             balance_columns,
             daily_balance: DailyBalance::find(&first),
+            stored_balances: Vec::new(),
+            is_day_first: None,
         }
     }
 

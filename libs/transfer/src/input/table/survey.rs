@@ -126,7 +126,8 @@ pub fn gather(sample: Sample<'_>, table: &Shape<'_>, options: &TableOptions) -> 
         return Err(table.refusal(misfit));
     }
     let evidence = columns.into_iter().map(|column| column.evidence).collect();
-    Ok(Gathered { evidence, summaries, is_day_first: counts.is_day_first })
+    let is_day_first = counts.is_day_first.or(summaries.is_day_first);
+    Ok(Gathered { evidence, summaries, is_day_first })
 }
 
 impl Shape<'_> {

@@ -38,18 +38,18 @@ pub struct DailyBalance {
 }
 
 /// A row with a date.
-struct DatedRow {
-    line: u64,
-    hash: u64,
-    cells: Vec<String>,
+pub struct DatedRow {
+    pub line: u64,
+    pub hash: u64,
+    pub cells: Vec<String>,
 }
 
-fn has_word(text: &str, list: &str) -> bool {
+pub fn has_word(text: &str, list: &str) -> bool {
     words(text).any(|it| is_in(&[list], &it))
 }
 
 /// Whether a text names a balance and nothing else. `Balance transfer` is a payment.
-fn is_balance(text: &str) -> bool {
+pub fn is_balance(text: &str) -> bool {
     let belongs = |word: String| {
         is_in(&[BALANCES, QUALIFIERS, CLOSING, DAILY, FILLERS], &word)
             || is_month(&word)
@@ -67,7 +67,7 @@ fn may_be_balance(text: &str) -> bool {
         || text.split(' ').any(|it| matches!(it, "b/f" | "c/f"))
 }
 
-fn figure(cell: &str) -> Option<f64> {
+pub fn figure(cell: &str) -> Option<f64> {
     let amount = number::amount(cell).number;
     number::any(&amount, Decimal::Point)
         .or_else(|| number::any(&amount, Decimal::Comma))?
@@ -117,6 +117,7 @@ impl Summaries {
             true => in_own_column(&dated, &names),
             false => among_amounts(&dated),
         });
+        self.find_opening(&dated, &names);
     }
 }
 
@@ -133,7 +134,7 @@ fn by_row_type(rows: &[DatedRow]) -> Vec<u64> {
     rows.iter().zip(types).filter(|(_, kind)| *kind != "20").map(|(row, _)| row.hash).collect()
 }
 
-fn names_balance(name: &str) -> bool {
+pub fn names_balance(name: &str) -> bool {
     words(name).any(|word| word == "bal" || BALANCES.split(' ').any(|it| word.ends_with(it)))
 }
 
@@ -158,7 +159,7 @@ fn in_own_column(rows: &[DatedRow], names: &[&str]) -> Vec<u64> {
     balances.map(|row| row.hash).collect()
 }
 
-/// The hashes of the balances at both ends, if one of them closes the period. An opening balance alone belongs to the sum.
+/// The hashes of the balances at both ends, if one of them closes the period. `opening.rs` decides about an opening balance alone.
 fn among_amounts(rows: &[DatedRow]) -> Vec<u64> {
     let mut hashes = Vec::new();
     let mut has_closing = false;
