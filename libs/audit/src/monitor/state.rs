@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 pub const SERVER_SUBJECT: &str = "the server";
 /// The failure of a log that was rolled back. Unlike a restore, this cannot be accepted.
 pub const ROLLBACK_MESSAGE: &str = "the database is an older copy, which lacks entries that you have verified; the operator must bring the newer data back";
+/// The beginning of the failure of a log that has other entries in the place of verified ones. This cannot be accepted either.
+pub const FORK_MESSAGE: &str = "the database is an older copy that has taken new writes, or its history was rewritten, so it lacks entries that you have verified; the operator must bring the newer data back";
 /// The version of the state file.
 pub const VERSION: u32 = 1;
 /// Limit of [`MonitoredLog::unchecked`].
@@ -137,7 +139,7 @@ impl MonitorState {
 
     /// Whether the last round has found an older copy of the database.
     pub fn has_rollback(&self) -> bool {
-        self.failures.values().any(|it| it.why == ROLLBACK_MESSAGE)
+        self.failures.values().any(|it| is_rollback(&it.why))
     }
 
     /// Whether the last round has verified the log `origin`.
@@ -347,17 +349,26 @@ impl MonitorState {
                     ("history", Standing::Open)
                 }
             };
-            let detail = match detail == ROLLBACK_MESSAGE && self.is_verified(subject) {
-                true => {
+            let detail = match detail.strip_prefix(FORK_MESSAGE) {
+                _ if !is_rollback(detail) || !self.is_verified(subject) => detail.clone(),
+                Some(evidence) => format!(
+                    "the database had another history then, and has had the verified one again since{evidence}"
+                ),
+                None => {
                     "the database was an older copy then, and has had the newer data again since"
+                        .to_owned()
                 }
-                false => detail,
             };
             let subject = LogName::of(subject).collection();
             assessment.require(topic, status, format!("{subject}, noticed at {since}: {detail}"));
         }
         for (subject, failure) in &self.failures {
-            if open_alarms().all(|alarm| alarm.subject != *subject || alarm.detail != failure.why) {
+            // The sizes in the message of a fork change with each write.
+            let is_same = |detail: &str| {
+                detail == failure.why
+                    || detail.starts_with(FORK_MESSAGE) && failure.why.starts_with(FORK_MESSAGE)
+            };
+            if open_alarms().all(|alarm| alarm.subject != *subject || !is_same(&alarm.detail)) {
                 assessment.require(
                     "history",
                     Standing::Open,
@@ -397,6 +408,11 @@ impl MonitorState {
         let is_due = self.alarms.iter().any(|alarm| alarm.is_due);
         is_due.then(|| Error::new(Code::Unavailable, "the webhook has not received all alarms"))
     }
+}
+
+/// Whether the failure `why` is that of an older copy, with or without later writes.
+fn is_rollback(why: &str) -> bool {
+    why == ROLLBACK_MESSAGE || why.starts_with(FORK_MESSAGE)
 }
 
 /// Whether the user does not expect a log or a collection.

@@ -1,10 +1,12 @@
 //! Finds out what an auditor can do about a failure of a round: accept a restore or a drop, or confirm a new key.
 
+use blockdb::proof::merkle::verify_consistency;
 use blockdb::proof::{Checkpoint, KeyKind, LogName, VerifiedCheckpoint, VerifierKey, VerifierKeys};
 use blockdb::{Code, Collection, Error, Reason, Result};
 
 use super::{RoundEvent, RoundWorker};
-use crate::monitor::state::ROLLBACK_MESSAGE;
+use crate::monitor::auditor_folder::AuditorFolder;
+use crate::monitor::state::{FORK_MESSAGE, ROLLBACK_MESSAGE};
 
 impl RoundWorker<'_> {
     /// The logs that the auditor has verified, or has a checkpoint of.
@@ -86,6 +88,9 @@ impl RoundWorker<'_> {
         if is_shorter || self.task.options.ignore.contains(&presented.origin) {
             return Ok(Error::new(Code::IntegrityViolation, ROLLBACK_MESSAGE));
         }
+        if matches!(self.is_fork(name, &presented), Ok(true)) {
+            return Ok(Error::new(Code::IntegrityViolation, FORK_MESSAGE).note(error.detail()));
+        }
         if error.reason() != Some(Reason::OtherHistory) {
             return Ok(error);
         }
@@ -106,6 +111,25 @@ impl RoundWorker<'_> {
             }
         };
         Ok(Error::because(Reason::OtherHistory, detail))
+    }
+
+    /// Whether `presented` does not continue the checkpoint of the same log in the auditor's folder, although it is not
+    /// shorter.
+    fn is_fork(&self, name: &str, presented: &Checkpoint) -> Result<bool> {
+        let Some(folder) = AuditorFolder::open(&self.task.options.folder)? else {
+            return Ok(false);
+        };
+        let keys = folder.trusted_keys()?;
+        let held = keys.checkpoint_for(&presented.origin).map(|it| &it.checkpoint);
+        let Some(held) = held.filter(|it| it.origin == presented.origin && it.size > 0) else {
+            return Ok(false);
+        };
+        if held.size >= presented.size {
+            return Ok(held.size == presented.size && held.root != presented.root);
+        }
+        let path = self.db.collection(name).consistency(held.size, presented.size)?.path;
+        Ok(verify_consistency(held.size, &held.root, presented.size, &presented.root, &path)
+            .is_err())
     }
 
     /// The newest checkpoint of a collection, with a valid signature. It is not compared with the verified history.
