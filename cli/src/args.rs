@@ -63,7 +63,6 @@ pub struct Cli {
 
     /// Whether the command line has `--db`
     #[arg(skip)]
-    #[cfg_attr(not(feature = "server"), allow(dead_code))]
     pub has_db_argument: bool,
 
     /// Whether the command names a reserved collection, such as `_audit`

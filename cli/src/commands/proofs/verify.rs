@@ -219,7 +219,15 @@ impl Verify {
             }
             options.verifier_keys = auditor::keys_for_copy(cli, &folder)?;
         }
-        let db = cli.open_files()?;
+        let db = cli.open_files().map_err(|error| {
+            let is_unnamed = !cli.has_db_argument && cli.url().is_none();
+            match cfg!(feature = "server") && is_unnamed && error.code() == Code::NotFound {
+                true => error.note(
+                    "if you are an auditor, name your auditor's folder with --folder or BLOCKDB_AUDITOR",
+                ),
+                false => error,
+            }
+        })?;
         let user_keys = options.verifier_keys.clone();
         let keys = || user_keys.map_or_else(|| VerifierKeys::parse(&db.verifier_key()?), Ok);
         expected::add_to_options(self.expect.as_deref(), keys, options)?;
