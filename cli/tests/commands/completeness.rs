@@ -101,7 +101,7 @@ fn a_log_that_began_after_a_period_does_not_prove_that_it_has_no_records() {
     restore(&shell, "first");
     shell.ok("blockdb evidence pay --since 1h -o e.html");
     let ran = shell.run(&format!("blockdb check e.html {KEY}"));
-    assert!(ran.status == 1 && ran.stdout.contains("not the first of its name"), "{ran:?}");
+    assert!(ran.status == 1 && ran.stdout.contains("may have replaced a dropped"), "{ran:?}");
 }
 
 /// Replaces the database by a restored one with the same keys.

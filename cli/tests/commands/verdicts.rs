@@ -213,7 +213,7 @@ fn a_witness_that_has_not_signed_is_a_warning_or_prevents_success() {
         let unsigned = "warning below\nwitnesses\twarning: the witness w1.example has not signed";
         let warning = check(&shell, "forged --verifier-key named.key", 0, unsigned);
         assert!(warning.contains("has not signed"), "{warning}");
-        check(&shell, "forged --verifier-key auditor.key", 1, "but 1 are required");
+        check(&shell, "forged --verifier-key auditor.key", 1, "but 1 is required");
     }
 }
 
@@ -357,4 +357,109 @@ fn a_file_that_agrees_with_a_kept_checkpoint_stays_proven_after_a_later_one() {
     check(&shell, "receipt --verifier-key auditor.key", 0, "verdict\tproven\n");
     shell.ok("blockdb --db other create pay && blockdb --db other verifier-key >> auditor.key");
     check(&shell, "receipt --verifier-key auditor.key", 0, "several databases");
+}
+
+/// Replaces the database in `data` by its backup `saved`.
+fn restore_in_place(shell: &Shell) {
+    restore(shell);
+    shell.ok("mv data lost && mv restored data && blockdb verifier-key --checkpoints");
+}
+
+/// Checks a period that begins before the collection `name`, in both formats, with and without requiring it.
+#[track_caller]
+fn check_period_of(shell: &Shell, name: &str, status: i32, words: &str) {
+    for file in ["a.period", "a.html"] {
+        shell.ok(&format!("blockdb evidence {name} --since 2020-01-01 -o {file}"));
+        for required in ["", "--since 2020-01-01"] {
+            check(shell, &format!("{file} --verifier-key log.key {required}"), status, words);
+        }
+    }
+}
+
+#[test]
+fn a_period_before_a_collection_is_a_warning_after_a_restore_and_not_proven_after_a_drop() {
+    let shell = payments();
+    let create = |name: &str| {
+        shell.ok(&format!("blockdb create {name} && blockdb insert {name} '{{}}'"));
+    };
+    let dropped = "is not the first of its name";
+    shell.ok("blockdb create gone && blockdb drop gone --yes && blockdb drop pay --yes");
+    create("pay");
+    check_period_of(&shell, "pay", 1, dropped);
+
+    shell.ok("blockdb backup saved");
+    restore_in_place(&shell);
+    create("fees");
+    check_period_of(
+        &shell,
+        "fees",
+        0,
+        "warning: the collection was created after a restore, which may",
+    );
+    check_period_of(&shell, "pay", 1, "may have replaced a dropped collection");
+    create("gone");
+    check_period_of(&shell, "gone", 1, dropped);
+    shell.ok("blockdb drop fees --yes");
+    create("fees");
+    check_period_of(&shell, "fees", 1, dropped);
+}
+
+#[test]
+fn the_folder_and_its_key_file_both_warn_of_a_file_from_before_an_accepted_restore() {
+    let shell = payments();
+    shell.ok("blockdb backup saved");
+    put(&shell, "data", "p-1", 17, 1000);
+    shell.ok("blockdb evidence pay --since 1h -o before.html");
+    shell.ok("blockdb --db data auditor init --verifier-key log.key");
+    restore_in_place(&shell);
+    assert_eq!(shell.run("blockdb verify").status, 3);
+    shell.ok("blockdb auditor accept && blockdb auditor export > auditor.key");
+    for options in ["", "--verifier-key auditor.key"] {
+        let words = "warning: this file is from before a restore";
+        let warnings = check(&shell, &format!("before.html {options}"), 0, words);
+        assert_eq!(warnings.matches("from before a restore").count(), 1, "{warnings}");
+    }
+}
+
+#[test]
+fn a_restore_is_a_warning_for_the_result_of_a_query_and_a_note_for_a_receipt() {
+    let shell = payments();
+    put(&shell, "data", "p-1", 17, 1000);
+    shell.ok("blockdb backup saved");
+    put(&shell, "data", "p-2", 17, 5);
+    restore_in_place(&shell);
+    for make in ["prove", "evidence"] {
+        shell.ok(&format!("blockdb {make} pay {OF_17} -o file"));
+        let words = "warning below\ncompleteness\twarning: the collection was restored";
+        check(&shell, "file --verifier-key log.key", 0, words);
+    }
+    shell.ok("blockdb prove pay p-1 -o receipt");
+    check(&shell, "receipt --verifier-key log.key", 0, "verdict\tproven\nrestores\tnote");
+}
+
+#[test]
+fn an_older_copy_that_has_taken_writes_is_explained_and_cannot_be_accepted() {
+    let shell = payments();
+    shell.ok("blockdb create notes && rm -r older && cp -R data older");
+    shell.ok("blockdb insert notes '{}' && blockdb --db data auditor init --verifier-key log.key");
+    shell.ok("mv data newer && mv older data");
+    // The copy first has as many entries as the auditor has verified, and then more.
+    for _ in 0..2 {
+        shell.ok("blockdb insert notes '{}'");
+        let ran = shell.run("blockdb verify");
+        let explanations = ran.stdout.matches("an older copy that has taken new writes").count();
+        assert!(ran.status == 3 && explanations == 1 && ran.stdout.contains("a fork"), "{ran:?}");
+        let ran = shell.run("blockdb auditor accept");
+        assert!(ran.status != 0 && ran.stderr.contains("cannot be accepted"), "{ran:?}");
+    }
+    shell.ok("mv data older && mv newer data");
+    let ran = shell.run("blockdb verify");
+    assert!(ran.status == 3 && ran.stdout.contains("had another history then"), "{ran:?}");
+    shell.ok("blockdb auditor accept && blockdb verify");
+}
+
+#[test]
+fn verify_without_a_database_names_the_option_for_the_folder_of_an_auditor() {
+    let ran = Shell::new().run("blockdb verify");
+    assert!(ran.status == 4 && ran.stderr.contains("folder with --folder"), "{ran:?}");
 }

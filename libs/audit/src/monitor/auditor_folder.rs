@@ -121,14 +121,14 @@ impl AuditorFolder {
     /// each. A log that still contradicts itself raises its alarm again.
     ///
     /// `new_origin` names a further replacing log, which a refused file has shown. Fails with `precondition_failed` if
-    /// the database was rolled back to an older copy.
+    /// the database was rolled back to an older copy, also if that copy has taken writes since.
     pub fn accept(&mut self, new_origin: Option<&str>) -> Result<Vec<String>> {
         let mut memory = MonitorStateStore::open(&self.path, Host::real().clock)?;
         if let Some(current) = AuditorSettings::read(&self.path)? {
             self.settings = current;
         }
         if memory.state.has_rollback() {
-            let detail = "the last verdict has found an older copy of the database, which cannot be accepted; when the operator has brought the newer data back, run `blockdb verify` first";
+            let detail = "the last verdict has found an older copy of the database or a rewritten history, which cannot be accepted; when the operator has brought the newer data back, run `blockdb verify` first";
             return Err(Error::new(Code::PreconditionFailed, detail));
         }
         let mut reported = std::mem::take(&mut self.settings.reported);
@@ -260,13 +260,8 @@ impl assessment::VerifiedHistory for AuditorFolder {
             state.alarms.iter().filter(|it| it.is_open && it.kind != AlarmKind::Absence);
         let open_alarms =
             open_alarms.filter(|it| LogName::of(&it.subject).collection() == log.collection());
-        let mut warnings: Vec<_> = open_alarms
+        Ok(open_alarms
             .map(|it| format!("your folder has an open alarm about this collection: {}", it.detail))
-            .collect();
-        let keys = self.settings.trusted_keys()?;
-        if keys.successor(log).is_some() {
-            warnings.push("this file is from before a restore or a drop that you have accepted, so the database can lack its records today".to_owned());
-        }
-        Ok(warnings)
+            .collect())
     }
 }

@@ -221,8 +221,9 @@ pub(super) fn check_witnesses(verified: &VerifiedCheckpoint, required: usize) ->
     if found >= required {
         return Ok(());
     }
+    let verb = if required == 1 { "is" } else { "are" };
     let detail = format!(
-        "checkpoint: {found} of the configured witnesses cosigned it, but {required} are required; everything else is \
+        "checkpoint: {found} of the configured witnesses cosigned it, but {required} {verb} required; everything else is \
          valid; witnesses sign new records within seconds, so request another receipt; if that lacks them too, they are \
          not asked or they refuse this history"
     );

@@ -77,7 +77,10 @@ impl Replacement {
             Replacement::Recovered { time, .. } => format!(
                 "the collection was recovered from one replica at {time}, which can lose the last records before that"
             ),
-            Replacement::Created { .. } => {
+            Replacement::Created { earlier: None } => {
+                "the collection was created after a restore, which may have lost an earlier one of its name".to_owned()
+            }
+            Replacement::Created { earlier: Some(_) } => {
                 "the collection began empty, in the place of an earlier one of its name".to_owned()
             }
             Replacement::Unknown => "the collection was restored or created again".to_owned(),

@@ -99,8 +99,9 @@ impl Claim {
         if self.erased > expired {
             let records = self.erased - expired;
             let other = if expired > 0 { " other" } else { "" };
+            let (noun, pronoun) = if records == 1 { ("record", "it") } else { ("records", "them") };
             let text = format!(
-                "the collection has {records}{other} erased records; indexes and personal keys leave them out"
+                "the collection has {records}{other} erased {noun}; indexes and personal keys leave {pronoun} out"
             );
             assessment.limit("erasures", Standing::Open, text);
         }

@@ -17,6 +17,8 @@ use crate::text::refuse_file_name;
 const STAMP_EARLY_US_MAX: i64 = 10 * 60_000_000;
 /// A server requests a time stamp each hour by default. This leaves room for an outage.
 const STAMP_LATE_US_MAX: i64 = 2 * 86_400_000_000;
+/// A restore numbers its logs by the clock in milliseconds, while a drop adds one. So a lower number is from drops alone.
+const RESTORED_LOG_NUMBER_MIN: u64 = 1_000_000_000;
 
 impl<'a> CheckOptions<'a> {
     /// The options that concern only the record, without those that [`Reader::assess_log`] checks.
@@ -156,13 +158,14 @@ impl Reader<'_> {
         }
         if let Some(replacement) = &verdict.replaces {
             let log = LogName::of(&verdict.checkpoint.origin);
-            let is_accepted = self.keys.separates(LogName { number: 1, ..log }, log);
-            let is_new = matches!(replacement, Replacement::Created { .. }) && !is_accepted;
-            if is_new {
-                let text = format!(
-                    "further records can be in an earlier log, because {}",
-                    replacement.in_words()
-                );
+            let cause = replacement.in_words();
+            if !matches!(replacement, Replacement::Created { .. }) {
+                // The warning takes the place of the note about the restore.
+                assessment.requirements.retain(|it| it.text != cause);
+                let text = format!("{cause}, so matching records can be lost");
+                assessment.mention("completeness", Standing::Open, text);
+            } else if !self.keys.separates(LogName { number: 1, ..log }, log) {
+                let text = format!("further records can be in an earlier log, because {cause}");
                 assessment.mention("completeness", Standing::Open, text);
             }
         }
@@ -197,24 +200,9 @@ impl Reader<'_> {
         if self.assess_time(assessment, until_us) {
             period.assess(assessment);
         }
-        // A restore can have lost nothing. A log that began empty says nothing about the time before it.
-        let caveat = "records of the period can be in an earlier log, because this one";
-        let is_first = |origin: &str| LogName::of(origin).number == 1;
-        let has_predecessor =
-            verdict.replaces.as_ref().is_some_and(|replacement| match replacement {
-                // The restored log can itself have replaced a dropped one.
-                Replacement::Restored { earlier, .. } | Replacement::Recovered { earlier, .. } => {
-                    !is_first(earlier)
-                }
-                Replacement::Created { .. } | Replacement::Unknown => true,
-            });
-        if let Some(time) = period.began_us.filter(|_| has_predecessor).map(Timestamp::from_micros)
-        {
-            let is_required =
-                is_requested || self.complete_until_us.is_some() || period.records.is_empty();
-            let add = if is_required { Assessment::require } else { Assessment::mention };
-            let text = format!("{caveat} began at {time}, and is not the first of its name");
-            add(assessment, "completeness", Standing::Open, text);
+        if let Some((began_us, replacement)) = period.began_us.zip(verdict.replaces.as_ref()) {
+            let log = LogName::of(&verdict.checkpoint.origin);
+            assessment.time_before_log(log, replacement, Timestamp::from_micros(began_us));
         }
         if let Some(time) = period.cut_us.map(Timestamp::from_micros) {
             let text = format!(
@@ -262,6 +250,34 @@ impl Reader<'_> {
 }
 
 impl Assessment {
+    /// Adds the doubt about a period that begins before the first entry of `log`, which is of the time `began`. A dropped
+    /// collection prevents success. A loss by a restore is a warning, as it is within a log.
+    fn time_before_log(&mut self, log: LogName<'_>, replacement: &Replacement, began: Timestamp) {
+        let doubt = match replacement {
+            // The statement is not signed, so the number of the log must confirm the restore.
+            Replacement::Created { earlier: None } if log.number >= RESTORED_LOG_NUMBER_MIN => {
+                let cause = replacement.in_words();
+                self.requirements.retain(|it| it.text != cause);
+                let text = format!("{cause}, so records of the period before {began} can be lost");
+                return self.mention("completeness", Standing::Open, text);
+            }
+            Replacement::Restored { earlier, .. } | Replacement::Recovered { earlier, .. }
+                if LogName::of(earlier).number == 1 =>
+            {
+                return;
+            }
+            Replacement::Created { .. } => "is not the first of its name",
+            // The restored log can itself have replaced a dropped one.
+            Replacement::Restored { .. } | Replacement::Recovered { .. } | Replacement::Unknown => {
+                "may have replaced a dropped collection of its name"
+            }
+        };
+        let text = format!(
+            "records of the period can be in an earlier log, because this one began at {began}, and {doubt}"
+        );
+        self.require("completeness", Standing::Open, text);
+    }
+
     /// Adds the records that receipts have proven.
     pub fn records(&mut self, records: &[Verdict]) {
         self.unchanged(records.len());

@@ -12,6 +12,7 @@ use crate::proof::{
 };
 
 const OLDER_THAN_KEY_FILE: &str = "the file is older than your key file, which does not list its state; ask the auditor to check it, and then for a new key file";
+const BEFORE_ACCEPTED_LOSS: &str = "this file is from before a restore or a drop that you have accepted, so the database can lack its records today";
 
 /// The person or program that checks a file. Write it as `Reader { collection, ..Reader::new(keys) }`, because it can
 /// get more fields.
@@ -98,6 +99,9 @@ impl<'a> Reader<'a> {
         }
         if let Some(replacement) = presented.replaces {
             assessment.limit("restores", Standing::Open, replacement.in_words());
+        }
+        if self.keys.successor(log).is_some() {
+            assessment.mention("restores", Standing::Open, BEFORE_ACCEPTED_LOSS);
         }
         assessment.witnesses(self.keys, options.witnesses_min, cosigner_count);
         self.name_witnesses(&mut assessment, presented.witnesses, cosigner_count);
@@ -305,8 +309,9 @@ impl Assessment {
         let required = requested_min.max(keys.witnesses_min());
         let count = format!("{cosigner_count} of {configured} configured witnesses signed");
         if cosigner_count < required {
+            let verb = if required == 1 { "is" } else { "are" };
             let text = format!(
-                "{cosigner_count} of the configured witnesses cosigned it, but {required} are required; witnesses sign new records \
+                "{cosigner_count} of the configured witnesses cosigned it, but {required} {verb} required; witnesses sign new records \
                  within seconds, so ask again; if their signatures stay missing, they are not asked or they refuse this history"
             );
             self.require("witnesses", Standing::Open, text);

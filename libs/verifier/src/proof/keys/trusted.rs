@@ -184,8 +184,9 @@ impl VerifierKeys {
     pub fn require_witnesses(&mut self, count: usize) -> Result<()> {
         let known = self.witness_count();
         if count > known {
+            let subject = if count == 1 { "witness is" } else { "witnesses are" };
             return Err(Error::invalid(format!(
-                "{count} witnesses are required, but the verifier keys contain {known}; add the keys of the witnesses"
+                "{count} {subject} required, but the verifier keys contain {known}; add the keys of the witnesses"
             )));
         }
         self.witnesses_min = self.witnesses_min.max(count);
