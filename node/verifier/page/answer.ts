@@ -1,6 +1,7 @@
 // Shows the question of an answer and its result.
 
-import { counted, element, escapedJson, readableTime, terms, visible } from './elements.js'
+import { counted, element, readableTime, terms, visible } from './elements.js'
+import { filterTerm } from './filter.js'
 import type { Complete, Log, Report } from './report.js'
 
 const ASKED: Record<Complete['form'], string> = {
@@ -14,18 +15,25 @@ function until({ time, earlierPosition }: Complete): string {
   return earlierPosition === null ? readableTime(time) : `position ${earlierPosition} of the log`
 }
 
-/** The result as a sentence. `records` is the number of those that the page shows. */
-export function resultOf({ count, erased }: Complete, records: number): string {
-  const others = erased === '0' ? '' : ', apart from erased ones'
+/** The topics whose warnings mean that a result can lack records. */
+const LOSS_TOPICS = ['completeness', 'restores', 'time']
+
+/** The result as a sentence, with the reservations of the verdict. */
+export function resultOf({ records, lines }: Report, { count, erased }: Complete): string {
+  const canLack = lines.some(
+    it => LOSS_TOPICS.includes(it.topic) && (it.rank === 'warning' || it.rank === 'missing'),
+  )
+  const exceptions = [
+    erased !== '0' && 'erased ones',
+    canLack && 'any that can be missing for the reason above',
+  ].filter(Boolean)
+  const others = exceptions.length > 0 ? `, apart from ${exceptions.join(' and ')}` : ''
   if (count !== null) return `The query has ${counted(Number(count), 'matching record')}${others}.`
-  return `No ${records > 0 ? 'other ' : ''}record matches the query${others}.`
+  return `No ${records.length > 0 ? 'other ' : ''}record matches the query${others}.`
 }
 
-export function answerSection(
-  { verdict, records }: Report,
-  complete: Complete,
-  log: Log,
-): HTMLElement {
+export function answerSection(report: Report, complete: Complete, log: Log): HTMLElement {
+  const { verdict, records } = report
   const { filter, form, sum, erased, erasedRevisions, erasedUnlisted, witnesses } = complete
   const isSigned = verdict === 'proven' || verdict === 'warned'
   const revisions = erasedRevisions.map(([key, revision, reason]) =>
@@ -42,9 +50,9 @@ export function answerSection(
     terms(
       'facts',
       ['Collection', element('code', visible(log.collection))],
-      ['Filter', filter === '{}' ? 'None' : element('code', element('bdi', escapedJson(filter)))],
+      filterTerm(filter),
       ['Revisions', ASKED[form] + (complete.isPeriod ? ' in the period' : '')],
-      ['Result', shown + resultOf(complete, records.length)],
+      ['Result', shown + resultOf(report, complete)],
       [
         'Sum',
         sum !== null &&

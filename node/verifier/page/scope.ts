@@ -1,13 +1,14 @@
 // The sections that say how the records were selected, and to which log they belong.
 
-import { type Child, element, escapedJson, readableTime, terms, visible } from './elements.js'
+import { type Child, element, readableTime, terms, visible } from './elements.js'
+import { filterTerm } from './filter.js'
 import type { Log, Remarks } from './report.js'
 
 /** The description by the maker of the file. Next to a proven question, the maker's own is left out, because it can differ. */
 export function selection(remarks: Remarks, hasQuestion: boolean): HTMLElement {
   const { filter, sort, limit, as_of, all_revisions, made_at } = remarks
   const question: [string, Child][] = [
-    ['Filter', filter === '{}' ? 'None' : element('code', element('bdi', escapedJson(filter)))],
+    filterTerm(filter),
     ['Revisions', all_revisions ? 'All revisions' : 'The newest revision of each key'],
     ['State as of', as_of !== null && visible(readableTime(as_of))],
   ]

@@ -109,7 +109,8 @@ export function showVerdict(report: Report, isChecker: boolean): void {
 }
 
 /** The question of a file that claims to be complete, and its result. */
-function question({ complete, log, records }: Report): Child {
+function question(report: Report): Child {
+  const { complete, log } = report
   // The sentence about the completeness of a period has its question.
   if (complete === null || complete.isPeriod || log === null) return null
   // A long filter would push the rest of the verdict from the screen.
@@ -117,7 +118,7 @@ function question({ complete, log, records }: Report): Child {
     complete.filter.length > 200
       ? 'the filter below'
       : element('code', element('bdi', escapedJson(complete.filter)))
-  const result = resultOf(complete, records.length)
+  const result = resultOf(report, complete)
   const sum = complete.sum !== null && ` Their sum is ${complete.sum[1]}.`
   const parts = [
     `The sender has queried ${complete.form === 'history' ? 'all' : 'only the newest'} revisions of `,
@@ -132,19 +133,22 @@ const TAGS: Record<Line['rank'], [tone: string, label: string]> = {
   failed: ['bad', 'Failed'],
   missing: ['bad', 'Not proven'],
   warning: ['open', 'Warning'],
-  note: ['open', 'Note'],
+  note: ['plain', 'Note'],
   proven: ['plain', 'Proven'],
 }
 
-/** One line for each topic. The facts about this file come first, and stand out. */
+/** The advice to remember a collection. The reader of a page does not have this command. */
+const COMMAND_ADVICE = / \(`blockdb auditor init`[^)]*\)/
+
+/** One line for each topic. The facts about this file come first. Only problems stand out. */
 function claims(lines: Line[]): HTMLElement {
   const item = ({ rank, text }: Line) => {
     const [tone, label] = TAGS[rank]
     return element(
-      rank === 'proven' ? 'li' : 'li.strong',
+      tone === 'plain' ? 'li' : 'li.strong',
       element(`span.tag.${tone}`, label),
       ' ',
-      visible(sentence(text)),
+      visible(sentence(text.replace(COMMAND_ADVICE, '; ask an auditor for a key file'))),
     )
   }
   return element('ul.claims', ...lines.map(item))

@@ -52,7 +52,7 @@ const CASES = [
     0,
     /warning below\s+Warning The witness w1\.example has not signed/,
   ],
-  ['fork.html', 'required.key', 'open', 1, /proof is missing[^]*but 1 are required/],
+  ['fork.html', 'required.key', 'open', 1, /proof is missing[^]*but 1 is required/],
 ]
 
 for (const [file, key, expected, status, words] of CASES) {
@@ -113,4 +113,24 @@ test('a page requires the collection, the period and the filter that its reader 
       assert.equal(await state(page), expected, `${file} ${JSON.stringify(asked)}`)
     })
   }
+})
+
+test('a note does not look like a warning, and gives advice that needs no command', () =>
+  withPage('plain.html', async page => {
+    assert.equal(await choose(page, 'key', 'log.key'), 'proven')
+    const text = await page.locator('.claims').innerText()
+    assert.match(text, /Nothing is remembered .* ask an auditor for a key file/)
+    assert.doesNotMatch(text, /auditor init/)
+    assert.equal(await page.locator('.claims .strong, .claims .open').count(), 0)
+  }))
+
+test('a period is shown in dates, and its result has the reservation of a warning', () => {
+  evidence('true', 'running.html', '--since', '2001-03-01', '--until', '2999-03-31')
+  return withPage('running.html', async page => {
+    assert.equal(await choose(page, 'key', 'log.key'), 'warned')
+    const text = await page.locator('section.answer').innerText()
+    assert.match(text, /Stored .*at or after 2001-03-01 00:00:00 UTC/)
+    assert.doesNotMatch(text, /\$timestamp/)
+    assert.match(text, /No other record matches the query, apart from any that can be missing/)
+  })
 })
