@@ -438,8 +438,12 @@ impl Period {
     }
 
     fn early_end_warning(&self) -> String {
-        let when =
-            if self.is_of_source() { "the follower has passed it" } else { "the period is over" };
+        let when = match self.is_of_source() {
+            true => {
+                "the follower has passed it, or for a period up to this time if the table was dropped"
+            }
+            false => "the period is over",
+        };
         format!(
             "the file ends at {}, before the end of the period, so later records of the period can be missing; ask for a new file when {when}",
             Timestamp::from_micros(self.time_us)
