@@ -301,6 +301,8 @@ fn reads_use_the_times_and_users_of_postgresql_and_notes_name_what_can_be_missin
     let first = update(1);
     let second = update(2);
     assert!(read(&first).stderr.contains("stopped or behind"));
+    let ran = shell.run(&format!("blockdb history --since {first} --until {second}"));
+    assert!(ran.status == 0 && ran.stderr.contains("stopped or behind"), "{ran:?}");
     follow("--tables t");
     let ran = read(&first);
     assert!(ran.stdout.contains(r#""n":1"#) && ran.stderr.is_empty(), "{ran:?}");
@@ -311,10 +313,11 @@ fn reads_use_the_times_and_users_of_postgresql_and_notes_name_what_can_be_missin
     );
     assert_eq!(change["fields"].as_array().unwrap().len(), 1, "{change}");
 
-    for command in ["history t", "history t 1", "find t --all-revisions"] {
+    for command in ["history", "history t", "history t 1", "find t --all-revisions"] {
         let found = shell.json(&format!("{command} --since {first} --until {second}"), 0);
         assert!(found.len() == 1 && found[0]["document"]["n"] == 2, "{command}: {found:?}");
     }
+    assert_eq!(shell.ok(&format!("blockdb history --since {second}")), "");
     assert!(shell.ok(&format!("blockdb export t --as-of {first}")).contains(r#""n":1"#));
     let made = shell.json(&format!("evidence t --since {first} --until {second} -o late.html"), 0);
     assert_eq!(made[0]["records"], 1);
@@ -333,6 +336,8 @@ fn reads_use_the_times_and_users_of_postgresql_and_notes_name_what_can_be_missin
     assert!(format!("{checked:?}").contains("the collection has a gap"), "{checked:?}");
     let erased = shell.run("blockdb erase t 1 --all-revisions --reason request --yes");
     assert!(erased.status == 0 && erased.stderr.contains("can bring the data back"), "{erased:?}");
+    let ran = shell.run("blockdb history t 1");
+    assert!(ran.status == 4 && ran.stderr.contains("are erased"), "{ran:?}");
 }
 
 #[test]

@@ -1,7 +1,10 @@
 //! `get`, `history` and `scan`: read records by key.
 
+use std::collections::HashMap;
+use std::ops::RangeInclusive;
+
 use blockdb::proof::answer::followed::{GAPS_KEY, author, committed, is_journal_name};
-use blockdb::{Code, Error, KeyRange, LogBound, Record, Result};
+use blockdb::{Code, Db, Error, KeyRange, LogBound, Record, Result, Timestamp};
 use clap::Args;
 
 use crate::args::{AsOfArgs, Cli, shell_quote};
@@ -77,7 +80,6 @@ pub struct History {
 impl History {
     pub fn run(&self, cli: &Cli, output: &mut Output) -> Outcome {
         let is_in_period = self.period.includes()?;
-        let last = self.period.times()?.1;
         let (after, until) = self.period.span(None)?;
         let db = cli.open_to_read()?;
         let chosen_collection = self.name.as_ref().map(|name| db.collection(name));
@@ -98,7 +100,15 @@ impl History {
             (Some(name), Some(key)) => {
                 let mut revisions = db.collection(name).history(key)?;
                 if revisions.is_empty() {
-                    return Err(key_not_found(cli, name, key).into());
+                    return Err(match db.collection(name).get(key) {
+                        Err(error) if error.code() == Code::Erased => {
+                            let detail =
+                                format!("all revisions of key {key:?} in {name:?} are erased");
+                            Error::new(Code::NotFound, detail).into()
+                        }
+                        Err(error) => error.into(),
+                        Ok(_) => key_not_found(cli, name, key).into(),
+                    });
                 }
                 let source_time = |record: &Record| {
                     committed(&record.document).ok().flatten().filter(|_| is_followed)
@@ -118,22 +128,61 @@ impl History {
                 output
                     .records_with(RecordColumns::WithActor, rows.map(|it| it.and_then(for_display)))
             }
-            (None, _) => {
-                let after = (after != LogBound::Open).then(|| after.to_string());
-                let journals = journal_names(&db)?;
-                let events = db.changes("", after.as_deref())?;
-                let is_after_period =
-                    |record: &Record| last.is_some_and(|last| record.timestamp > last);
-                let records = events
-                    .map(|event| event.map(|event| event.record))
-                    .take_while(|record| !record.as_ref().is_ok_and(is_after_period))
-                    .filter(|record| {
-                        !record.as_ref().is_ok_and(|it| journals.contains(&it.collection))
-                    });
-                output.records_with(RecordColumns::WithCollection, records)
-            }
+            (None, _) => self.print_all_collections(&db, output),
         };
         count.map(drop)
+    }
+
+    /// Prints the revisions of all collections in the order in which they were stored. Returns their number.
+    fn print_all_collections(&self, db: &Db, output: &mut Output) -> Outcome<u64> {
+        let is_in_period = self.period.includes()?;
+        let (first, last) = self.period.times()?;
+        let just_before =
+            |time: Timestamp| LogBound::from(Timestamp::from_micros(time.micros() - 1));
+        let after = first.map_or(LogBound::Open, just_before);
+        let until = last.map_or(LogBound::Open, LogBound::from);
+
+        // The period of a followed table is in PostgreSQL's time, so its revisions can be stored outside of the period.
+        let mut followed_seqs = HashMap::new();
+        let mut first_stored = first;
+        let mut last_stored = last;
+        let infos = if self.period.is_open() { Vec::new() } else { db.collections("")? };
+        for info in infos.into_iter().filter(|it| it.settings.is_followed()) {
+            let collection = db.collection(&info.name);
+            print_warnings(output.format(), &collection.warnings_between(after, until)?);
+            let mut seqs: Option<RangeInclusive<u64>> = None;
+            for record in collection
+                .changes(collection.position_at(after)?, collection.position_at(until)?)?
+            {
+                let record = record?;
+                seqs = Some(seqs.map_or(record.seq, |it| *it.start())..=record.seq);
+                first_stored = first_stored.map(|time| time.min(record.timestamp));
+                last_stored = last_stored.map(|time| time.max(record.timestamp));
+            }
+            followed_seqs.insert(info.name, seqs);
+        }
+
+        let journals = journal_names(db)?;
+        let is_shown = |record: &Record| match followed_seqs.get(&record.collection) {
+            Some(seqs) => seqs.as_ref().is_some_and(|it| it.contains(&record.seq)),
+            None => is_in_period(record.timestamp) && !journals.contains(&record.collection),
+        };
+        let is_after_last =
+            |record: &Record| last_stored.is_some_and(|last| record.timestamp > last);
+        // Programs read the time of storing and the token from pipes and from JSON.
+        let shows_source_author = output.is_terminal() && !output.is_json();
+        let for_display = |record: Record| {
+            let is_followed = followed_seqs.contains_key(&record.collection);
+            if shows_source_author && is_followed { with_source_author(record) } else { Ok(record) }
+        };
+        let cursor = first_stored.map(|time| just_before(time).to_string());
+        let records = db
+            .changes("", cursor.as_deref())?
+            .map(|event| event.map(|event| event.record))
+            .take_while(|record| !record.as_ref().is_ok_and(is_after_last))
+            .filter(|record| record.as_ref().map_or(true, is_shown))
+            .map(|record| record.and_then(for_display));
+        output.records_with(RecordColumns::WithCollection, records)
     }
 }
 
@@ -203,7 +252,7 @@ fn with_source_author(record: Record) -> Result<Record> {
 
 /// The collections in which `follow` keeps its own journals. They hold no user data, so commands for all collections
 /// skip them.
-pub(super) fn journal_names(db: &blockdb::Db) -> Result<Vec<String>> {
+pub(super) fn journal_names(db: &Db) -> Result<Vec<String>> {
     let mut journals = Vec::new();
     for info in db.collections("")?.into_iter().filter(|it| is_journal_name(&it.name)) {
         journals.extend(db.collection(&info.name).journal()?);
