@@ -8,6 +8,7 @@
 mod copier;
 mod copies;
 mod erasures;
+mod first_names;
 mod migration;
 mod prepare;
 mod reach;

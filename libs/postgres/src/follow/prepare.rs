@@ -427,6 +427,7 @@ impl Log {
                 "the table {name} continues the history of {before} in {collection}"
             ));
         }
+        self.notes.extend(earlier.and_then(|it| lost_exclusion(it, followed, &described.table)));
         self.notes.extend(omissions(followed, &described.table));
         let is_followed = |heir: &&TableName| all.iter().any(|it| it.followed.table.name == **heir);
         self.notes.extend(described.heirs.iter().filter(|heir| !is_followed(heir)).map(|heir| {
@@ -456,6 +457,23 @@ impl Log {
             event.with("begin", timeline.begin.to_string())
         }));
     }
+}
+
+/// A note if `table` replaces another table, and can have the values of an excluded column under a new name.
+fn lost_exclusion(earlier: &Followed, followed: &Followed, table: &Table) -> Option<String> {
+    let old = Some(&earlier.table).filter(|it| it.oid != table.oid)?;
+    let lacks = |table: &Table, name: &str| table.columns.iter().all(|it| it.name != name);
+    let lost = old.columns.iter().find(|it| earlier.is_excluded(it) && lacks(table, &it.name))?;
+    let new = followed.stored(table).filter(|it| lacks(old, &it.name));
+    let new = Vec::from_iter(new.map(|it| shown(&it.name).to_string())).join(", ");
+    (!new.is_empty()).then(|| {
+        format!(
+            "the new table {} lacks the excluded column {}, and its new columns are stored: {new}. If one of them has the \
+             excluded values, exclude it, and erase the revisions that have it",
+            table.name,
+            shown(&lost.name)
+        )
+    })
 }
 
 /// Notes about the columns that are not stored.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use blockdb::{Error, Result, Timestamp};
 
 use super::Follower;
+use super::first_names::FirstNames;
 use super::migration::Migration;
 use super::prepare::Catalog;
 use super::stream::Link;
@@ -65,6 +66,8 @@ pub(super) struct Reader<'a> {
     lookup: Option<(Connection, Types)>,
     /// The definitions that it has read, by OID, each with a position that precedes the reading.
     definitions: HashMap<u32, (Lsn, Option<Table>)>,
+    /// The entries of `source` to which this stream has added first names, by index.
+    amended: HashMap<usize, Followed>,
     /// By OID. `None` for a table whose changes are not stored, and an error while they cannot be.
     targets: HashMap<u32, Option<(usize, Result<Target>)>>,
     /// A partitioned table that was just described. The description of the partition with the next change follows.
@@ -101,6 +104,7 @@ impl<'a> Reader<'a> {
             chunk: Chunk::default(),
             lookup: None,
             definitions: HashMap::new(),
+            amended: HashMap::new(),
             targets: HashMap::new(),
             root: None,
             mixed: Vec::new(),
@@ -331,6 +335,13 @@ impl<'a> Reader<'a> {
             |it: &&Followed| current.iter().any(|now| now.has_partition(it.table.oid));
         let attached: Vec<&Followed> = self.source.tables.iter().filter(is_attached).collect();
         let current = if is_known { Some(followed.table.clone()) } else { current };
+        let latest = self.amended.get(&index).unwrap_or(followed);
+        if !is_known && let Some(names) = FirstNames::of(latest, current.as_ref(), relation, commit)
+        {
+            names.apply(self.amended.entry(index).or_insert_with(|| followed.clone()));
+            self.chunk.0.push(Item::Renamed { table: index, names });
+        }
+        let followed = self.amended.get(&index).unwrap_or(followed);
         let mut verdicts = followed.verdicts(relation, current.as_ref());
         for (verdict, sent) in verdicts.iter_mut().zip(&relation.columns) {
             if attached.iter().any(|it| it.excludes(&sent.name)) {

@@ -1,7 +1,7 @@
 //! The second step of a session: creates the slot, and lets the stream pass each changed definition and each gap. Only then
 //! does the journal adopt the definition, and a copy begins.
 
-use blockdb::Result;
+use blockdb::{LogBound, Result};
 
 use super::Follower;
 use super::copies::Copies;
@@ -49,6 +49,16 @@ pub(super) fn refresh(
         if followed.table.may_have_lost_changes(table) {
             events.push(Event::about("partition_rewritten", followed).with("since", since));
         }
+        let collection = follower.db.collection(&followed.collection);
+        if has_other_key(&followed.table, table)
+            && !collection.erasures(LogBound::Open, LogBound::Open)?.is_empty()
+        {
+            follower.progress.note(&format!(
+                "the key of {} has changed, so the copy cannot recognise erased rows. If PostgreSQL still has such rows, \
+                 repeat their erasures after the copy",
+                table.name
+            ));
+        }
         followed.adopt(table);
         if followed.awaits_copy() {
             let (size, has_records) = target::settled_size(follower.db, &followed.collection)?;
@@ -67,6 +77,12 @@ pub(super) fn refresh(
         .then_some(catalog.server.now_us));
     let position = Position { lsn: Some(lsn), checked_us, ..journal.position };
     journal.record(source, position, events).map(|()| is_due)
+}
+
+/// Whether the key has other columns or converted values in the later definition `new`.
+fn has_other_key(old: &Table, new: &Table) -> bool {
+    !old.has_keys_of(new)
+        && (old.key != new.key || old.converted(new).any(|it| old.key.contains(&it.name)))
 }
 
 /// The event for a change that shows in the records.

@@ -2,6 +2,7 @@
 
 use blockdb::{Document, Object, Result, Timestamp, Value};
 
+use super::first_names::FirstNames;
 use super::migration::Migration;
 use crate::history::journal::Partial;
 use crate::history::layout::Layout;
@@ -38,6 +39,11 @@ pub(super) enum Item {
         last: Option<(Lsn, i64)>,
         committed_us: Option<i64>,
         is_urgent: bool,
+    },
+    /// The stream has new columns under names that they have lost since.
+    Renamed {
+        table: usize,
+        names: FirstNames,
     },
     /// The stream has columns that the catalog does not explain, so the table needs a copy.
     Irregular {

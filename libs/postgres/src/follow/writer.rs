@@ -276,6 +276,13 @@ impl<'a, 'j> Writer<'a, 'j> {
                 self.migrations.insert(table, migration);
             }
             Item::Described { table, migration: None } => drop(self.migrations.remove(&table)),
+            Item::Renamed { table, names } => self.amend(table, |followed| {
+                let count = followed.excluded_names.len();
+                names.apply(followed);
+                let event = Event::about("columns_excluded", followed)
+                    .with("excluded", texts(followed.excluded_names.clone()));
+                Vec::from_iter((followed.excluded_names.len() > count).then_some(event))
+            })?,
             Item::Irregular { table, columns } => {
                 let since = self.journal.reached(None)?;
                 self.amend(table, |followed| {

@@ -32,6 +32,9 @@ pub(crate) struct Followed {
     /// The numbers of columns that were new and excluded at once, each with a position after its creation.
     #[serde(default)]
     pub excluded_since: Vec<(i16, Lsn)>,
+    /// Whether the stream has shown a new column with an excluded name that the catalog does not have any more.
+    #[serde(default)]
+    pub has_passing_exclusion: bool,
     /// Names of earlier columns, which stored rows may still have.
     pub former_names: BTreeSet<String>,
     /// The old and the new name of each renamed column.
@@ -116,6 +119,7 @@ impl Followed {
             excluded_names: BTreeSet::new(),
             excluded_numbers: BTreeSet::new(),
             excluded_since: Vec::new(),
+            has_passing_exclusion: false,
             former_names: BTreeSet::new(),
             renames: BTreeSet::new(),
             aliases: Vec::new(),
@@ -138,6 +142,13 @@ impl Followed {
 
     pub fn has_name(&self, name: &TableName) -> bool {
         self.names().any(|own| own == name)
+    }
+
+    /// Whether the follower has seen a column with this name.
+    pub fn has_had_column(&self, name: &str) -> bool {
+        self.former_names.contains(name)
+            || self.table.columns.iter().any(|it| it.name == name)
+            || self.renames.iter().any(|(old, new)| old == name || new == name)
     }
 
     /// Asks for a new copy, which replaces a running one.
@@ -242,6 +253,7 @@ impl Followed {
         self.former_names
             .extend(self.table.columns.iter().filter(is_gone).map(|old| old.name.clone()));
         self.bind_exclusions(new);
+        self.has_passing_exclusion = false;
         self.new_partitions.clear();
         self.table = new.clone();
     }
@@ -319,12 +331,13 @@ impl Followed {
         // A migration can move the values of an excluded column to a new one, which then gets its name.
         let is_new =
             |now: &Column| self.is_excluded(now) && self.table.column(now.number).is_none();
-        let has_successor = current.is_some_and(|table| table.columns.iter().any(is_new));
+        let has_successor = self.has_passing_exclusion
+            || current.is_some_and(|table| table.columns.iter().any(is_new));
         for (verdict, sent) in verdicts.iter_mut().zip(&relation.columns) {
             let lacks_it = |table: &Table| table.columns.iter().all(|it| it.name != sent.name);
             if has_successor
                 && lacks_it(&self.table)
-                && current.is_some_and(lacks_it)
+                && current.is_none_or(lacks_it)
                 && *verdict == Verdict::Stored
             {
                 *verdict = Verdict::Doubtful;

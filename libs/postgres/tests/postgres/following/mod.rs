@@ -7,6 +7,7 @@ mod comparing;
 mod copying;
 mod definitions;
 mod erasing;
+mod excluding;
 mod failovers;
 mod gaps;
 mod oracle;
