@@ -36,5 +36,6 @@ pub mod values;
 
 pub use compare::{Comparison, Difference, DifferenceKind, compare};
 pub use follow::{Removed, check, follow, followed_tables, remove};
+pub use history::marks::carry_marks;
 pub use progress::{Phase, Progress, Status, Weight};
 pub use settings::{Settings, split_names};

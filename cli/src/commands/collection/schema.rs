@@ -55,7 +55,12 @@ impl SchemaCommand {
                 let schema = read_schema(file)?;
                 let (version, info) = cli.write(|db| {
                     let collection = db.collection(name);
-                    Ok((collection.set_schema(&schema)?, collection.describe()?))
+                    let version = collection.set_schema(&schema)?;
+                    let info = collection.describe()?;
+                    if info.settings.is_followed() {
+                        subject::carry_marks(db, name, false, cli);
+                    }
+                    Ok((version, info))
                 })?;
                 subject::warn_of_unerasable_keys(&info, output)?;
                 Ok(output.object(&json!({ "collection": name, "schema": version }))?)

@@ -2,9 +2,11 @@
 
 use blockdb::hosting::collections::SubjectMarks;
 use blockdb::{
-    Code, CollectionInfo, Document, Error, SubjectOptions, SubjectOutcome, SubjectRecord,
+    Code, CollectionInfo, Db, Document, Error, SubjectOptions, SubjectOutcome, SubjectRecord,
     SubjectReport,
 };
+#[cfg(feature = "server")]
+use blockdb_postgres::carry_marks as carry_marks_if_built_in;
 use clap::Args;
 use serde_json::json;
 
@@ -43,8 +45,13 @@ pub fn erase(
     output: &mut Output,
 ) -> Outcome {
     let report = match options.dry_run {
-        true => cli.open_to_read()?.erase_subject_with(subject, reason, options)?,
+        true => {
+            let db = cli.open_to_read()?;
+            carry_marks(&db, "", true, cli);
+            db.erase_subject_with(subject, reason, options)?
+        }
         false => cli.write(|db| {
+            carry_marks(db, "", false, cli);
             let report = db.erase_subject_with(subject, reason, options)?;
             for name in report.collections.iter().map(|searched| &searched.collection) {
                 super::erase::warn_if_followed(db, name, cli)?;
@@ -84,6 +91,28 @@ pub fn erase(
         _ => {}
     }
     Ok(())
+}
+
+/// Marks the earlier names of marked PostgreSQL columns in the collections whose names begin with `prefix`, and prints what a
+/// search by person can still miss. A failure is only a note, because it must not prevent an erasure.
+pub fn carry_marks(db: &Db, prefix: &str, is_dry_run: bool, cli: &Cli) {
+    let notes = carry_marks_if_built_in(db, prefix, is_dry_run).unwrap_or_else(|error| {
+        vec![format!("cannot check for renamed PostgreSQL columns: {}", error.detail())]
+    });
+    for note in &notes {
+        print_note(cli.output, note);
+    }
+}
+
+#[cfg(not(feature = "server"))]
+fn carry_marks_if_built_in(db: &Db, prefix: &str, _: bool) -> blockdb::Result<Vec<String>> {
+    let note = |info: &CollectionInfo| {
+        format!(
+            "this build cannot read the journal of {}; if a marked column was renamed, mark its earlier names too",
+            info.name
+        )
+    };
+    Ok(db.collections(prefix)?.iter().filter(|it| it.settings.is_followed()).map(note).collect())
 }
 
 /// Names the patterns of `--on` and `--tenant` that match none of the collections `names`. Fails if none matches.
@@ -151,6 +180,7 @@ fn explain_other_revisions(report: &SubjectReport, cli: &Cli, output: &Output) {
 /// Writes the records about a person, one JSON object per line.
 pub fn export(cli: &Cli, subject: &str, options: SubjectOptions, output: &mut Output) -> Outcome {
     let db = cli.open_to_read()?;
+    carry_marks(&db, "", true, cli);
     let mut page = db.export_subject(subject, &options)?;
     let format = output.format();
     if !page.on.is_empty() {

@@ -226,7 +226,7 @@ fn watch(
             let wal_end = evaluate(sql, "pg_current_wal_insert_lsn()")?;
             *link.look.lock() = Look { time_us, wal_end };
             drop(looking);
-            known.active().try_for_each(|followed| marks::carry(follower.db, followed))?;
+            marks::carry_all(follower.db, known)?;
             catalog_us =
                 now_us + CATALOG_INTERVAL_US.max((progress.now_us() - now_us) * CATALOG_SHARE);
         }

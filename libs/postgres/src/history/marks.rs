@@ -1,12 +1,94 @@
 //! Keeps the marks of personal data with a column or a table that has got another name, and with rows that move to another table.
 //! A mark also holds for each later column with its name.
 
+use std::collections::BTreeMap;
+
 use blockdb::{Code, Db, Document, Result};
 use serde_json::{Map, Value};
 
 use super::followed::Followed;
+use super::journal::{Journal, Source};
 use super::target::describe;
 use crate::source::table::Table;
+
+/// Passes the subject marks of the followed collections whose names begin with `prefix` to the other names of their columns.
+/// It reads the names from the journals, so it needs neither a follower nor PostgreSQL. Call it between a change of the marks
+/// and [`Db::erase_subject`].
+///
+/// Returns a sentence for each part of a history that a search by person can still miss. A dry run changes no schema.
+pub fn carry_marks(db: &Db, prefix: &str, is_dry_run: bool) -> Result<Vec<String>> {
+    let mut sources = BTreeMap::new();
+    let mut notes = Vec::new();
+    for info in db.collections(prefix)?.iter().filter(|it| it.settings.is_followed()) {
+        match carry_by_journal(db, &info.name, is_dry_run, &mut sources) {
+            Ok(own) => notes.extend(own),
+            Err(error) => notes.push(format!(
+                "a search by person can miss revisions of {} that have an earlier name of a marked column: {}",
+                info.name,
+                error.detail()
+            )),
+        }
+    }
+    Ok(notes)
+}
+
+/// [`carry_marks`] for one collection. `sources` has the journals that were read before, by name.
+fn carry_by_journal(
+    db: &Db,
+    name: &str,
+    is_dry_run: bool,
+    sources: &mut BTreeMap<String, Source>,
+) -> Result<Vec<String>> {
+    let own = properties(&schema(db, name)?);
+    let Some(journal) = db.collection(name).journal()? else {
+        let note = format!(
+            "{name} does not name its journal, so a search by person misses revisions that have an earlier name of a marked \
+             column; mark the earlier names too"
+        );
+        return Ok(Vec::from_iter(own.values().any(is_marked).then_some(note)));
+    };
+    if !sources.contains_key(&journal) {
+        sources.insert(journal.clone(), Journal::load(db, journal.clone())?.source);
+    }
+    let Some(followed) = sources[&journal].tables.iter().rfind(|it| it.collection == name) else {
+        return Ok(Vec::new());
+    };
+    if !is_dry_run {
+        carry(db, followed)?;
+    }
+    let mut notes = Vec::new();
+    for (field, _) in carried(db, followed, own.clone())?.iter().filter(|it| is_marked(it.1)) {
+        let is_own = own.get(field).is_some_and(is_marked);
+        if !is_own && is_dry_run {
+            notes.push(format!(
+                "{name} is not searched for the field {field}, which is another name of a marked column and has no mark yet; \
+                 an erasure marks and searches it"
+            ));
+        }
+        // The follower has not read the migration, so the journal lacks the rename.
+        let column = field.split('.').next().unwrap_or(field);
+        if is_own && !followed.has_had_column(field) && !followed.has_had_column(column) {
+            notes.push(format!(
+                "the follower has not seen the marked column {field} in {name}. If a column was renamed to {field}, a search by \
+                 person misses the revisions with its earlier name; let the follower catch up, or mark that name too"
+            ));
+        }
+    }
+    Ok(notes)
+}
+
+/// Calls [`carry`] for each collection, also for those of tables that are not followed any more.
+pub(crate) fn carry_all(db: &Db, source: &Source) -> Result<()> {
+    for followed in source.heads() {
+        match carry(db, followed) {
+            // The follower needs no rights for the collection of a former table.
+            Err(error)
+                if followed.membership.is_none() && error.code() == Code::PermissionDenied => {}
+            carried => carried?,
+        }
+    }
+    Ok(())
+}
 
 /// Adds to the schema of the collection the marks of its predecessors, and those of the other names of each column. Marks
 /// apply to all revisions, so a mark of the new name must also reach the old one.
@@ -14,8 +96,21 @@ pub(crate) fn carry(db: &Db, followed: &Followed) -> Result<()> {
     if followed.renames.is_empty() && followed.predecessors.is_empty() {
         return Ok(());
     }
+    // The collection of a former table can have been dropped, or be used for something else.
+    if describe(db, &followed.collection)?.is_none_or(|it| it.id != followed.collection_id) {
+        return Ok(());
+    }
     let own = schema(db, &followed.collection)?;
-    let mut fields = properties(&own);
+    let fields = carried(db, followed, properties(&own))?;
+    store(db, followed, own, fields)
+}
+
+/// The `fields` of the collection's schema with the marks that [`carry`] adds.
+fn carried(
+    db: &Db,
+    followed: &Followed,
+    mut fields: Map<String, Value>,
+) -> Result<Map<String, Value>> {
     for name in &followed.predecessors {
         for (column, rule) in properties(&schema(db, name)?) {
             add(&mut fields, &column, rule);
@@ -27,7 +122,7 @@ pub(crate) fn carry(db: &Db, followed: &Followed) -> Result<()> {
         .any(|(from, to)| fields.get(from).cloned().is_some_and(|it| add(&mut fields, to, it)))
     {
     }
-    store(db, followed, own, fields)
+    Ok(fields)
 }
 
 /// The marked columns of the followed tables.

@@ -1,12 +1,13 @@
 //! Erasures that overtake the follower, and erased rows that PostgreSQL has again.
 
 use blockdb::{CollectionOptions, TransactionOptions, doc};
+use blockdb_postgres::carry_marks;
 use blockdb_test_support::postgres::PostgresServer;
 use blockdb_test_support::wait;
 use serde_json::json;
 
-use super::Pair;
 use super::reading::all_revisions;
+use super::{Pair, assert_has};
 
 const SCHEMA: &str =
     "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT generate_series(1, 5), 0";
@@ -93,4 +94,51 @@ fn a_return_to_an_earlier_state_does_not_store_a_deleted_and_erased_row_again() 
     assert_eq!(pair.ops("users", "2"), "snapshot delete snapshot");
     assert!(!json!(pair.revisions("users")).to_string().contains("ada@"));
     wait::until("a note reports the row", || running.notes().contains("deleted and erased"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_mark_reaches_the_earlier_names_of_its_column_without_a_follower() {
+    let pair = Pair::with(
+        "CREATE TABLE p (id int PRIMARY KEY, mail text); INSERT INTO p VALUES (1, 'ada@example.org');
+        CREATE TABLE gone (LIKE p INCLUDING ALL); INSERT INTO gone TABLE p; CREATE TABLE late (id int PRIMARY KEY)",
+    );
+    drop(pair.follow("public.*"));
+    pair.sql(
+        "DELETE FROM p; ALTER TABLE p RENAME mail TO email; ALTER TABLE gone RENAME mail TO email;
+        ALTER TABLE late ADD mail text; INSERT INTO late VALUES (1, 'ada@example.org'); ALTER TABLE late RENAME mail TO email",
+    );
+    let marks = doc! { "properties": { "email": { "x-subject": true } } };
+    let mark = |name: &str| pair.db.collection(name).set_schema(&marks).unwrap();
+    let carry = |is_dry_run| carry_marks(&pair.db, "", is_dry_run).unwrap().join("\n");
+    mark("p");
+    assert_has(&carry(false), &["has not seen the marked column email in p"]);
+
+    let mut running = pair.follow("public.*");
+    pair.assert_equal();
+    pair.sql("DROP TABLE gone");
+    running.until(|_| !pair.events("table_removed").is_empty());
+    mark("gone");
+    let fields = || pair.db.collection("gone").describe().unwrap().schema.unwrap().source;
+    running.until(|_| fields()["properties"]["mail"]["x-subject"] == true);
+    drop(running);
+
+    let names = ["p", "gone", "late"];
+    for name in names {
+        mark(name);
+    }
+    assert_has(&carry(true), &["p is not searched for the field mail"]);
+    assert_eq!(carry(false), "");
+    pair.db.erase_subject("ada@example.org", "request").unwrap();
+    assert!(!json!(names.map(|name| pair.revisions(name))).to_string().contains("ada@"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_new_key_of_a_table_with_erased_rows_has_a_note() {
+    let pair = Pair::with(SCHEMA);
+    let running = pair.follow("t");
+    pair.db.collection("t").erase(&["1"], &all_revisions()).unwrap();
+    pair.sql("ALTER TABLE t ALTER id TYPE int USING id * 10");
+    wait::until("a note reports the key", || running.notes().contains("repeat their erasures"));
 }
