@@ -273,7 +273,11 @@ impl Moment {
             let slot = Slot::read(sql, &name)?.filter(|_| is_running);
             let db = db.refreshed()?;
             let journal = Journal::load(&db, settings.journal())?;
-            check_owner(&name, slot.as_ref(), &journal)?;
+            // A read-only handle lacks the newest commits of a process that writes, so its journal can be behind its own slot.
+            // Such a journal counts as that of another history only when it has stopped moving.
+            if !db.is_beside_writer() {
+                check_owner(&name, slot.as_ref(), &journal)?;
+            }
             if is_copying(&journal.source) {
                 return not_ready(sql);
             }
@@ -296,12 +300,14 @@ impl Moment {
                     return Ok(None);
                 }
                 let unfollowed = unfollowed(sql, server, &journal.source, settings)?;
+                let db = after_sealing(&db, &tables)?;
                 return Ok(Some(Moment { db, tables, snapshot, backlog, unfollowed }));
             }
             let now_us = progress.now_us();
             if position.replace(journal.position) != Some(journal.position) {
                 moved_us = now_us;
             } else if now_us - moved_us > PATIENCE_US {
+                check_owner(&name, slot.as_ref(), &journal)?;
                 return Err(passing("follow has stored nothing for two minutes; see its messages"));
             }
             if now_us - begun_us > NOTE_AFTER_US {
@@ -313,6 +319,22 @@ impl Moment {
             pause_ms(POLL_MS);
         }
     }
+}
+
+/// A handle that has the revisions of `tables` up to the position in the journal of `db`. While another process writes, a
+/// read-only handle sees only sealed records, and the journal can be sealed before the other collections.
+fn after_sealing(db: &Db, tables: &[(Followed, u64)]) -> Result<Db> {
+    if !db.is_beside_writer() {
+        return Ok(db.clone());
+    }
+    let mut interval_ms = 0;
+    for (followed, _) in tables {
+        let settings = db.collection(&followed.collection).describe()?.settings;
+        interval_ms = interval_ms.max(settings.seal_interval_ms);
+    }
+    // The second interval is for writing the blocks.
+    pause_ms(interval_ms.saturating_mul(2).min(PATIENCE_US / 1000));
+    db.refreshed()
 }
 
 /// One sentence for each table that exists and is selected, but is not followed.

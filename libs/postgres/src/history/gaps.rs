@@ -140,7 +140,8 @@ impl Replication {
 }
 
 /// Fails if `slot` is read by the follower of another history than that of `journal`, which must be read after `slot`.
-/// A follower confirms only stored positions, so its own journal cannot be behind.
+/// A follower confirms only stored positions, so its own journal cannot be behind, unless a read-only handle shows an
+/// earlier state of it.
 pub(crate) fn check_owner(name: &str, slot: Option<&Slot>, journal: &Journal<'_>) -> Result<()> {
     let stored = journal.position.lsn;
     let is_behind = |slot: &Slot| journal.is_new() || (stored.is_some() && slot.confirmed > stored);

@@ -296,3 +296,30 @@ fn a_proof_is_complete_only_up_to_the_time_that_the_follower_has_reached() {
     pair.cover(&mut pair.follow("t"), "t");
     check(missed).unwrap();
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_comparison_waits_for_a_read_only_handle_that_is_behind_the_slot() {
+    let pair = Pair::with(SCHEMA);
+    let mut running = pair.follow("t");
+    let db = pair.db.clone();
+    let seal_every = move |interval_ms: i64| {
+        let changes = [("seal_interval_ms".into(), interval_ms.into())];
+        db.collection(super::JOURNAL).configure(&changes).unwrap();
+        db.database().seal_all_collections().unwrap();
+    };
+    // A read-only handle sees only sealed records.
+    seal_every(0);
+    pair.change(&mut running, "UPDATE t SET n = 1");
+    let options = blockdb::Options::default().read_only(true);
+    let reader = options.open(pair.folder.path().join("db")).unwrap();
+    let position = reader.collection(super::JOURNAL).get("position").unwrap().unwrap();
+    let visible = super::json(&position)["lsn"].as_str().unwrap().to_owned();
+    let has_passed = format!("SELECT confirmed_flush_lsn > '{visible}' FROM pg_replication_slots");
+    running.until(|_| pair.sql(&has_passed) == "t");
+
+    // The first note reports that the comparison waits.
+    let progress = Progress::new(move |_, _| seal_every(50));
+    let totals = compare(&reader, &pair.settings(""), &progress, |_| Ok(())).unwrap();
+    assert_eq!((totals.rows, totals.differences, totals.pending), (2, 0, 0));
+}
