@@ -181,7 +181,11 @@ async fn publish_checkpoint(
     {
         // Auditors with a web address read only `latest`, so it must remain. Others get the evidence of both
         // histories.
-        publish_copy(object_store, &note).await?;
+        match publish_copy(object_store, &note).await {
+            // The store has a checkpoint of this size from the other history. The error below reports this fork too.
+            Err(error) if error.code() == Code::IntegrityViolation => {}
+            copied => drop(copied?),
+        }
         let detail = format!(
             "{object_store}: the newest published checkpoint of {} has {} leaves, and {difference}; it is kept; run `blockdb verify \
              --against {object_store}`",
