@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 pub const SERVER_SUBJECT: &str = "the server";
 /// The failure of a log that was rolled back. Unlike a restore, this cannot be accepted.
 pub const ROLLBACK_MESSAGE: &str = "the database is an older copy, which lacks entries that you have verified; the operator must bring the newer data back";
-/// The beginning of the failure of a log that has other entries in the place of verified ones. This cannot be accepted either.
-pub const FORK_MESSAGE: &str = "the database is an older copy that has taken new writes, or its history was rewritten, so it lacks entries that you have verified; the operator must bring the newer data back";
+/// The failure of a log that has other entries in the place of verified ones. This cannot be accepted either.
+pub const FORK_MESSAGE: &str = "the database is an older copy that has taken new writes, or its history was rewritten (a fork), so it lacks entries that you have verified; the operator must bring the newer data back";
 /// The version of the state file.
 pub const VERSION: u32 = 1;
 /// Limit of [`MonitoredLog::unchecked`].
@@ -349,26 +349,20 @@ impl MonitorState {
                     ("history", Standing::Open)
                 }
             };
-            let detail = match detail.strip_prefix(FORK_MESSAGE) {
-                _ if !is_rollback(detail) || !self.is_verified(subject) => detail.clone(),
-                Some(evidence) => format!(
-                    "the database had another history then, and has had the verified one again since{evidence}"
-                ),
-                None => {
+            let detail = match detail.as_str() {
+                ROLLBACK_MESSAGE if self.is_verified(subject) => {
                     "the database was an older copy then, and has had the newer data again since"
-                        .to_owned()
                 }
+                FORK_MESSAGE if self.is_verified(subject) => {
+                    "the database had another history then, and has had the verified one again since"
+                }
+                ongoing => ongoing,
             };
             let subject = LogName::of(subject).collection();
             assessment.require(topic, status, format!("{subject}, noticed at {since}: {detail}"));
         }
         for (subject, failure) in &self.failures {
-            // The sizes in the message of a fork change with each write.
-            let is_same = |detail: &str| {
-                detail == failure.why
-                    || detail.starts_with(FORK_MESSAGE) && failure.why.starts_with(FORK_MESSAGE)
-            };
-            if open_alarms().all(|alarm| alarm.subject != *subject || !is_same(&alarm.detail)) {
+            if open_alarms().all(|alarm| alarm.subject != *subject || alarm.detail != failure.why) {
                 assessment.require(
                     "history",
                     Standing::Open,
@@ -412,7 +406,7 @@ impl MonitorState {
 
 /// Whether the failure `why` is that of an older copy, with or without later writes.
 fn is_rollback(why: &str) -> bool {
-    why == ROLLBACK_MESSAGE || why.starts_with(FORK_MESSAGE)
+    [ROLLBACK_MESSAGE, FORK_MESSAGE].contains(&why)
 }
 
 /// Whether the user does not expect a log or a collection.

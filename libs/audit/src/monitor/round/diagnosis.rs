@@ -89,7 +89,7 @@ impl RoundWorker<'_> {
             return Ok(Error::new(Code::IntegrityViolation, ROLLBACK_MESSAGE));
         }
         if matches!(self.is_fork(name, &presented), Ok(true)) {
-            return Ok(Error::new(Code::IntegrityViolation, FORK_MESSAGE).note(error.detail()));
+            return Ok(Error::new(Code::IntegrityViolation, FORK_MESSAGE));
         }
         if error.reason() != Some(Reason::OtherHistory) {
             return Ok(error);
