@@ -2,7 +2,7 @@
 
 use blockdb::hosting::text::hex;
 use blockdb::proof::{Checkpoint, Note, Receipt, TlogProof, hash_leaf};
-use blockdb::{EraseOptions, ErasedRevisions, doc};
+use blockdb::{EraseOptions, ErasedRevisions, Timestamp, doc};
 use serde_json::{Value, json};
 
 use crate::serving::Served;
@@ -165,7 +165,8 @@ fn an_export_has_the_matches_of_its_moment_and_no_formulas() {
 fn reads_of_a_time_before_the_history_of_a_followed_table_warn() {
     let (server, events) = Served::with_events();
     events.configure(&[("ended_field".into(), "_change.ended".into())]).unwrap();
-    events.put("a", doc! { "n": 1 }, None).unwrap();
+    let committed = Timestamp::parse("2019-01-01T00:00:00Z").unwrap();
+    events.put("a", doc! { "_change": { "time": committed } }, None).unwrap();
     let post = |route: &str, body: Value| {
         server.post(&format!("/v1/collections/events/{route}"), &body.to_string())
     };
@@ -176,6 +177,8 @@ fn reads_of_a_time_before_the_history_of_a_followed_table_warn() {
         assert_eq!(warnings[0]["code"], "before_history", "{route}");
         assert_eq!(post(route, json!({})).header("blockdb-warnings"), None, "{route}");
     }
+    let (_, detail) = post("evidence", json!({ "as_of": "2018-01-01T00:00:00Z" })).problem(404);
+    assert!(detail.contains("only begins at"), "{detail}");
     let january = json!({ "$time(_change.time)": {
         "$gte": { "$timestamp": "2020-01-01T00:00:00Z" },
         "$lt": { "$timestamp": "2020-02-01T00:00:00Z" },

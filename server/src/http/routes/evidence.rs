@@ -161,7 +161,8 @@ async fn make_evidence(mut call: HttpCall) -> HttpResult {
             collect_for(&app.db, &name, &selection, now, recipient(app, keys.as_ref()))
                 .map_err(with_http_status)
         })
-        .await?;
+        .await
+        .map_err(|error| warnings.add_to_error(error))?;
     let response = with_media_type("text/html; charset=utf-8", evidence.html);
     let mut response = with_header(response, RECORDS_HEADER, &evidence.records.to_string());
     if let Some(why) = evidence.unproven_reason {
