@@ -69,7 +69,7 @@ const REDUCED_CRATES: [ReducedCrate; 4] = [
         name: TRANSFER_CRATE,
         is_program: false,
         removed_features: &["parquet"],
-        removed_dependencies: &["blockdb_arrow", "parquet"],
+        removed_dependencies: &["arrow_array", "arrow_schema", "blockdb_arrow", "parquet"],
     },
 ];
 
