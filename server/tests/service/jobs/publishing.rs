@@ -111,6 +111,10 @@ fn a_server_on_an_older_copy_keeps_the_newest_published_checkpoint_also_when_its
         wait::until("a failure is counted", || failures() > before);
         assert_eq!(latest(), newest);
     }
-    wait::until("the alert is raised", || served.fetch("/health/ready").contains("it is kept"));
+    // The alert names only the first log that has forked. This can be `_system`, whose message depends on how much of it
+    // the first server had published when it stopped.
+    wait::until("the alert is raised", || {
+        served.fetch("/health/ready").contains("run `blockdb verify --against")
+    });
     served.stop();
 }
