@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use blockdb::document::write_value_json;
-use blockdb::hosting::collections::{Encoded, Source};
+use blockdb::hosting::collections::{EncodedRecord, RecordSource};
 use blockdb::{Record, Timestamp};
 use datafusion::arrow::array::{
     ArrayRef, BinaryBuilder, BooleanBuilder, Float64Builder, Int64Builder, StringBuilder,
@@ -190,7 +190,7 @@ fn micros(decoder: &mut Decoder<'_>) -> Option<i64> {
 /// The event time of a record, as queries read it. `None` if its field is missing or is not a time.
 fn event_micros(record: &Record, column: &Column) -> Outcome<Option<i64>> {
     let Some(time) = &column.time else { return Ok(None) };
-    let source = Encoded {
+    let source = EncodedRecord {
         key: &record.key,
         seq: record.seq,
         time_us: record.timestamp.micros(),
