@@ -19,7 +19,7 @@ pub(super) struct FirstNames {
 }
 
 impl FirstNames {
-    /// The `relation` lies between the known definition and `current`. Returns `None` if it shows no first name.
+    /// The `relation` is newer than the known definition, and older than `current`. Returns `None` if it shows no first name.
     pub fn of(
         followed: &Followed,
         current: Option<&Table>,
